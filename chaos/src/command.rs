@@ -106,8 +106,10 @@ fn find(words: &[String]) -> Result<Vec<Scenario>, Failure> {
     let found = words.iter().map(|word| scenario::find(word)).collect::<Result<Vec<_>>>();
     Ok(found
         .map_err(|error| {
-            usage(error).hint("`perennial chaos list` shows the built-in scenarios; `perennial chaos list NAME` \
-                prints one of them")
+            usage(error).hint(
+                "`perennial chaos list` shows the built-in scenarios; `perennial chaos list NAME` \
+                prints one of them",
+            )
         })?
         .concat())
 }
@@ -121,8 +123,13 @@ fn judge_again(runs: &[PathBuf], is_written: bool, format: Format) -> Result<Exi
 fn replay(directory: &Path, output: Output, global: &Global, plan_script: PlanScript) -> Result<Exit, Failure> {
     let Evidence { run, scenario, .. } = Evidence::read(directory).map_err(bad_file)?;
     let mut options = parse_flags(&[vec!["--seed".to_owned(), run.seed.to_string()], run.flags.clone()].concat())
-        .ok_or_else(|| usage(anyhow!("cannot replay the test: this version of Perennial does not accept the flags \
-            recorded in {RUN}: {}", run.flags.join(" "))))?;
+        .ok_or_else(|| {
+            usage(anyhow!(
+                "cannot replay the test: this version of Perennial does not accept the flags \
+            recorded in {RUN}: {}",
+                run.flags.join(" ")
+            ))
+        })?;
     find_project(&mut options)?;
     run_all(
         &[scenario],

@@ -11,8 +11,11 @@ pub(crate) fn check_run(options: &ChaosRun, scenarios: &[Scenario]) -> Result<()
     let workload = &options.workload;
     let reads_sink = |scenario: &Scenario| scenario.file.sink.is_some();
     if workload.job.as_deref().is_some_and(is_script) {
-        ensure!(workload.name == "chaos", "a SQL script is a single job, so it does not use --job-classname; remove \
-            that flag");
+        ensure!(
+            workload.name == "chaos",
+            "a SQL script is a single job, so it does not use --job-classname; remove \
+            that flag"
+        );
         ensure!(workload.args.is_empty(), "a SQL script takes no arguments");
         ensure!(
             options.committed.is_some() || !scenarios.iter().any(reads_sink),

@@ -63,8 +63,10 @@ impl Job {
             let name = match options.workload.args.as_slice() {
                 [] => "job.sql",
                 [flag, name] if flag == "--file" => name,
-                _ => bail!("a SQL program (an executable with user-defined SQL functions) takes only the arguments \
-                    `--file SCRIPT`"),
+                _ => bail!(
+                    "a SQL program (an executable with user-defined SQL functions) takes only the arguments \
+                    `--file SCRIPT`"
+                ),
             };
             let script = if path.is_dir() { path.join(name) } else { name.into() };
             return Self::of_script(
@@ -179,8 +181,11 @@ impl Job {
         program.wait(REFERENCE_LIMIT, console::is_interrupted).context("the job fails even without faults")?;
         let now = journal.now();
         ensure!(now.broken.is_none(), "{}", now.broken.clone().unwrap_or_default());
-        ensure!(now.transactions.iter().all(|(_, is_committed)| *is_committed), "the job restarted without a fault, \
-            in the run that computes the expected results");
+        ensure!(
+            now.transactions.iter().all(|(_, is_committed)| *is_committed),
+            "the job restarted without a fault, \
+            in the run that computes the expected results"
+        );
         let lines = fs::read_to_string(directory.path().join(PREPARED))?;
         Ok(if self.sql.is_some() { final_rows(&lines) } else { lines })
     }
@@ -218,7 +223,11 @@ fn compile(directory: &Path) -> Result<PathBuf> {
         |line: &str| Some(serde_json::from_str::<Value>(line).ok()?.get("executable")?.as_str()?.to_owned());
     match &String::from_utf8_lossy(&output.stdout).lines().filter_map(executable).collect::<Vec<_>>()[..] {
         [only] => Ok(only.into()),
-        all => bail!("the job's crate builds {} executables; pass one of them with \
-            --job: {}", all.len(), all.join(", ")),
+        all => bail!(
+            "the job's crate builds {} executables; pass one of them with \
+            --job: {}",
+            all.len(),
+            all.join(", ")
+        ),
     }
 }

@@ -234,8 +234,11 @@ impl Scenario {
                 !counts.contains(&0) && load.rate > 0,
                 "in a scenario, the counts in `cluster` and `load` must be at least 1"
             );
-            ensure!((1..=100_000_000).contains(&load.keys), "the scenario's `load.keys` must be from 1 to \
-                100,000,000");
+            ensure!(
+                (1..=100_000_000).contains(&load.keys),
+                "the scenario's `load.keys` must be from 1 to \
+                100,000,000"
+            );
             ensure!((1..=1_000_000).contains(&load.every), "the scenario's `load.every` must be from 1 to 1,000,000");
             let jobs = 1 + u64::from(load.files.is_some());
             let (wanted, slots) =

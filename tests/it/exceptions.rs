@@ -78,7 +78,8 @@ fn a_kill_from_outside_is_told_apart_from_a_fault_of_the_code() -> Result<()> {
     wait_for("the loss to be told", LIMIT, || {
         let entries = history(&cluster, &job)?;
         let newest = entries.first().context("nothing yet")?;
-        let cause = "killed by signal 9 (SIGKILL, from outside: the kernel's OOM killer has not killed any process recently)";
+        let cause =
+            "killed by signal 9 (SIGKILL, from outside: the kernel's OOM killer has not killed any process recently)";
         ensure!(text(newest, "exceptionName") == "ExecutorLost", "{newest}");
         ensure!(text(newest, "stacktrace").contains(cause), "{newest}");
         Ok(())

@@ -83,8 +83,11 @@ impl Compose {
         let running = if options.backend == ChaosBackend::Proc { container::running_from(path)? } else { Vec::new() };
         options.cluster = running.iter().filter_map(Container::endpoint).collect();
         if let Some(first) = running.first().filter(|_| !options.cluster.is_empty()) {
-            ensure!(options.parallel == 1, "--parallel needs copies of the running Compose project, one per \
-                concurrent test; add --backend compose to start them");
+            ensure!(
+                options.parallel == 1,
+                "--parallel needs copies of the running Compose project, one per \
+                concurrent test; add --backend compose to start them"
+            );
             let description = format!("the running Compose project {}", first.label("project"));
             return Ok(Some(Choice { description, jobmanagers: options.cluster.len(), risks: Vec::new() }));
         }
@@ -244,20 +247,32 @@ impl Compose {
         let pairs = links.iter().map(|(from, to)| Ok((self.index(from)?, self.index(to)?)));
         let pairs = pairs.collect::<Result<Vec<_>>>()?;
         self.links.extend(links.iter().cloned().zip(pairs.iter().copied()));
-        self.network.as_mut().context("internal error: the sidecar containers that inject network faults are \
-            not running")?.break_links(&pairs, fault)
+        self.network
+            .as_mut()
+            .context(
+                "internal error: the sidecar containers that inject network faults are \
+            not running",
+            )?
+            .break_links(&pairs, fault)
     }
 
     /// Returns whether the fault has affected a packet.
     pub(crate) fn restore_link(&mut self, from: &str, to: &str) -> Result<bool> {
         let Some(link) = self.links.remove(&(from.to_owned(), to.to_owned())) else { return Ok(false) };
-        self.network.as_mut().context("internal error: the sidecar containers that inject network faults are \
-            not running")?.restore(link)
+        self.network
+            .as_mut()
+            .context(
+                "internal error: the sidecar containers that inject network faults are \
+            not running",
+            )?
+            .restore(link)
     }
 
     fn temporary(&self) -> Result<&Project> {
-        self.project.as_ref().context("this step needs a temporary cluster that `perennial chaos` starts itself; add \
-            --backend compose")
+        self.project.as_ref().context(
+            "this step needs a temporary cluster that `perennial chaos` starts itself; add \
+            --backend compose",
+        )
     }
 
     pub(super) fn arm(&self, point: &str, nth: u64) -> Result<()> {

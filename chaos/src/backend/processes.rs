@@ -161,8 +161,11 @@ impl Processes {
 
     /// The JobManager that reaches this point for the n-th time aborts.
     pub(crate) fn arm(&self, point: &str, nth: u64) -> Result<()> {
-        ensure!(!point.contains('/'), "`{point}` is not a crash point (a named place in the code where a JobManager \
-            can be made to crash)");
+        ensure!(
+            !point.contains('/'),
+            "`{point}` is not a crash point (a named place in the code where a JobManager \
+            can be made to crash)"
+        );
         let points = self.cluster.dir().join(POINTS);
         fs::create_dir_all(&points)?;
         // In one step: a JobManager that reads half a number takes the point for not armed.

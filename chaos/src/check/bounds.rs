@@ -17,10 +17,11 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
     if let Some(count) = expect.restarts {
         let seen = timeline.restarts.len() as u64;
         let outcome = match seen {
-            _ if seen > count.most => {
-                Outcome::Broken(format!("the job restarted {}, but the scenario \
-                    expects {count}", counted(seen, "time")))
-            }
+            _ if seen > count.most => Outcome::Broken(format!(
+                "the job restarted {}, but the scenario \
+                    expects {count}",
+                counted(seen, "time")
+            )),
             _ if seen < count.least => Outcome::Untested,
             _ => Outcome::Holds,
         };
@@ -55,10 +56,13 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
         let (seen, outcome) = match if is_median { times.get(times.len() / 2) } else { times.last() }.copied() {
             None => ("none".to_owned(), Outcome::Untested),
             Some((ms, _)) if ms <= most => (format!("{ms} ms"), Outcome::Holds),
-            Some((ms, fault)) => {
-                (format!("{ms} ms"), missed(format!("{what} took {ms} ms after the fault `{fault}`; the limit is \
-                    {most} ms")))
-            }
+            Some((ms, fault)) => (
+                format!("{ms} ms"),
+                missed(format!(
+                    "{what} took {ms} ms after the fault `{fault}`; the limit is \
+                    {most} ms"
+                )),
+            ),
         };
         findings.push(Finding { rule: format!("{what} takes at most {most} ms"), seen, outcome });
     }
@@ -105,8 +109,13 @@ pub(crate) fn excess(sample: &What, expect: &Expect) -> Option<String> {
         What::Disk { machine, kib } => (machine, *kib, expect.disk?, "disk space"),
         _ => return None,
     };
-    (kib > most.0 >> 10).then(|| format!("too much {resource}: {who} uses {} MB, more than the scenario's limit \
-        of {most}", kib >> 10))
+    (kib > most.0 >> 10).then(|| {
+        format!(
+            "too much {resource}: {who} uses {} MB, more than the scenario's limit \
+        of {most}",
+            kib >> 10
+        )
+    })
 }
 
 fn usage(evidence: &Evidence) -> Finding {

@@ -115,8 +115,10 @@ fn driver(evidence: &Evidence) -> Option<Finding> {
     }
     let unconfirmed = claims.iter().flatten().next();
     let seen = match unconfirmed {
-        Some(text) => format!("the fault `{text}` had no visible effect; check the --driver script, or use a \
-            longer fault"),
+        Some(text) => format!(
+            "the fault `{text}` had no visible effect; check the --driver script, or use a \
+            longer fault"
+        ),
         None => format!("{} observed", claims.len()),
     };
     (!claims.is_empty()).then(|| finding("each fault takes effect", seen, unconfirmed.is_none()))

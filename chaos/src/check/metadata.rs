@@ -53,10 +53,11 @@ fn linearizable(evidence: &Evidence) -> Finding {
             (Answer::Read(Life::Unknown), None) => {
                 Some("the JobManager does not know the job, whose submission was acknowledged".to_owned())
             }
-            (Answer::Read(Life::Alive), Some(us)) => {
-                Some(format!("the JobManager shows the job as active, although its cancellation was already \
-                    confirmed at {}", at(us)))
-            }
+            (Answer::Read(Life::Alive), Some(us)) => Some(format!(
+                "the JobManager shows the job as active, although its cancellation was already \
+                    confirmed at {}",
+                at(us)
+            )),
             (Answer::Read(Life::Cancelled), _) if history.cancelling_us.is_none() => {
                 Some("the JobManager shows a cancellation that was never requested".to_owned())
             }
@@ -68,9 +69,13 @@ fn linearizable(evidence: &Evidence) -> Finding {
             _ => {}
         }
         count += usize::from(*answer != Answer::Cancelling);
-        witness =
-            witness.or(wrong.map(|wrong| format!("{member} answered a request about job {job} incorrectly at \
-                {}: {wrong}", at(*began_us))));
+        witness = witness.or(wrong.map(|wrong| {
+            format!(
+                "{member} answered a request about job {job} incorrectly at \
+                {}: {wrong}",
+                at(*began_us)
+            )
+        }));
     }
     Finding::new("submissions, cancellations and reads are linearizable", count, "request", witness)
 }

@@ -21,8 +21,12 @@ pub(super) fn check(evidence: &Evidence, timeline: &Timeline<'_>) -> (Vec<Findin
         _ => None,
     });
     if let Some((rejection, output)) = &checked {
-        let witness = rejection.as_ref().map(|text| format!("the script given with --check rejects the \
-            results: {text}"));
+        let witness = rejection.as_ref().map(|text| {
+            format!(
+                "the script given with --check rejects the \
+            results: {text}"
+            )
+        });
         findings.push(Finding::new("--check accepts the results", output.lines().count(), "result", witness));
     } else if let Some(expected) = &evidence.expected {
         let reference = comparison.with(expected);
@@ -64,8 +68,12 @@ pub(crate) fn results_of(evidence: &Evidence, timeline: &Timeline<'_>) -> String
 fn preceding_fault(wrong: &Transaction<'_>, timeline: &Timeline<'_>) -> String {
     match timeline.faults.iter().rfind(|fault| fault.explains_until_us > 0 && fault.from_us <= wrong.prepared_us) {
         Some(fault) => {
-            format!("the last fault that hit a task before the first wrong or duplicate result: \
-                {}, at {}", fault.text, at(fault.from_us))
+            format!(
+                "the last fault that hit a task before the first wrong or duplicate result: \
+                {}, at {}",
+                fault.text,
+                at(fault.from_us)
+            )
         }
         None => "no fault had hit a task before the first wrong or duplicate result".to_owned(),
     }

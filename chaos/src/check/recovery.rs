@@ -66,8 +66,12 @@ fn untouched(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
         let before =
             placements.insert(job, placement).filter(|_| event.us >= timeline.from_us && !is_explained(event.us))?;
         let changed = placement.iter().find(|task| !before.contains(task))?;
-        Some(format!("at {} a task was redeployed after {}, although tasks should have kept running: \
-            {changed}", at(event.us), after(event.us)))
+        Some(format!(
+            "at {} a task was redeployed after {}, although tasks should have kept running: \
+            {changed}",
+            at(event.us),
+            after(event.us)
+        ))
     });
     // The autoscaler replaces tasks without a fault. Its rescales do not count as restarts, so those are still checked.
     let is_fixed = !evidence.scenario.is_autoscaled();
@@ -75,8 +79,14 @@ fn untouched(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
     let opened = timeline.tasks.iter().map(|(us, _)| *us).filter(|_| is_fixed);
     let mut anew =
         timeline.restarts.iter().copied().chain(opened).filter(|us| *us >= timeline.from_us && !is_explained(*us));
-    let restarted = anew.next().map(|us| format!("at {} the job restarts after {}, although its tasks should have \
-        kept running", at(us), after(us)));
+    let restarted = anew.next().map(|us| {
+        format!(
+            "at {} the job restarts after {}, although its tasks should have \
+        kept running",
+            at(us),
+            after(us)
+        )
+    });
     let restarts = format!(", {}", counted(timeline.restarts.len(), "restart"));
     Finding::new("tasks restart only after a fault on a task", timeline.faults.len(), "fault", restarted.or(moved))
         .with_detail(&restarts)

@@ -136,8 +136,12 @@ impl Play<'_> {
         };
         // The committed lines come last: without the expected ones they would be judged by the default.
         for (script, name) in expected.iter().map(|script| (script, SINK_EXPECTED)).chain([(committed, SINK)]) {
-            self.print_into(name, directory, script)?.with_context(|| format!("the script that prints the contents \
-                for {name} failed"))?;
+            self.print_into(name, directory, script)?.with_context(|| {
+                format!(
+                    "the script that prints the contents \
+                for {name} failed"
+                )
+            })?;
             fs::copy(self.scratch.join(name), self.plan.directory.join(name))
                 .context("cannot write the recorded test data")?;
         }

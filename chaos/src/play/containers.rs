@@ -62,8 +62,10 @@ impl Play<'_> {
         let node = |name| Node { kind: Kind::JobManager, name };
         if let Backend::Compose(compose) = &mut self.backend {
             let ended = self.jobmanagers.iter().find(|name| compose.take_exit_code(name).is_some());
-            return ended.cloned().map(node).context("no JobManager has crashed at the crash point that the `arm` \
-                step set");
+            return ended.cloned().map(node).context(
+                "no JobManager has crashed at the crash point that the `arm` \
+                step set",
+            );
         }
         let processes = self.backend.processes()?;
         let ended = processes.cluster.ended().into_iter().find(|(name, _)| name.starts_with("jm-"));

@@ -144,8 +144,10 @@ impl Play<'_> {
             let deployed = (self.rollout.version, self.load.parallelism);
             self.rollout.previous = Some(std::mem::replace(&mut self.rollout.deployed, deployed));
             if change == Change::Upgrade && self.journal.now().job == self.rollout.previous_job {
-                return Err(Stop::Failed(format!("revision {number} is deployed, but the job of the previous revision \
-                    still runs")));
+                return Err(Stop::Failed(format!(
+                    "revision {number} is deployed, but the job of the previous revision \
+                    still runs"
+                )));
             }
         }
         let expected = if change == Change::Broken { RevisionOutcome::RolledBack } else { RevisionOutcome::Deployed };

@@ -44,10 +44,13 @@ impl Play<'_> {
         }
         let reasons = self.reasons(now)?;
         let cause = reasons.iter().find(|reason| stops_job(reason, now.job, self.turns_slow()));
-        cause
-            .map(describe)
-            .with_context(|| format!("the health check reports no problem that would stop the job; it \
-                reports {:?}", Vec::from_iter(reasons.iter().map(describe))))
+        cause.map(describe).with_context(|| {
+            format!(
+                "the health check reports no problem that would stop the job; it \
+                reports {:?}",
+                Vec::from_iter(reasons.iter().map(describe))
+            )
+        })
     }
 
     /// Waits until the verdict has nothing against the JobManagers, their files and the TaskManagers.

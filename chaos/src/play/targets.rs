@@ -47,8 +47,19 @@ impl Play<'_> {
                     .and_then(|number| number.parse::<usize>().ok()?.checked_sub(1))
                     .and_then(|index| all.get(index));
                 let found = all.iter().find(|known| *known == name).or(counted);
-                nodes(kind, vec![found.with_context(|| format!("the cluster has no JobManager or TaskManager \
-                    named {name}"))?.clone()])
+                nodes(
+                    kind,
+                    vec![
+                        found
+                            .with_context(|| {
+                                format!(
+                                    "the cluster has no JobManager or TaskManager \
+                    named {name}"
+                                )
+                            })?
+                            .clone(),
+                    ],
+                )
             }
             Target::Variable(name) => {
                 self.variables.get(name).cloned().with_context(|| format!("${name} has no value"))?

@@ -200,8 +200,13 @@ impl Play<'_> {
             ensure!(registered >= play.registered, "{registered} of {} TaskManagers are registered", play.registered);
             let mut subtasks = BTreeSet::new();
             let twice = now.tasks.iter().flatten().find(|task| !subtasks.insert((&task.operator, task.subtask)));
-            twice.map_or(Ok(()), |task| anyhow::bail!("an old attempt of subtask {} was replaced, but is \
-                still running", task.subtask))
+            twice.map_or(Ok(()), |task| {
+                anyhow::bail!(
+                    "an old attempt of subtask {} was replaced, but is \
+                still running",
+                    task.subtask
+                )
+            })
         })?;
         // A task that was hit may have had its part in the first checkpoint before.
         let count = 1 + u64::from(std::mem::take(&mut self.may_restart));

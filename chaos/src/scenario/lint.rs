@@ -68,12 +68,16 @@ impl Scenario {
                 "`fill-disk` needs `cluster.disks`".to_owned()
             }
             Step::Fault(Fault::Resubmit(parallelism), _) if !(1..=slots).contains(parallelism) => {
-                format!("cannot resubmit with parallelism {parallelism} on {slots} slots; the parallelism must be \
-                    from 1 to {slots}")
+                format!(
+                    "cannot resubmit with parallelism {parallelism} on {slots} slots; the parallelism must be \
+                    from 1 to {slots}"
+                )
             }
             Step::Fault(Fault::Deploy(Change::Parallelism(parallelism)), _) if !(1..=slots).contains(parallelism) => {
-                format!("cannot deploy parallelism {parallelism} on {slots} slots; the parallelism must be from 1 \
-                    to {slots}")
+                format!(
+                    "cannot deploy parallelism {parallelism} on {slots} slots; the parallelism must be from 1 \
+                    to {slots}"
+                )
             }
             _ => return None,
         })
@@ -83,10 +87,11 @@ impl Scenario {
         let cluster = &self.file.cluster;
         match target {
             Target::Several(targets) => targets.iter().find_map(|target| self.unknown_member(target)),
-            Target::Follower | Target::Followers if cluster.jobmanagers == 1 => {
-                Some("the step targets a follower, but a single JobManager has no follower; raise \
-                    `cluster.jobmanagers`".to_owned())
-            }
+            Target::Follower | Target::Followers if cluster.jobmanagers == 1 => Some(
+                "the step targets a follower, but a single JobManager has no follower; raise \
+                    `cluster.jobmanagers`"
+                    .to_owned(),
+            ),
             Target::Named(name) => {
                 let (role, number) = name.split_once('-')?;
                 let count = if role == "jm" { cluster.jobmanagers } else { cluster.taskmanagers };

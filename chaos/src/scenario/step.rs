@@ -375,8 +375,11 @@ impl Compiler {
             return word.split(',').map(|word| self.target(word)).collect::<Result<_>>().map(Target::Several);
         }
         if let Some(name) = word.strip_prefix('$') {
-            ensure!(self.variables.contains(name), "the variable `${name}` is not defined: no `let {name} = …` comes \
-                before this step");
+            ensure!(
+                self.variables.contains(name),
+                "the variable `${name}` is not defined: no `let {name} = …` comes \
+                before this step"
+            );
             return Ok(Target::Variable(name.to_owned()));
         }
         if word.starts_with("jm-") || word.starts_with("tm-") {

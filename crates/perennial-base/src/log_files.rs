@@ -121,8 +121,10 @@ fn claim(dir: &Path, wanted: &str) -> io::Result<(String, File)> {
             Err(fs::TryLockError::Error(error)) => return Err(error),
         }
     }
-    Err(io::Error::other(format!("cannot create a log file: {SAME_NAME_MAX} processes, the maximum, already use the \
-        name {wanted}")))
+    Err(io::Error::other(format!(
+        "cannot create a log file: {SAME_NAME_MAX} processes, the maximum, already use the \
+        name {wanted}"
+    )))
 }
 
 /// A file that makes room for another when it is large.

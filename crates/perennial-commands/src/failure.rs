@@ -145,8 +145,7 @@ impl From<Unavailable> for Failure {
             Unavailable::Denied { .. } => return Self::new(Exit::Denied, error),
             Unavailable::Store { .. } => "check the leader's log, then try again",
             Unavailable::NoRoom { .. } => {
-                let hint =
-                    "free disk space on that JobManager, or lower its jobmanager.data-dir.min-free-space or \
+                let hint = "free disk space on that JobManager, or lower its jobmanager.data-dir.min-free-space or \
                      jobmanager.blobs.min-free-space; running jobs are not affected";
                 return Self::new(Exit::Refused, error).hint(hint);
             }
@@ -288,10 +287,11 @@ impl From<SubmitError> for Failure {
                 "nothing was changed; perennial savepoint inspect PATH shows the savepoint's contents, and perennial \
                  savepoint check PATH ARTIFACT shows whether the job can restore it",
             ),
-            SubmitError::Submit(SubmitJobError::CannotCheckpoint { .. }) => {
-                (Exit::Refused, "nothing was changed; check the job's checkpoint storage options (perennial status \
-                    shows the id of this cluster)")
-            }
+            SubmitError::Submit(SubmitJobError::CannotCheckpoint { .. }) => (
+                Exit::Refused,
+                "nothing was changed; check the job's checkpoint storage options (perennial status \
+                    shows the id of this cluster)",
+            ),
             SubmitError::Submit(_) => (Exit::Refused, "run the command again"),
         };
         Self::new(exit, error).hint(hint)

@@ -178,8 +178,11 @@ impl Autoscaler {
             ));
         }
         if self.settings.is_scaling && !job.takes_checkpoints {
-            return Err(Hold::new("no-checkpoints", "Rescaling needs checkpoints: set \
-                `execution.checkpointing.interval`."));
+            return Err(Hold::new(
+                "no-checkpoints",
+                "Rescaling needs checkpoints: set \
+                `execution.checkpointing.interval`.",
+            ));
         }
         let stall = tasks::hung(vertices, HUNG_MS).or_else(|| tasks::server(vertices));
         stall.map_or(Ok(age_ms), |stall| Err(Hold::new("stalled", stall.cause)))

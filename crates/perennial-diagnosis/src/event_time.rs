@@ -109,13 +109,16 @@ fn why(vertices: &[Vertex<'_>], waiting: &Waiting<'_>) -> Option<Cause> {
         let who = subtasks(&behind, &name);
         let verb = if behind.len() == 1 { "holds" } else { "hold" };
         if behind.iter().all(|task| task.is_quiet() || task.metrics().output_watermark == NO_WATERMARK) {
-            let cause = format!("{who} {verb} back the watermark without emitting records, so the operator \
-                {window} waits.");
+            let cause = format!(
+                "{who} {verb} back the watermark without emitting records, so the operator \
+                {window} waits."
+            );
             return Some(new_cause("idle-input", cause, idleness));
         }
-        let cause =
-            format!("{who} {verb} back the watermark with older records than the other subtasks, so the operator \
-                {window} waits.");
+        let cause = format!(
+            "{who} {verb} back the watermark with older records than the other subtasks, so the operator \
+                {window} waits."
+        );
         return Some(new_cause("old-input", cause, "Wait until the older records are read."));
     }
     let silent = input.operators().map(|one| own(one, SILENT_SPLITS)).sum::<f64>();
@@ -128,8 +131,10 @@ fn why(vertices: &[Vertex<'_>], waiting: &Waiting<'_>) -> Option<Cause> {
     }
     let is_quiet = input.tasks.iter().all(Task::is_quiet);
     if watermark == NO_WATERMARK {
-        let cause = format!("The operator {window} has records and gets no watermarks, so its windows and timers \
-            never fire.");
+        let cause = format!(
+            "The operator {window} has records and gets no watermarks, so its windows and timers \
+            never fire."
+        );
         let next = "Call `assign_timestamps_and_watermarks` after the source, with `for_bounded_out_of_orderness`; \
             `pipeline.auto-watermark-interval` must not be 0.";
         return (!is_quiet).then(|| new_cause("no-watermarks", cause, next));

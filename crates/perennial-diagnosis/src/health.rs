@@ -99,8 +99,10 @@ pub fn with_provisioning(health: ClusterHealth, failure: Option<&str>) -> Cluste
     if let Some(failure) = failure {
         reasons.extend(without_taskmanager.map(|reason| reason.next_step("Fix provisioning.")));
         let reason = Reason::new(ReasonKind::Provisioning, "", "provisioning of TaskManagers fails").detail(failure);
-        reasons.push(reason.next_step("Fix the cause. The leading JobManager retries provisioning every few \
-            seconds."));
+        reasons.push(reason.next_step(
+            "Fix the cause. The leading JobManager retries provisioning every few \
+            seconds.",
+        ));
     }
     ClusterHealth::new(leader, epoch, members, reasons)
 }
@@ -131,8 +133,12 @@ pub fn with_artifacts(health: ClusterHealth, replicas: &[usize]) -> ClusterHealt
     let ClusterHealth { leader, epoch, members, mut reasons, .. } = health;
     // Without a known replica there is nothing to wait for. A restore also leaves the holders unknown at first.
     if replicas.iter().any(|replicas| *replicas > 0) {
-        let reason = Reason::new(ReasonKind::FilesUnderReplicated, "", "an artifact (a job's executable) has too few \
-            replicas");
+        let reason = Reason::new(
+            ReasonKind::FilesUnderReplicated,
+            "",
+            "an artifact (a job's executable) has too few \
+            replicas",
+        );
         reasons.push(reason.next_step(AWAIT_REPLICATION));
     }
     ClusterHealth::new(leader, epoch, members, reasons)

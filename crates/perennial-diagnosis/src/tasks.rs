@@ -155,8 +155,10 @@ pub(super) fn server(vertices: &[Vertex<'_>]) -> Option<Cause> {
         Some((vertex.name_of(operator), own(operator, RETRIES)))
     };
     let (name, retries) = vertices.iter().find_map(find)?;
-    let cause = format!("The external system that {name} connects to rejects requests or does not respond (retries: \
-        {retries}).");
+    let cause = format!(
+        "The external system that {name} connects to rejects requests or does not respond (retries: \
+        {retries})."
+    );
     Some(new_cause("server", cause, "The TaskManager's log shows the errors: `perennial log tail NAME`."))
 }
 

@@ -571,8 +571,7 @@ fn the_cause_is_looked_for_up_to_the_source() {
     job.graph.edges.extend([edge(2, 3), edge(3, 1)]);
     job.windows_are_at(NO_WATERMARK);
     let causes = job.explain().causes;
-    let sentence =
-        "Subtask 0 of `Source: refunds` holds back the watermark without emitting records, \
+    let sentence = "Subtask 0 of `Source: refunds` holds back the watermark without emitting records, \
          so the operator `Count` waits.";
     assert_eq!(causes.first().map(|cause| cause.cause.as_str()), Some(sentence), "{causes:#?}");
 }

@@ -54,8 +54,11 @@ impl Barrier {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let Ok(bytes) = <[u8; BARRIER_BYTES]>::try_from(bytes) else {
-            return Err(format!("internal error: a checkpoint barrier must have {BARRIER_BYTES} bytes, not \
-                {}", bytes.len()));
+            return Err(format!(
+                "internal error: a checkpoint barrier must have {BARRIER_BYTES} bytes, not \
+                {}",
+                bytes.len()
+            ));
         };
         let [id @ .., _, _, _, _, _, _, _, _, _, _] = bytes;
         let [_, _, _, _, _, _, _, _, kind, guarantee, ms @ ..] = bytes;
@@ -70,8 +73,12 @@ impl Barrier {
         let guarantee = match guarantee {
             0 => Guarantee::AtLeastOnce,
             1 => Guarantee::ExactlyOnce,
-            other => return Err(format!("internal error: a checkpoint barrier has the unknown checkpointing mode \
-                {other}")),
+            other => {
+                return Err(format!(
+                    "internal error: a checkpoint barrier has the unknown checkpointing mode \
+                {other}"
+                ));
+            }
         };
         let (checkpoint, triggered_ms) = (CheckpointId(u64::from_le_bytes(id)), u64::from_le_bytes(ms));
         Ok(Self { checkpoint, kind, guarantee, triggered_ms })

@@ -214,8 +214,10 @@ impl Greeting {
         from.read_exact(&mut job)?;
         let version = u32::from_le_bytes(version);
         if version != VERSION {
-            return Err(invalid(format!("the peer uses version {version} of the data exchange protocol, but this \
-                process uses version {VERSION}")));
+            return Err(invalid(format!(
+                "the peer uses version {version} of the data exchange protocol, but this \
+                process uses version {VERSION}"
+            )));
         }
         Ok(Self { job: JobId::from_bytes(job), from: take_text(from)?, to: take_text(from)? })
     }

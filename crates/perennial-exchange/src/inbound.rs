@@ -87,8 +87,10 @@ impl Inbound {
 
     fn channel(&self, number: u32, kind: Kind) -> io::Result<&Arc<InChannel>> {
         self.channels.get(&number).ok_or_else(|| {
-            invalid(format!("internal error: received a network frame of kind {kind:?} on channel {number}, which is \
-                not open"))
+            invalid(format!(
+                "internal error: received a network frame of kind {kind:?} on channel {number}, which is \
+                not open"
+            ))
         })
     }
 

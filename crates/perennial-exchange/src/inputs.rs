@@ -141,8 +141,11 @@ impl InChannel {
         let has_credit = self.expected.fetch_sub(i64::from(credits), Ordering::SeqCst) > 0;
         let consumer = self.consumer.get().filter(|_| has_credit);
         consumer.ok_or_else(|| {
-            invalid(format!("internal error: input channel {} received more data than its flow-control credit \
-                allows", self.number))
+            invalid(format!(
+                "internal error: input channel {} received more data than its flow-control credit \
+                allows",
+                self.number
+            ))
         })
     }
 

@@ -103,8 +103,11 @@ impl Endpoint {
         if greeting.job != self.job {
             Some(format!("the connection reached a process that runs job {}, not {}", self.job, greeting.job))
         } else if greeting.to != self.name {
-            Some(format!("the connection reached the job's process on TaskManager `{}`, not \
-                `{}`", self.name, greeting.to))
+            Some(format!(
+                "the connection reached the job's process on TaskManager `{}`, not \
+                `{}`",
+                self.name, greeting.to
+            ))
         } else {
             None
         }

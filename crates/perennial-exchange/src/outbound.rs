@@ -124,9 +124,10 @@ impl RemoteSender {
         let Some((header, payload)) = frame.split_first_chunk_mut::<HEADER_BYTES>() else { return };
         let payload_bytes = payload.len();
         if payload_bytes > PAYLOAD_BYTES_MAX {
-            let reason =
-                format!("a serialized batch of records has {payload_bytes} bytes, but at most {PAYLOAD_BYTES_MAX} can \
-                    be sent to another TaskManager");
+            let reason = format!(
+                "a serialized batch of records has {payload_bytes} bytes, but at most {PAYLOAD_BYTES_MAX} can \
+                    be sent to another TaskManager"
+            );
             return self.outbound.fail(&io::Error::other(reason));
         }
         *header =

@@ -169,9 +169,13 @@ impl ArtifactHandle {
         let records = self.meta.state().artifacts().map_err(|error| error.to_string())?;
         for record in records.into_iter().filter(|record| !record.holders.contains(&member.id)) {
             let (digest, name, size) = (record.digest, record.name, record.size);
-            let failed =
-                |error: String| format!("the job executable (artifact {digest}) could not be copied to {}: {error}; \
-                    try again", member.name);
+            let failed = |error: String| {
+                format!(
+                    "the job executable (artifact {digest}) could not be copied to {}: {error}; \
+                    try again",
+                    member.name
+                )
+            };
             let artifact = PutArtifact { digest, name: name.clone(), size, scope: PutScope::LocalOnly };
             if self.store.size(digest).is_none() {
                 let content = self.fetch(digest).await.map_err(|error| failed(error.to_string()))?;
@@ -218,8 +222,11 @@ async fn record_late_copies(meta: MetaStore, mut copies: JoinSet<Result<JobManag
     while let Some(copied) = copies.join_next().await {
         match copied {
             Ok(Ok(holder)) => more.push(holder),
-            Ok(Err(failure)) => warn!(failure, "cannot copy a job's executable to one JobManager; a majority of the \
-                JobManagers already has a copy"),
+            Ok(Err(failure)) => warn!(
+                failure,
+                "cannot copy a job's executable to one JobManager; a majority of the \
+                JobManagers already has a copy"
+            ),
             Err(error) => warn!(%error, "cannot copy a job's executable to one JobManager; a majority of the \
                 JobManagers already has a copy"),
         }

@@ -350,8 +350,11 @@ pub(crate) fn spawn_sweep(tasks: &TaskGroup, log: impl Log + 'static, handle: Bl
                         unknown => {
                             let error = unknown.map_or_else(|error| error.to_string(), |wanted| wanted.obstacles());
                             if !std::mem::replace(&mut is_unknown, true) {
-                                warn!(error, "cleanup of checkpoint files is paused until the JobManager can \
-                                    determine which files are still needed");
+                                warn!(
+                                    error,
+                                    "cleanup of checkpoint files is paused until the JobManager can \
+                                    determine which files are still needed"
+                                );
                             }
                             continue;
                         }

@@ -81,15 +81,19 @@ pub(crate) async fn may_begin(member: &Member, members: &[Member]) -> Result<(),
         let asked = DispatcherClient::new(channel, address.as_str());
         let why = match tokio::time::timeout(STATUS_DEADLINE, asked.ask(query::Cluster)).await {
             Ok(Ok(status)) if !status.own.maintenance => continue,
-            Ok(Ok(_)) => format!("{name} is in maintenance; end its maintenance first: perennial maintenance disable \
-                {name}"),
+            Ok(Ok(_)) => format!(
+                "{name} is in maintenance; end its maintenance first: perennial maintenance disable \
+                {name}"
+            ),
             Ok(Err(error)) => format!("{name} is unreachable ({error}); start it first"),
             Err(_) => {
                 format!("{name} is unreachable (no answer within {} s); start it first", STATUS_DEADLINE.as_secs())
             }
         };
-        return Err(GroupError::Refused(format!("only one JobManager can be in maintenance at a time, and all others \
-            must be running: {why}")));
+        return Err(GroupError::Refused(format!(
+            "only one JobManager can be in maintenance at a time, and all others \
+            must be running: {why}"
+        )));
     }
     Ok(())
 }

@@ -45,8 +45,11 @@ impl Room {
                         changed
                     });
                     match &seen {
-                        Some(shortage) if changed => warn!(shortage, "new jobs and artifacts are refused, because the \
-                            JobManager is low on disk space"),
+                        Some(shortage) if changed => warn!(
+                            shortage,
+                            "new jobs and artifacts are refused, because the \
+                            JobManager is low on disk space"
+                        ),
                         None if changed => info!("there is room for new work again"),
                         _ => {}
                     }

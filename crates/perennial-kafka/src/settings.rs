@@ -139,8 +139,13 @@ const KNOWN: &[(&str, Apply)] = &[
     ("socket.connection.setup.timeout.ms", |to, value| value.millis().map(|time| to.dial.connect_timeout = time)),
     ("ssl.enabled.protocols", |to, value| to.security.choose_versions(value)),
     ("ssl.endpoint.identification.algorithm", |to, value| {
-        value.choose(&[("https", false), ("", true)], "`https` or an empty \
-            value").map(|any| to.security.any_name = any)
+        value
+            .choose(
+                &[("https", false), ("", true)],
+                "`https` or an empty \
+            value",
+            )
+            .map(|any| to.security.any_name = any)
     }),
     ("ssl.keystore.location", |to, value| put(&mut to.security.keystore.path, Some(value.text.into()))),
     ("ssl.keystore.password", |to, value| put(&mut to.security.keystore.password, Some(value.text.to_owned()))),

@@ -80,8 +80,11 @@ fn find<'a>(members: &'a [Seen], who: &str) -> Result<&'a Seen, GroupError> {
     let position = position(members.iter().map(|member| (member.name.as_str(), member.id)), who);
     position.and_then(|position| members.get(position)).ok_or_else(|| {
         let known: Vec<String> = members.iter().map(|member| format!("{} ({})", member.name, member.id.0)).collect();
-        GroupError::UnknownMember(format!("the JobManager Raft group has no member {who}; its members are \
-            {}", known.join(", ")))
+        GroupError::UnknownMember(format!(
+            "the JobManager Raft group has no member {who}; its members are \
+            {}",
+            known.join(", ")
+        ))
     })
 }
 
@@ -220,8 +223,13 @@ impl MetaStore {
             let seen = self.seen().await?;
             let to = may_lead(&seen, to)?;
             let from = seen.iter().find(|member| member.this).map(Seen::member);
-            let from = from.ok_or_else(|| GroupError::Refused("the leader was removed from the JobManager Raft \
-                group".to_owned()))?;
+            let from = from.ok_or_else(|| {
+                GroupError::Refused(
+                    "the leader was removed from the JobManager Raft \
+                group"
+                        .to_owned(),
+                )
+            })?;
             let old_epoch = self.leadership().borrow().epoch;
             let begun = Instant::now();
             let (leader, epoch) = self.hand_over_to(to.id).await?;

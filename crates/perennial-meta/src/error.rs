@@ -80,8 +80,11 @@ pub enum WriteError {
     #[error("the metadata store is not available: {0}")]
     Unavailable(String),
     /// The command is larger than [`COMMAND_BYTES_MAX`](crate::COMMAND_BYTES_MAX). Nothing was written.
-    #[error("the Raft log entry has {bytes} bytes, more than the limit of {} bytes for one write to the metadata \
-        store", crate::COMMAND_BYTES_MAX)]
+    #[error(
+        "the Raft log entry has {bytes} bytes, more than the limit of {} bytes for one write to the metadata \
+        store",
+        crate::COMMAND_BYTES_MAX
+    )]
     TooLarge {
         /// Its size.
         bytes: usize,

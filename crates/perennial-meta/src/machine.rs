@@ -227,8 +227,12 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(
         &mut self,
     ) -> Result<openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>, io::Error> {
-        let written = self.written.take().ok_or_else(|| io::Error::other("internal error: this Raft snapshot was \
-            already built"))??;
+        let written = self.written.take().ok_or_else(|| {
+            io::Error::other(
+                "internal error: this Raft snapshot was \
+            already built",
+            )
+        })??;
         let snapshots = self.snapshots.clone();
         let finished = ground::spawn_blocking(move || snapshots.finish(&written)).await;
         let file = finished.map_err(io::Error::other)??;

@@ -139,8 +139,10 @@ impl Marker {
             [VERSION, body @ ..] => postcard::from_bytes(body).map_err(|error| error.to_string()),
             [2, body @ ..] => postcard::from_bytes::<MarkerV2>(body).map(Self::from).map_err(|error| error.to_string()),
             [1, body @ ..] => postcard::from_bytes::<MarkerV1>(body).map(Self::from).map_err(|error| error.to_string()),
-            [version, ..] => Err(format!("the data directory's marker file has version {version}, but this Perennial \
-                version reads only versions 1 to {VERSION}")),
+            [version, ..] => Err(format!(
+                "the data directory's marker file has version {version}, but this Perennial \
+                version reads only versions 1 to {VERSION}"
+            )),
             [] => Err("the data directory's marker file is too short".to_owned()),
         }
     }

@@ -124,8 +124,13 @@ impl Peers {
 
     /// The connection to a member, made when it is first needed and when its address has changed.
     pub(crate) fn client(&self, to: JobManagerId) -> Result<RaftClient, RaftRpcError> {
-        let unknown = || RaftRpcError::NotReady(format!("this JobManager knows no Raft peer with the member number \
-            {}", to.0));
+        let unknown = || {
+            RaftRpcError::NotReady(format!(
+                "this JobManager knows no Raft peer with the member number \
+            {}",
+                to.0
+            ))
+        };
         let address = self.identity.address(to).ok_or_else(unknown)?;
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = clients.get(&to.0)
@@ -340,7 +345,8 @@ fn file_chunks(file: std::fs::File) -> impl Stream<Item = Bytes> + Send + 'stati
 fn silent() -> RPCError<TypeConfig> {
     rpc_error(RaftRpcError::NotReady(
         "the leader cannot reach a majority of the JobManagers, and has paused its heartbeats so that the others can \
-         elect a new leader".to_owned(),
+         elect a new leader"
+            .to_owned(),
     ))
 }
 

@@ -171,8 +171,11 @@ pub fn restore_snapshot<'a>(path: &'a Path, config: &'a MetaConfig) -> BoxFuture
         }
         let Some(this) = config.founder() else {
             let peers = peer_list(&config.peers);
-            return Err(OpenError::Refused(format!("{} is not one of the JobManagers in `jobmanager.raft.peers` \
-                ({peers})", config.name)));
+            return Err(OpenError::Refused(format!(
+                "{} is not one of the JobManagers in `jobmanager.raft.peers` \
+                ({peers})",
+                config.name
+            )));
         };
         let source = SnapshotFile::open(path.to_owned()).map_err(damaged(path))?;
         let snapshot = summary(path, &source)?;

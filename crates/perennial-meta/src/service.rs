@@ -136,8 +136,11 @@ impl Service {
                 self.identity.check(&from)?;
                 // Only one who belongs to this cluster and says so is believed.
                 if from.cluster.is_none() || from.cluster != self.marker.cluster() {
-                    return Err(RaftRpcError::Refused("the cluster ids of the calling and the receiving JobManager \
-                        differ".to_owned()));
+                    return Err(RaftRpcError::Refused(
+                        "the cluster ids of the calling and the receiving JobManager \
+                        differ"
+                            .to_owned(),
+                    ));
                 }
                 let reason: String = wire::decode(&payload)?;
                 self.identity.farewell(&reason);

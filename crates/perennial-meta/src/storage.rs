@@ -163,8 +163,10 @@ fn open_marker(dir: &Path, config: &MetaConfig, place: Option<&Place>) -> Result
             (None, Some(founder)) => (None, founder.id, group_hash(&config.peers)),
             (None, None) => {
                 let (name, peers) = (&config.name, peer_list(&config.peers));
-                return Err(OpenError::Refused(format!("{name} is not one of the JobManagers in \
-                    `jobmanager.raft.peers` ({peers})")));
+                return Err(OpenError::Refused(format!(
+                    "{name} is not one of the JobManagers in \
+                    `jobmanager.raft.peers` ({peers})"
+                )));
             }
         };
         let marker = Marker {

@@ -22,8 +22,10 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RaftRpcErro
             Ok((_, rest)) => Err(malformed(format!("has {} unexpected trailing bytes", rest.len()))),
             Err(error) => Err(malformed(format!("is not readable: {error}"))),
         },
-        [version, ..] => Err(malformed(format!("has version {version}, but this Perennial version supports only \
-            version {VERSION}"))),
+        [version, ..] => Err(malformed(format!(
+            "has version {version}, but this Perennial version supports only \
+            version {VERSION}"
+        ))),
         [] => Err(malformed("is empty".to_owned())),
     }
 }

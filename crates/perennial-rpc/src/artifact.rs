@@ -60,8 +60,10 @@ pub trait ArtifactGateway: Send + Sync + 'static {
     ///
     /// By default every piece is refused, for implementations that only have `put`.
     async fn put_piece(&self, _artifact: PutArtifact, _at: u64, _piece: Bytes) -> Result<u64, PutArtifactError> {
-        Err(Unavailable::Denied { reason:
-            "this server does not support uploading a job's executable in chunks".to_owned() }.into())
+        Err(Unavailable::Denied {
+            reason: "this server does not support uploading a job's executable in chunks".to_owned(),
+        }
+        .into())
     }
 
     /// Reads an artifact. The reader checks the digest.

@@ -50,7 +50,8 @@ pub trait GroupGateway: Send + Sync + 'static {
     /// Refused by default, and by JobManagers of older versions.
     async fn lease_files(&self, _lease: RequestId, _step: LeaseStep) -> Result<(), GroupError> {
         Err(GroupError::Refused(
-            "this server does not support protecting checkpoint files from cleanup during a backup".to_owned()))
+            "this server does not support protecting checkpoint files from cleanup during a backup".to_owned(),
+        ))
     }
 }
 

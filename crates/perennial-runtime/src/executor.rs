@@ -96,8 +96,10 @@ pub enum ExecutorError {
         tasks", .0.as_secs())]
     Orphaned(Duration),
     /// Its socket is gone, with the TaskManager's directory.
-    #[error("the control socket {path} was removed, so no TaskManager can connect; the job's process cancelled its \
-        tasks")]
+    #[error(
+        "the control socket {path} was removed, so no TaskManager can connect; the job's process cancelled its \
+        tasks"
+    )]
     Unreachable {
         /// Path of the control socket.
         path: String,

@@ -53,8 +53,11 @@ pub(crate) fn records<'a, T: Record>(
 }
 
 fn polled_as_source() -> TaskError {
-    TaskError::WrongJob { reason: "internal error: a task that reads from upstream tasks was polled as a \
-        source".to_owned() }
+    TaskError::WrongJob {
+        reason: "internal error: a task that reads from upstream tasks was polled as a \
+        source"
+            .to_owned(),
+    }
 }
 
 impl<T: Record> Head for InputHead<T> {

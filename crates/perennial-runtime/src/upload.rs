@@ -234,8 +234,11 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
     writer.durable.into_iter().try_for_each(|work| work())?;
     if writer.overtakes_watermark {
         std::thread::sleep(UNREAD_PAUSE);
-        return Err(Declined::BaseGone("the restored timers are still being read, so the task cannot take a checkpoint \
-            yet".to_owned()));
+        return Err(Declined::BaseGone(
+            "the restored timers are still being read, so the task cannot take a checkpoint \
+            yet"
+            .to_owned(),
+        ));
     }
     let (mut operators, mut keyed) = (Vec::new(), Vec::new());
     for (operator, part) in writer.parts {

@@ -164,8 +164,12 @@ impl Wiring {
         for (index, edge) in self.graph.edges.iter().enumerate().filter(|(_, edge)| edge.source == vertex) {
             let (Some(source), Some(target)) = (self.graph.vertices.get(vertex), self.graph.vertices.get(edge.target))
             else {
-                return Err(TaskError::WrongJob { reason: format!("internal error: edge {index} of the job graph has no \
-                    target") });
+                return Err(TaskError::WrongJob {
+                    reason: format!(
+                        "internal error: edge {index} of the job graph has no \
+                    target"
+                    ),
+                });
             };
             let mut channels = Vec::new();
             let consumers = edge.ship.targets(attempt.subtask, source.parallelism, target.parallelism);
@@ -175,8 +179,11 @@ impl Wiring {
             let gate_channels = producers as usize * in_edges.len();
             for consumer in consumers {
                 let place = placement.of(edge.target, consumer).ok_or_else(|| TaskError::WrongJob {
-                    reason: format!("internal error: subtask {consumer} of `{}` is not assigned to a \
-                        slot", target.name),
+                    reason: format!(
+                        "internal error: subtask {consumer} of `{}` is not assigned to a \
+                        slot",
+                        target.name
+                    ),
                 })?;
                 channels.push(if place.executor == placement.here {
                     self.local_channel(index, edge.target, attempt.subtask, place.attempt, room)
@@ -208,8 +215,12 @@ impl Wiring {
 
     fn remote_channel(&self, key: &ChannelKey, peer: Option<&Peer>, room: &Arc<Room>) -> Result<OutChannel, TaskError> {
         let (Some(network), Some(peer)) = (&self.network, peer) else {
-            return Err(TaskError::WrongJob { reason: format!("internal error: the consumer of channel {key:?} is not \
-                deployed") });
+            return Err(TaskError::WrongJob {
+                reason: format!(
+                    "internal error: the consumer of channel {key:?} is not \
+                deployed"
+                ),
+            });
         };
         let channel = network.open(peer, key, Arc::clone(room));
         channel

@@ -31,7 +31,8 @@ fn meaning(error: &Error) -> Option<String> {
     Some(match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "the peer's certificate is signed by a different CA than ours; all processes and clients \
-             need the same ca.crt".to_owned()
+             need the same ca.crt"
+                .to_owned()
         }
         Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
             format!("the peer's certificate has expired; {renew}")
@@ -41,17 +42,22 @@ fn meaning(error: &Error) -> Option<String> {
              renew --hosts NAME,…"
         ),
         Error::NoCertificatesPresented => {
-            "the peer presented no certificate; processes of the cluster need one, see security.ssl.internal.enabled".to_owned()
+            "the peer presented no certificate; processes of the cluster need one, see security.ssl.internal.enabled"
+                .to_owned()
         }
         Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
             "the peer refused our certificate, which is signed by a different CA than the peer's; all processes need \
-             the same ca.crt".to_owned()
+             the same ca.crt"
+                .to_owned()
         }
-        Error::AlertReceived(Alert::CertificateExpired) => format!("the peer refused our certificate, which has \
-            expired; {renew}"),
+        Error::AlertReceived(Alert::CertificateExpired) => format!(
+            "the peer refused our certificate, which has \
+            expired; {renew}"
+        ),
         Error::AlertReceived(Alert::CertificateRequired) => {
             "the peer accepts only processes of the cluster, which present a certificate signed by its \
-             CA (security.ssl.dir)".to_owned()
+             CA (security.ssl.dir)"
+                .to_owned()
         }
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "the peer does not speak TLS; for a REST port without TLS use http://HOST:PORT, and give all processes of \

@@ -36,8 +36,10 @@ impl TypeError {
             Self::Arguments { name: "-", types, .. } if types.iter().all(crate::coercion::has_date) => {
                 Some("use `TIMESTAMPDIFF(unit, from, to)`".into())
             }
-            Self::Arguments { syntax, .. } => Some(format!("write `{syntax}`, and use `CAST` if an argument has the \
-                wrong type")),
+            Self::Arguments { syntax, .. } => Some(format!(
+                "write `{syntax}`, and use `CAST` if an argument has the \
+                wrong type"
+            )),
             Self::Cast(from, to) | Self::Assign(from, to) if from.is_numeric() && to.is_timestamp() => {
                 Some("use `TO_TIMESTAMP_LTZ(milliseconds, 3)` or `TO_TIMESTAMP(FROM_UNIXTIME(seconds))`".into())
             }

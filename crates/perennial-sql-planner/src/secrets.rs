@@ -209,8 +209,13 @@ pub fn insert(script: &str, values: &[String]) -> Result<String, SqlError> {
         secret
     });
     missing.map_or(Ok(script), |number| {
-        let error = SqlError::new(Span::default(), format!("there is no value for the script's secret placeholder \
-            {PLACEHOLDER}{number}}}"));
+        let error = SqlError::new(
+            Span::default(),
+            format!(
+                "there is no value for the script's secret placeholder \
+            {PLACEHOLDER}{number}}}"
+            ),
+        );
         Err(error.hint("set the option pipeline.sql.secrets to a JSON array of the secret values"))
     })
 }

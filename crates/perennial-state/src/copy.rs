@@ -65,8 +65,12 @@ pub fn copy_files(
     std::thread::scope(|scope| {
         let copying: Vec<_> = (0..threads).map(|_| scope.spawn(copy)).collect();
         let results = copying.into_iter().map(|thread| {
-            thread.join().unwrap_or_else(|_| Err(io::Error::other("internal error: a thread that copied checkpoint \
-                files has panicked")))
+            thread.join().unwrap_or_else(|_| {
+                Err(io::Error::other(
+                    "internal error: a thread that copied checkpoint \
+                files has panicked",
+                ))
+            })
         });
         // The cause has the others give up.
         let errors = results.filter_map(Result::err);

@@ -182,8 +182,10 @@ pub enum StateFileError {
         problem: String,
     },
     /// Checksums are right, but the entries are not of the types they are read as.
-    #[error("the state entries at byte {offset} of {path} cannot be deserialized with key type `{key_type}` and value \
-        type `{value_type}`")]
+    #[error(
+        "the state entries at byte {offset} of {path} cannot be deserialized with key type `{key_type}` and value \
+        type `{value_type}`"
+    )]
     Entry {
         /// The file.
         path: String,

@@ -70,8 +70,13 @@ impl Held {
             Self::InMemory(bytes) => Ok(bytes),
             Self::Spooled { spool, at, len, crc } => spool.read(at, len, crc).map_err(|error| {
                 let directory = spool.directory.path().display();
-                io::Error::new(error.kind(), format!("a temporary file of a state snapshot cannot be read back from \
-                    {directory}: {error}"))
+                io::Error::new(
+                    error.kind(),
+                    format!(
+                        "a temporary file of a state snapshot cannot be read back from \
+                    {directory}: {error}"
+                    ),
+                )
             }),
         }
     }

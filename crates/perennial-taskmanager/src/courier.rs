@@ -443,8 +443,11 @@ impl Courier {
             _ if may_come_later && (was_offered || self.trusts(job, path, file)) => Ok(Way::Here),
             _ if may_come_later && !shared.contains(&file.name) => Ok(Way::Relayed),
             (None, Some(digest)) => Ok(Way::Fetched(Blob { digest, bytes: file.bytes })),
-            (None, None) => Err(format!("the checkpoint's metadata has no digest for the state file {}, so the file \
-                cannot be downloaded", file.name)),
+            (None, None) => Err(format!(
+                "the checkpoint's metadata has no digest for the state file {}, so the file \
+                cannot be downloaded",
+                file.name
+            )),
         }
     }
 
@@ -642,10 +645,10 @@ impl Parcel {
     fn declined(&self, error: &io::Error) -> Declined {
         let (path, checkpoint) = (self.path.display(), self.checkpoint);
         match error.kind() {
-            io::ErrorKind::NotFound => {
-                Declined::BaseGone(format!("the checkpoint file {path} was deleted externally; the next checkpoint is \
-                    a full one"))
-            }
+            io::ErrorKind::NotFound => Declined::BaseGone(format!(
+                "the checkpoint file {path} was deleted externally; the next checkpoint is \
+                    a full one"
+            )),
             _ => Declined::Failed(format!("checkpoint {checkpoint} is incomplete: {path}: {error}")),
         }
     }

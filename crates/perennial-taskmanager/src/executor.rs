@@ -309,8 +309,13 @@ impl<S: Sink> Supervisor<S> {
             structural_hash: start.structural_hash,
             config,
         };
-        let cause = |error: io::Error| format!("the job's process for the executable `{}` was not started: \
-            {error}", start.artifact_name);
+        let cause = |error: io::Error| {
+            format!(
+                "the job's process for the executable `{}` was not started: \
+            {error}",
+                start.artifact_name
+            )
+        };
         let failed = |error| StartEnd::Unfit(cause(error));
         self.files.prepare(&spec).map_err(failed)?;
         let mut environment = process::environment(&spec.config);

@@ -71,8 +71,10 @@ fn examine(directories: &[PathBuf]) -> Result<(), String> {
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         if free < FREE_BYTES_MIN {
             let (free, wanted) = (ByteSize(free), ByteSize(FREE_BYTES_MIN));
-            return Err(unusable(&format_args!("the disk has {free} free, and job processes need at least {wanted} to \
-                start")));
+            return Err(unusable(&format_args!(
+                "the disk has {free} free, and job processes need at least {wanted} to \
+                start"
+            )));
         }
     }
     Ok(())

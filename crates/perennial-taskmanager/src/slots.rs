@@ -17,8 +17,10 @@ pub(crate) enum SlotError {
         count: usize,
     },
     /// Another job's tasks run there.
-    #[error("slot {slot} is held by job {holder} (allocation id {allocation}), and {active} tasks still run in the \
-        slot")]
+    #[error(
+        "slot {slot} is held by job {holder} (allocation id {allocation}), and {active} tasks still run in the \
+        slot"
+    )]
     Held {
         /// The slot named.
         slot: SlotIndex,

@@ -169,9 +169,9 @@ mod hex {
             u8::try_from(char::from(*high).to_digit(16)? << 4 | char::from(*low).to_digit(16)?).ok()
         };
         let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
-        bytes.map(Some).ok_or_else(|| D::Error::custom(
-            "the content of a state file embedded in the checkpoint metadata is not valid hexadecimal"
-        ))
+        bytes.map(Some).ok_or_else(|| {
+            D::Error::custom("the content of a state file embedded in the checkpoint metadata is not valid hexadecimal")
+        })
     }
 }
 
@@ -263,9 +263,9 @@ impl fmt::Display for Declined {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Failed(reason) | Self::BaseGone(reason) => f.write_str(reason),
-            Self::Leaderless => f.write_str(
-                "no leader was reachable among the JobManagers while the task waited for barriers"
-            ),
+            Self::Leaderless => {
+                f.write_str("no leader was reachable among the JobManagers while the task waited for barriers")
+            }
         }
     }
 }

@@ -42,8 +42,9 @@ impl TryFrom<u32> for MaxParallelism {
     type Error = String;
 
     fn try_from(count: u32) -> Result<Self, String> {
-        Self::new(count).ok_or_else(|| format!(
-            "max parallelism {count} is outside the allowed range of 1 to {}", Self::UPPER_BOUND))
+        Self::new(count).ok_or_else(|| {
+            format!("max parallelism {count} is outside the allowed range of 1 to {}", Self::UPPER_BOUND)
+        })
     }
 }
 

@@ -52,7 +52,8 @@ async fn check(State(tokens): State<Arc<Tokens>>, mut request: Request, next: Ne
             StatusCode::FORBIDDEN,
             format!(
                 "the token {} has the role {}; {method} {path}{remark} needs the role {needed}",
-                entry.name, entry.role),
+                entry.name, entry.role
+            ),
         ),
         Some(None) => (
             StatusCode::UNAUTHORIZED,

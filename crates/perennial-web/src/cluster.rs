@@ -109,7 +109,8 @@ pub(crate) async fn ready(State(web): Shared) -> Result<&'static str, Refusal> {
         (Some(_), _) => Ok("ok"),
         // Kubernetes updates the next member when this one is ready, and that one may be missing because it has to be updated.
         (None, None) => Ok("the cluster is not bootstrapped yet"),
-        (None, Some(_)) => Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE,
-            "no leader is known among the JobManagers".to_owned())),
+        (None, Some(_)) => {
+            Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "no leader is known among the JobManagers".to_owned()))
+        }
     }
 }

@@ -130,8 +130,9 @@ pub(crate) async fn upload(
             Err(AddUploadError::Unavailable(error)) => return Err(error.into()),
         }
     }
-    Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE,
-        "the job's executable was removed from the cluster while it was uploaded; try again"
+    Err(Refusal::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "the job's executable was removed from the cluster while it was uploaded; try again",
     ))
 }
 

@@ -160,9 +160,8 @@ pub(crate) async fn cancel(
     let job = job_id(&id)?;
     let mode = parameters.get("mode").filter(|mode| !mode.eq_ignore_ascii_case("cancel"));
     if mode.is_some_and(|mode| mode.eq_ignore_ascii_case("stop")) {
-        let text = format!(
-            "mode=stop is not supported: jobs are stopped by POST /jobs/{job}/stop, which takes a savepoint"
-        );
+        let text =
+            format!("mode=stop is not supported: jobs are stopped by POST /jobs/{job}/stop, which takes a savepoint");
         return Err(Refusal::new(StatusCode::PERMANENT_REDIRECT, text));
     }
     if let Some(mode) = mode {

@@ -236,10 +236,12 @@ pub static OPERATIONS: &[Operation] = &[
     read("/taskmanagers/{taskmanagerid}/logs/{file}", || get(logs::named)).of(Of::Flink),
     refused("GET", "/taskmanagers/{taskmanagerid}/profiler", JVM).of(Of::Flink),
     refused("POST", "/taskmanagers/{taskmanagerid}/profiler", JVM).of(Of::Flink),
-    refused("POST", "/jobs/{jobid}/coordinators/{operatorid}",
-        "requests to operator coordinators are not supported: there are no operator coordinators written in Java"
+    refused(
+        "POST",
+        "/jobs/{jobid}/coordinators/{operatorid}",
+        "requests to operator coordinators are not supported: there are no operator coordinators written in Java",
     )
-        .of(Of::Flink),
+    .of(Of::Flink),
     // What Flink has no operation for.
     read("/openapi.json", || get(openapi::serve))
         .of(Of::Ours("the description of this REST API as an OpenAPI document")),
@@ -293,10 +295,12 @@ pub static OPERATIONS: &[Operation] = &[
         "statement auto-completion is available only in the `perennial sql` shell",
     )
     .of(Of::Gateway),
-    refused("POST", "/sessions/{session}/scripts",
-        "this endpoint is not supported; to run a SQL script as a job, use `perennial deploy`"
+    refused(
+        "POST",
+        "/sessions/{session}/scripts",
+        "this endpoint is not supported; to run a SQL script as a job, use `perennial deploy`",
     )
-        .of(Of::Gateway),
+    .of(Of::Gateway),
 ];
 
 /// The routes of the chosen operations.

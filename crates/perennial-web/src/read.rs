@@ -52,9 +52,9 @@ fn wanted(parameters: &BTreeMap<String, String>) -> Result<Wanted, Refusal> {
         None => Ok(Wanted::Newest),
         Some("true" | "") => Ok(Wanted::Applied),
         Some("false") => Ok(Wanted::UpToDate),
-        Some(other) => Err(Refusal::bad_request(format!(
-            "the query parameter stale `{other}` is invalid: expected true or false"
-        ))),
+        Some(other) => {
+            Err(Refusal::bad_request(format!("the query parameter stale `{other}` is invalid: expected true or false")))
+        }
     }
 }
 

@@ -383,8 +383,10 @@ impl StreamExecutionEnvironment {
             }
         }
         if let Some(other) = other_type {
-            let problem = format!("side output `{tag}` is read as {record_type} and as {other}, but can have only one \
-                type");
+            let problem = format!(
+                "side output `{tag}` is read as {record_type} and as {other}, but can have only one \
+                type"
+            );
             builder.errors.push(JobError::operator(
                 &name,
                 problem,

@@ -23,8 +23,12 @@ impl File {
         let mut replaced = BTreeMap::new();
         for (name, service) in &mut self.services {
             let isolated = service.check(&hosts).and_then(|()| service.isolate(&mut replaced));
-            isolated.with_context(|| format!("cannot start a copy of the service {name} in isolation from the \
-                original Compose project"))?;
+            isolated.with_context(|| {
+                format!(
+                    "cannot start a copy of the service {name} in isolation from the \
+                original Compose project"
+                )
+            })?;
         }
         self.volumes.extend(replaced.into_values().map(|volume| (volume, json!({}))));
         Ok(self)
@@ -95,8 +99,11 @@ impl Service {
             !words(self.get("volumes_from")).contains(&"container"),
             "`volumes_from` names a container, whose volumes a test copy of the project would share"
         );
-        ensure!(words(self.get("devices")).is_empty(), "the host devices in its setting `devices` are shared with \
-            other projects");
+        ensure!(
+            words(self.get("devices")).is_empty(),
+            "the host devices in its setting `devices` are shared with \
+            other projects"
+        );
         let restores = ["restore-from", "RESTORE_FROM"].iter().any(|key| self.settings().contains(key));
         ensure!(
             !restores,
@@ -139,8 +146,11 @@ impl Service {
         for mount in &mut self.volumes {
             let Some(Bind { source, target, is_read_only }) = bind(mount) else { continue };
             let found = Path::new(source).metadata().ok();
-            ensure!(found.as_ref().is_none_or(|it| it.is_dir() || it.is_file()), "the mount source {source} is a \
-                socket or a device, which cannot be copied");
+            ensure!(
+                found.as_ref().is_none_or(|it| it.is_dir() || it.is_file()),
+                "the mount source {source} is a \
+                socket or a device, which cannot be copied"
+            );
             *mount = if found.is_some_and(|it| is_read_only || it.is_file() || is_installation(target)) {
                 json!({"type": "bind", "source": source, "target": target, "read_only": true})
             } else {

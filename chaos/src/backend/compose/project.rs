@@ -73,8 +73,11 @@ impl Project {
 
     /// The JobManager that reaches this point for the n-th time aborts.
     pub(super) fn arm(&self, point: &str, nth: u64) -> Result<()> {
-        ensure!(!point.contains('/'), "`{point}` is not a crash point (a named place in the code where a JobManager \
-            can be made to crash)");
+        ensure!(
+            !point.contains('/'),
+            "`{point}` is not a crash point (a named place in the code where a JobManager \
+            can be made to crash)"
+        );
         let draft = self.directory.join("crash-point.draft");
         fs::write(&draft, nth.to_string())?;
         fs::set_permissions(&draft, Permissions::from_mode(0o644))?;
@@ -94,8 +97,11 @@ impl Project {
         let service = old.label("service");
         let (shared, own): (Vec<_>, Vec<_>) =
             old.volumes().partition(|name| others.iter().flat_map(Container::volumes).any(|it| it == *name));
-        ensure!(shared.is_empty() || !own.is_empty(), "cannot wipe {service}: other containers use all its volumes, \
-            so none can be deleted");
+        ensure!(
+            shared.is_empty() || !own.is_empty(),
+            "cannot wipe {service}: other containers use all its volumes, \
+            so none can be deleted"
+        );
         own.into_iter().try_for_each(|volume| docker(["volume", "rm", volume]).map(drop))?;
         output(self.compose()?.args(["up", "--no-start", "--no-deps", service]))?;
         let new = self.containers()?.into_iter().find(|it| it.label("service") == service);

@@ -45,8 +45,12 @@ fn fill(home: &Path) -> Result<File> {
     let file = tempfile::tempfile_in(home)?;
     // ext4 keeps the blocks that it has allocated before it ran out.
     let result = fallocate(&file, FallocateFlags::empty(), 0, super::DISK_MB << 20);
-    ensure!(result == Err(Errno::NOSPC), "cannot fill the disk at {}: expected the error \"no space left\", but the \
-        allocation returned {result:?}", home.display());
+    ensure!(
+        result == Err(Errno::NOSPC),
+        "cannot fill the disk at {}: expected the error \"no space left\", but the \
+        allocation returned {result:?}",
+        home.display()
+    );
     Ok(file)
 }
 

@@ -131,7 +131,8 @@ impl Sink<(u64, u64, u64)> for Check {
         reported.update(|progress| {
             progress.advance(batch.len() as u64);
             for (key, step, count) in batch.drain(..) {
-                let last = keys.get_mut(key as usize).ok_or_else(|| format!("internal error: there is no key {key}"))?;
+                let last =
+                    keys.get_mut(key as usize).ok_or_else(|| format!("internal error: there is no key {key}"))?;
                 check(last, step, count, progress);
             }
             Ok(())

@@ -100,8 +100,10 @@ fn jobs_without_state(file: &Path) -> Result<String, Failure> {
     let jobs = running_jobs(&inventory.with_context(|| format!("could not read {}", file.display()))?);
     let line = |JobSummary { id, name, checkpoint, .. }| {
         let location = checkpoint.filter(|location| Home::of(location) == Home::Cluster)?;
-        Some(format!("\njob {id} ({name}) needs the files of {location}, which the snapshot does not include, or a \
-            savepoint downloaded with perennial savepoint get"))
+        Some(format!(
+            "\njob {id} ({name}) needs the files of {location}, which the snapshot does not include, or a \
+            savepoint downloaded with perennial savepoint get"
+        ))
     };
     Ok(jobs.into_iter().filter_map(line).collect())
 }

@@ -68,12 +68,16 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
     let jobmanager = started.map_err(|error| {
         let hint = match &error {
             StartError::Bind { .. } => "choose another port with -D jobmanager.rpc.port=N; 0 picks a free port",
-            StartError::Config(_) => "jobmanager.raft.peers must list all JobManagers as name=host:port, and \
-                jobmanager.resource-id must be one of these names",
+            StartError::Config(_) => {
+                "jobmanager.raft.peers must list all JobManagers as name=host:port, and \
+                jobmanager.resource-id must be one of these names"
+            }
             StartError::Provisioning(_) => "perennial config show --origin shows where each option is set",
-            StartError::Owner(_) => "check that the volume of jobmanager.data-dir is mounted. Each JobManager needs a \
+            StartError::Owner(_) => {
+                "check that the volume of jobmanager.data-dir is mounted. Each JobManager needs a \
                 jobmanager.blobs.dir of its own; if the files in jobmanager.blobs.dir are not needed, empty that \
-                directory",
+                directory"
+            }
             StartError::Meta(_) | StartError::Files { .. } => {
                 "the data directory is set by jobmanager.data-dir (or process.working-dir); nothing in it was changed"
             }

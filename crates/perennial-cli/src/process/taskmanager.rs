@@ -26,9 +26,10 @@ pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
     let mut signals = StopSignals::listen()?;
     let service = Service::of_this_process()?;
     let taskmanager = TaskManager::start(config).await.map_err(|error| {
-        Failure::new(Exit::Failed, error)
-            .hint("a TaskManager's working directory is a subdirectory of process.working-dir, named after its \
-                taskmanager.resource-id")
+        Failure::new(Exit::Failed, error).hint(
+            "a TaskManager's working directory is a subdirectory of process.working-dir, named after its \
+                taskmanager.resource-id",
+        )
     })?;
     let (tasks, metrics) = (TaskGroup::new(), taskmanager.metrics());
     reporter::start(config, &tasks, move || {

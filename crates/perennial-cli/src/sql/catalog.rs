@@ -65,7 +65,12 @@ pub(super) async fn report(
     };
     let warnings = plan.differences.iter().map(|difference| format!("warning: {difference}"));
     let dropped = plan.operators.iter().filter(|operator| operator.state == StateFit::Dropped);
-    let warnings = warnings.chain(dropped.map(|operator| format!("warning: the state of the operator `{}` is \
-        dropped", operator.uid)));
+    let warnings = warnings.chain(dropped.map(|operator| {
+        format!(
+            "warning: the state of the operator `{}` is \
+        dropped",
+            operator.uid
+        )
+    }));
     Ok(Some([format!("{subject} is {state}")].into_iter().chain(warnings).collect()))
 }

@@ -141,8 +141,12 @@ impl Runner {
             child.wait_with_output().await
         };
         let ended = timeout(self.plan_timeout, exchange).await;
-        let ended = ended.map_err(|_| refused("the statement was not planned within jobmanager.plan-timeout; raise \
-            that option"))?;
+        let ended = ended.map_err(|_| {
+            refused(
+                "the statement was not planned within jobmanager.plan-timeout; raise \
+            that option",
+            )
+        })?;
         let ended = ended.map_err(|error| refused(format!("cannot run the SQL planner process: {error}")))?;
         let planned: Result<Planned, String> = serde_json::from_slice(&ended.stdout)
             .map_err(|_| refused(format!("the SQL planner process has failed ({})", ended.status)))?;

@@ -26,8 +26,10 @@ struct Prompt {
 }
 
 pub(super) async fn run(runner: &mut Runner<'_>) -> Result<Exit, Failure> {
-    eprintln!("Statements end with a semicolon. `HELP;` lists the statements, Tab completes, Ctrl-C stops a query, \
-        Ctrl-D quits.");
+    eprintln!(
+        "Statements end with a semicolon. `HELP;` lists the statements, Tab completes, Ctrl-C stops a query, \
+        Ctrl-D quits."
+    );
     let mut prompt = Prompt::new().context("cannot use the terminal")?;
     loop {
         prompt.editor.set_helper(Some(Completion { tables: runner.session.tables(), earlier: String::new() }));

@@ -79,8 +79,10 @@ pub(super) async fn roll_back(client: &Client, options: Rollback) -> Result<Exit
 /// Waits for the outcome of an accepted change, and prints it.
 async fn report(client: &Client, name: String, plan: DeploymentPlan, options: &Change) -> Result<Exit, Failure> {
     if let Some(kept) = plan.kept_parallelism {
-        eprintln!("note: the job keeps the parallelism {kept} that an earlier rescale set; `perennial rescale` \
-            changes it");
+        eprintln!(
+            "note: the job keeps the parallelism {kept} that an earlier rescale set; `perennial rescale` \
+            changes it"
+        );
     }
     plan.differences.iter().for_each(|difference| eprintln!("warning: {difference}"));
     let mut answer = Answer { name, plan, outcome: None, reason: None, job: None, savepoint: None };
@@ -198,8 +200,13 @@ async fn follow(client: &Client, answer: &mut Answer, is_detached: bool) -> Resu
     loop {
         let status = find(client, &answer.name).await?;
         let revision = status.history.into_iter().find(|revision| revision.number == number);
-        let revision = revision.with_context(|| format!("revision {number} of the deployment {} is no longer in its \
-            history", answer.name))?;
+        let revision = revision.with_context(|| {
+            format!(
+                "revision {number} of the deployment {} is no longer in its \
+            history",
+                answer.name
+            )
+        })?;
         if is_detached || revision.outcome != RevisionOutcome::InProgress {
             answer.outcome = Some(revision.outcome);
             answer.reason = revision.reason;

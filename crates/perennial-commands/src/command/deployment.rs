@@ -64,8 +64,10 @@ async fn abort(client: &Client, name: &str, timeout: Duration) -> Result<(), Fai
             }
             Some(RevisionOutcome::InProgress) => tokio::time::sleep(POLL).await,
             Some(RevisionOutcome::Deployed) => {
-                let error = anyhow!("revision {number} of the deployment {name} was deployed before it could be \
-                    aborted");
+                let error = anyhow!(
+                    "revision {number} of the deployment {name} was deployed before it could be \
+                    aborted"
+                );
                 return Err(Failure::new(Exit::Failed, error).hint(roll_back));
             }
             _ => return output::line(format_args!("Aborted revision {number} of {name}.")),

@@ -83,8 +83,11 @@ pub(crate) async fn drain(client: &Client, id: String, undo: bool, config: &Conf
     match tokio::time::timeout(limit, emptied).await {
         Ok(emptied) => emptied?,
         Err(_) => {
-            let error = anyhow::anyhow!("jobs still hold slots of the TaskManager {id} \
-                after {}", format_duration(limit));
+            let error = anyhow::anyhow!(
+                "jobs still hold slots of the TaskManager {id} \
+                after {}",
+                format_duration(limit)
+            );
             return Err(Failure::new(Exit::TimedOut, error)
                 .hint("the drain continues; perennial tm list -o wide shows these jobs"));
         }

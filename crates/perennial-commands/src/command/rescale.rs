@@ -36,9 +36,10 @@ pub(crate) async fn run(options: Rescale, global: &Global, config: &Configuratio
     let job = job.find(&client).await?;
     let (request, begun) = (RequestId::random(), Instant::now());
     client.rescale_job(job, request, Parallelism::Job(parallelism)).await?;
-    let goes_on =
-        format!("the rescale continues; perennial list shows what the job waits for, and perennial cancel {job} \
-            cancels the job");
+    let goes_on = format!(
+        "the rescale continues; perennial list shows what the job waits for, and perennial cancel {job} \
+            cancels the job"
+    );
     let end = async {
         match detached {
             true => details(&client, job).await,

@@ -152,8 +152,12 @@ pub(super) async fn bring(
     let path = restore.path.clone();
     let brought = perennial_base::spawn_blocking(move || kept::bring(&places, &path)).await;
     let brought = brought.map_err(|panic| not_accepted(panic.to_string()))?;
-    let path = brought.map_err(|error| not_accepted(format!("{refused}; uploading the savepoint from this machine \
-        failed too: {error}")))?;
+    let path = brought.map_err(|error| {
+        not_accepted(format!(
+            "{refused}; uploading the savepoint from this machine \
+        failed too: {error}"
+        ))
+    })?;
     Ok(RestoreSettings { path, ..restore })
 }
 

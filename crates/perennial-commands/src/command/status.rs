@@ -193,8 +193,10 @@ pub(super) fn stale_line(StateAge { from, applied, age_ms }: &StateAge, cluster:
                 age_of(*age_ms)
             )
         }
-        None => format!("stale: read from {from} at Raft log index {applied}; that JobManager has not heard from a \
-            leader yet"),
+        None => format!(
+            "stale: read from {from} at Raft log index {applied}; that JobManager has not heard from a \
+            leader yet"
+        ),
     }
 }
 

@@ -105,8 +105,10 @@ fn explanation(answers: &[Answer]) -> Option<Failure> {
         [one] => format!("start {one}, or name its endpoint with --endpoints"),
         many => format!("start one of {}, or name its endpoint with --endpoints", many.join(", ")),
     };
-    let hint = format!("{start}; to read possibly outdated data without a leader: perennial list --stale, perennial \
-        status --stale");
+    let hint = format!(
+        "{start}; to read possibly outdated data without a leader: perennial list --stale, perennial \
+        status --stale"
+    );
     Some(Failure::new(Exit::Unavailable, anyhow::anyhow!(text)).hint(hint))
 }
 

@@ -196,8 +196,13 @@ async fn caught_up(stage: &Stage<'_>, name: &str) -> Result<(), Failure> {
             tokio::time::sleep(POLL).await;
         }
     };
-    let late = || anyhow::anyhow!("{name} was restarted and did not catch up with the leader \
-        within {} s", LIMIT.as_secs());
+    let late = || {
+        anyhow::anyhow!(
+            "{name} was restarted and did not catch up with the leader \
+        within {} s",
+            LIMIT.as_secs()
+        )
+    };
     Ok(tokio::time::timeout(LIMIT, caught_up).await.map_err(|_| late())?)
 }
 

@@ -62,8 +62,11 @@ pub(super) async fn tell(stage: &mut Stage<'_>, once: bool) -> Result<Exit, Fail
 /// Runs the job, kills the leader so often, and shows what each time cost.
 pub(super) async fn repeat(stage: &mut Stage<'_>, times: u32) -> Result<Exit, Failure> {
     if stage.jobmanagers < GROUP_MIN {
-        let error = anyhow::anyhow!("with only {} JobManager(s), the cluster loses its quorum when the leader \
-            is killed", stage.jobmanagers);
+        let error = anyhow::anyhow!(
+            "with only {} JobManager(s), the cluster loses its quorum when the leader \
+            is killed",
+            stage.jobmanagers
+        );
         return Err(Failure::new(Exit::Usage, error).hint("start more JobManagers with --jobmanagers 3"));
     }
     let (job, mut live) = begin(stage, true).await?;

@@ -56,8 +56,12 @@ impl<'a> CapturedRow<'a> {
     /// Parses a value that may be null.
     pub fn get<V: FromStr<Err: Display>>(&self, column: usize) -> Result<Option<V>, UserError> {
         if column >= self.values.len() {
-            return Err(format!("there is no column {column}: the source reads {} columns, numbered from \
-                0", self.values.len()).into());
+            return Err(format!(
+                "there is no column {column}: the source reads {} columns, numbered from \
+                0",
+                self.values.len()
+            )
+            .into());
         }
         let Some(bytes) = self.bytes(column) else { return Ok(None) };
         Ok(Some(str::from_utf8(bytes)?.parse().map_err(|error| format!("column {column} is invalid: {error}"))?))

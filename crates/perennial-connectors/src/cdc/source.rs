@@ -212,8 +212,11 @@ impl<S> Running<S> {
         }
         match self.queue.try_recv() {
             Ok(Message::End(Err(error))) => Err(error),
-            _ => Err(failure(reader, "the CDC source has not resumed reading in time; the TaskManager's log has the \
-                cause")),
+            _ => Err(failure(
+                reader,
+                "the CDC source has not resumed reading in time; the TaskManager's log has the \
+                cause",
+            )),
         }
     }
 }

@@ -211,8 +211,11 @@ impl Place {
             return Err(format!("part files that begin with `{}` would be hidden from readers", names.prefix));
         }
         if names.prefix.contains(['/', '\0']) || names.suffix.contains(['/', '\0']) {
-            return Err(format!("`{}…{}` is not a valid file name: the part file prefix and suffix must not contain \
-                `/` or NUL", names.prefix, names.suffix));
+            return Err(format!(
+                "`{}…{}` is not a valid file name: the part file prefix and suffix must not contain \
+                `/` or NUL",
+                names.prefix, names.suffix
+            ));
         }
         if directory.to_str().is_none() {
             return Err(format!("the name of {} is not UTF-8", directory.display()));

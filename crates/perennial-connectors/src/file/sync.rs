@@ -84,8 +84,10 @@ impl Unsynced {
         let (parts, closed, buckets, rooted) = {
             let mut left = self.left();
             if left.lost {
-                let source = io::Error::other("an earlier fsync failed, so data written before that failure may be \
-                    lost");
+                let source = io::Error::other(
+                    "an earlier fsync failed, so data written before that failure may be \
+                    lost",
+                );
                 return Err(FileError::Io { action: "sync", path: directory.to_owned(), source });
             }
             // Until it is known to be otherwise.
@@ -131,8 +133,10 @@ impl Unsynced {
 pub(super) fn reopen(path: &Path, bytes: u64) -> io::Result<File> {
     let file = File::options().append(true).open(path)?;
     match file.metadata()?.len() {
-        length if length < bytes => Err(io::Error::other(format!("the file has only {length} of the {bytes} bytes \
-            that were written to it"))),
+        length if length < bytes => Err(io::Error::other(format!(
+            "the file has only {length} of the {bytes} bytes \
+            that were written to it"
+        ))),
         _ => Ok(file),
     }
 }

@@ -139,9 +139,12 @@ pub trait ElasticsearchSinks<T> {
 impl<T: Record> ElasticsearchSinks<T> for DataStream<T> {
     fn sink_to_elasticsearch(&self, ElasticsearchSink { emit, settings }: ElasticsearchSink<T>) -> DataStreamSink {
         let Some(clients) = settings.clients() else {
-            let (problem, remedy) =
-                ("an Elasticsearch host is missing or \
-                    invalid".to_owned(), "use the form https://HOST:PORT".to_owned());
+            let (problem, remedy) = (
+                "an Elasticsearch host is missing or \
+                    invalid"
+                    .to_owned(),
+                "use the form https://HOST:PORT".to_owned(),
+            );
             self.environment().fail(JobError::Operator { operator: NAME.to_owned(), problem, remedy });
             return self.discard();
         };

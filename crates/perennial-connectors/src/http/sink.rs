@@ -161,8 +161,12 @@ impl<T: 'static> HttpSink<T> {
         let mut headers = HeaderMap::new();
         for (name, value) in given {
             let checked = HeaderName::try_from(&name).ok().zip(HeaderValue::try_from(value).ok());
-            let (known, mut value) = checked.ok_or_else(|| format!("the header `{name}` cannot be sent: its name or \
-                value is not valid in HTTP"))?;
+            let (known, mut value) = checked.ok_or_else(|| {
+                format!(
+                    "the header `{name}` cannot be sent: its name or \
+                value is not valid in HTTP"
+                )
+            })?;
             value.set_sensitive(true);
             headers.insert(known, value);
         }

@@ -73,8 +73,13 @@ fn is_in_s3(location: &str) -> bool {
 
 fn path(location: &str) -> io::Result<&Path> {
     let path = local_path(location).ok().map(Path::new).filter(|path| path.is_absolute());
-    path.ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, "this kind of location is not supported; use an \
-        absolute path, or S3 in a job built with the Cargo feature `s3`"))
+    path.ok_or_else(|| {
+        io::Error::new(
+            io::ErrorKind::Unsupported,
+            "this kind of location is not supported; use an \
+        absolute path, or S3 in a job built with the Cargo feature `s3`",
+        )
+    })
 }
 
 struct Disk;

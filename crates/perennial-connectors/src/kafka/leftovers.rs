@@ -66,6 +66,9 @@ impl Leftovers {
 }
 
 fn warn(error: &perennial_kafka::Error) {
-    tracing::warn!("a Kafka transaction of an earlier attempt may still be open, because the sink could not abort it: \
-        {}", error_chain(error));
+    tracing::warn!(
+        "a Kafka transaction of an earlier attempt may still be open, because the sink could not abort it: \
+        {}",
+        error_chain(error)
+    );
 }

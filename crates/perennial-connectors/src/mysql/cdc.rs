@@ -91,8 +91,11 @@ impl Reader for CdcSource {
         let mut state = match state {
             Some(state) => state,
             None if self.mode == StartupMode::LatestOffset => {
-                tracing::warn!("the CDC source for {} has no stored position in the binary log and starts at the \
-                    latest offset, so all changes until now are skipped", self.describe());
+                tracing::warn!(
+                    "the CDC source for {} has no stored position in the binary log and starts at the \
+                    latest offset, so all changes until now are skipped",
+                    self.describe()
+                );
                 State::new(&catalog, Ranges::skipped(), Some(gtid::executed(&mut connection).await?))
             }
             None => State::new(&catalog, Ranges::unread(), None),

@@ -96,8 +96,10 @@ impl TableSink {
         }
         if !is_unique {
             let key = list(key.iter().map(|column| quote(&column.name)));
-            let problem = format!("{table} has no unique index on the declared primary key, so upserts would add rows \
-                instead of updating them");
+            let problem = format!(
+                "{table} has no unique index on the declared primary key, so upserts would add rows \
+                instead of updating them"
+            );
             return Err(Failure::unsuitable(problem, format!("run ALTER TABLE {table} ADD UNIQUE ({key})")));
         }
         let can_collide = !warnings.is_empty();

@@ -38,8 +38,10 @@ pub enum PostgresError {
         checkpoint: i64,
     },
     /// A job that starts from a savepoint would write rows a second time.
-    #[error("the job continued after checkpoint {checkpoint} and wrote rows, which would be duplicated by a restore \
-        from that checkpoint")]
+    #[error(
+        "the job continued after checkpoint {checkpoint} and wrote rows, which would be duplicated by a restore \
+        from that checkpoint"
+    )]
     LaterRows {
         /// The checkpoint that the job starts from.
         checkpoint: i64,

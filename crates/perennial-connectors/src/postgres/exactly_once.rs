@@ -197,7 +197,8 @@ impl<T> ExactlyOnceSink<T> {
             self.session.transaction(async |transaction: &Transaction<'_>| staging::make_tables(transaction).await);
         if let Err(PostgresError::Refused { what, .. }) = &mut made {
             "to create perennial_staged and perennial_commits, the tables that exactly-once delivery needs (create \
-             them, and GRANT SELECT, INSERT, UPDATE, DELETE on both)".clone_into(what);
+             them, and GRANT SELECT, INSERT, UPDATE, DELETE on both)"
+                .clone_into(what);
         }
         made
     }
@@ -322,8 +323,10 @@ impl<T> ExactlyOnceSink<T> {
         }
         let (server, checkpoint) = (self.session.server(), prepared.checkpoint);
         let lost = PostgresError::Lost { server, checkpoint };
-        let cause = self.start.cause_of_loss().unwrap_or("The server may be another database, or a replica that was \
-            behind");
+        let cause = self.start.cause_of_loss().unwrap_or(
+            "The server may be another database, or a replica that was \
+            behind",
+        );
         let count = match prepared.rows {
             0 => format!("{} batches", prepared.parts),
             rows => rows.to_string(),
@@ -388,8 +391,10 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
             && let Some(obstacle) = self.obstacle()?
         {
             let table = &self.settings.name;
-            tracing::warn!("{table} is written at least once, so a restart may leave stale rows; exactly-once is not \
-                possible: {obstacle}");
+            tracing::warn!(
+                "{table} is written at least once, so a restart may leave stale rows; exactly-once is not \
+                possible: {obstacle}"
+            );
             self.is_direct = true;
             if !has_staged_rows {
                 return Ok(());

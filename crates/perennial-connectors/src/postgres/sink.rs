@@ -146,8 +146,11 @@ impl<T> PostgresSink<T> {
         }
         let (name, declared) = match target {
             Target::Statement(_) if deletes.is_some() => {
-                return Err("the sink's delete option is not supported with a custom SQL statement, which must handle \
-                    deletes itself".to_owned());
+                return Err(
+                    "the sink's delete option is not supported with a custom SQL statement, which must handle \
+                    deletes itself"
+                        .to_owned(),
+                );
             }
             Target::Statement(statement) => {
                 let output = Output { statements: vec![statement], key: Vec::new() };

@@ -288,7 +288,7 @@ impl Decision<'_> {
         let needs_state = self.deployment.has_run && self.continues_state();
         if needs_state && latest_state(self.deployment, self.observed.job.as_ref()).is_none() {
             return store(self.failed(
-                "the job has no checkpoint to continue from; to start without state, use the upgrade mode stateless"
+                "the job has no checkpoint to continue from; to start without state, use the upgrade mode stateless",
             ));
         }
         Step::StoreIfFits(Box::new(self.enter(RolloutPhase::Switching)))

@@ -116,8 +116,7 @@ impl Job {
             format!("{}{at}", self.executions.describe(*attempt))
         };
         match reason {
-            Reason::Declined { attempt, reason } => format!(
-                "{} could not take its snapshot: {reason}", place(attempt)),
+            Reason::Declined { attempt, reason } => format!("{} could not take its snapshot: {reason}", place(attempt)),
             Reason::TimedOut { checkpoint, missing, after } => {
                 let waited = perennial_types::format_duration(*after);
                 let writes = |attempt: &&ExecutionAttemptId| {

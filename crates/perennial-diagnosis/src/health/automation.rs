@@ -103,10 +103,10 @@ fn without_job(deployment: &DeploymentStatus) -> Option<Reason> {
         _ => return None,
     };
     let reason = Reason::new(ReasonKind::Deployment, &format!("deployment {}", deployment.name), "has no running job");
-    Some(
-        reason.detail(detail).next_step("Fix the cause and run `perennial deploy`, which resumes the job from its \
-            latest state."),
-    )
+    Some(reason.detail(detail).next_step(
+        "Fix the cause and run `perennial deploy`, which resumes the job from its \
+            latest state.",
+    ))
 }
 
 fn setpoints(deployment: &DeploymentStatus) -> Vec<Setpoint> {

@@ -121,7 +121,8 @@ fn behind(member: &MemberSummary, own: Option<&ClusterStatus>, view: &ClusterSta
         }
         (_, Some(lag)) if lag > LAG_MAX => format!("the JobManager is {lag} Raft log entries behind"),
         (_, None) if is_known => "the JobManager has not acknowledged any Raft log entry from the \
-            current leader".to_owned(),
+            current leader"
+            .to_owned(),
         _ => return None,
     })
 }

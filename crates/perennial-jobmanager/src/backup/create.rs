@@ -149,8 +149,11 @@ impl Existing {
                     existing.retained = Some(manifest.retained);
                 }
                 Err(BackupError::Damaged { path, .. }) => {
-                    warn!(path, "a backup manifest is damaged; unused files stay in the backup directory until the \
-                        damaged backup is pruned");
+                    warn!(
+                        path,
+                        "a backup manifest is damaged; unused files stay in the backup directory until the \
+                        damaged backup is pruned"
+                    );
                     existing.has_damaged_manifest = true;
                 }
                 Err(error) => return Err(error),

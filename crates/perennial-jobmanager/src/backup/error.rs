@@ -111,8 +111,12 @@ impl OnDamage {
     ) -> Result<Option<T>, BackupError> {
         match result {
             Err(BackupError::Download { what, source }) if self == Self::Skip => {
-                warn!(what, error = error_chain(&source), "a file is left out of the backup, because it cannot be \
-                    read from the cluster");
+                warn!(
+                    what,
+                    error = error_chain(&source),
+                    "a file is left out of the backup, because it cannot be \
+                    read from the cluster"
+                );
                 missing.insert(what);
                 Ok(None)
             }

@@ -128,8 +128,11 @@ fn read(dir: &Path) -> io::Result<Option<Owner>> {
         bytes => serde_json::from_slice(&bytes?)?,
     };
     if marker.version != VERSION {
-        return Err(io::Error::other(format!("the directory's owner file has format version {}, but this Perennial \
-            version reads only version {VERSION}", marker.version)));
+        return Err(io::Error::other(format!(
+            "the directory's owner file has format version {}, but this Perennial \
+            version reads only version {VERSION}",
+            marker.version
+        )));
     }
     Ok(Some(marker))
 }

@@ -213,8 +213,13 @@ impl BlobStore {
         }
         let failed = |error: io::Error| {
             let dir = self.files.dir.display();
-            Unavailable::Store { reason: format!("{}: a checkpoint file cannot be written to {dir}: \
-                {error}", self.name) }
+            Unavailable::Store {
+                reason: format!(
+                    "{}: a checkpoint file cannot be written to {dir}: \
+                {error}",
+                    self.name
+                ),
+            }
         };
         self.check_room(file.bytes)?;
         let (mut draft, mut hash, mut length) = (self.files.begin().map_err(failed)?, Hasher::default(), 0);

@@ -111,8 +111,14 @@ impl Local {
             Query::Inspect(query::Inspect(Node::JobManager(who), inquiry)) => {
                 Answer::Inspect(self.inspect(&who, inquiry).await?)
             }
-            query => return Err(Unavailable::NoLeader { reason: format!("only the leader answers the query \
-                `{query:?}`") }),
+            query => {
+                return Err(Unavailable::NoLeader {
+                    reason: format!(
+                        "only the leader answers the query \
+                `{query:?}`"
+                    ),
+                });
+            }
         })
     }
 

@@ -62,8 +62,12 @@ impl Leader {
             }
             Query::Overview(query::Overview(job, vertex)) => Answer::Overview(self.overview(job, vertex).await?),
             query => {
-                return Err(Unavailable::Store { reason: format!("internal error: the leader does not handle this \
-                    query: {query:?}") });
+                return Err(Unavailable::Store {
+                    reason: format!(
+                        "internal error: the leader does not handle this \
+                    query: {query:?}"
+                    ),
+                });
             }
         })
     }

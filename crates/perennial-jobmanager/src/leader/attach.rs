@@ -233,8 +233,10 @@ impl Leader {
         }
         if held.len() > free {
             let remedy = match self.settings.provisioning {
-                Some(_) => "raise slotmanager.number-of-slots.min, so that TaskManagers with spare slots are started \
-                    automatically",
+                Some(_) => {
+                    "raise slotmanager.number-of-slots.min, so that TaskManagers with spare slots are started \
+                    automatically"
+                }
                 None => "start another TaskManager first",
             };
             return Err(GroupError::Refused(format!(

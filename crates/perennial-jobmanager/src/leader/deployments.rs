@@ -144,8 +144,13 @@ impl Leader {
                     return Ok(());
                 }
             }
-            Err(Unavailable::Store { reason: format!("deployment {name} is being changed concurrently by another \
-                request; try again") }.into())
+            Err(Unavailable::Store {
+                reason: format!(
+                    "deployment {name} is being changed concurrently by another \
+                request; try again"
+                ),
+            }
+            .into())
         }))
         .await
     }
@@ -164,8 +169,13 @@ impl Leader {
                     return Ok(true);
                 }
             }
-            Err(Unavailable::Store { reason: format!("deployment {name} is being changed concurrently by another \
-                request; try again") }.into())
+            Err(Unavailable::Store {
+                reason: format!(
+                    "deployment {name} is being changed concurrently by another \
+                request; try again"
+                ),
+            }
+            .into())
         }))
         .await
     }

@@ -211,6 +211,10 @@ async fn open_restored(
 }
 
 pub(super) fn unexpected(outcome: &Outcome) -> Unavailable {
-    Unavailable::Store { reason: format!("internal error: the metadata store returned the unexpected result \
-        {outcome:?}") }
+    Unavailable::Store {
+        reason: format!(
+            "internal error: the metadata store returned the unexpected result \
+        {outcome:?}"
+        ),
+    }
 }

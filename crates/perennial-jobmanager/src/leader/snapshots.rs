@@ -185,8 +185,12 @@ impl Leader {
                 }
                 delete_checkpoint(places, location)
             }
-            Ok(_) => return Err(refused(format!("there is a checkpoint at {location}, not a savepoint; a checkpoint \
-                is deleted by the job that wrote it"))),
+            Ok(_) => {
+                return Err(refused(format!(
+                    "there is a checkpoint at {location}, not a savepoint; a checkpoint \
+                is deleted by the job that wrote it"
+                )));
+            }
             Err(error @ MetadataError::Missing { .. }) => {
                 return Err(DisposeSavepointError::Missing { reason: error.to_string() });
             }
@@ -246,8 +250,10 @@ impl Leader {
         let found = known.find(|known| known.location == location).ok_or_else(missing)?;
         let has_ended = state.job_head(job).map_err(unreadable)?.is_none_or(|head| head.status.is_globally_terminal());
         if !has_ended && !found.kind.is_savepoint() {
-            let reason = format!("there is a checkpoint at {location}, not a savepoint; a checkpoint is deleted by \
-                the job that wrote it");
+            let reason = format!(
+                "there is a checkpoint at {location}, not a savepoint; a checkpoint is deleted by \
+                the job that wrote it"
+            );
             return Err(DisposeSavepointError::Refused { reason });
         }
         let (this, dispose) = (Arc::clone(self), Command::DisposeCheckpoint { job, checkpoint: found.id });

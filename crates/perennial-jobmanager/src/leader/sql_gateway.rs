@@ -253,8 +253,12 @@ impl Leader {
                     return Ok(());
                 }
             }
-            Err(Unavailable::Store { reason: "the session is being changed concurrently by another request; try \
-                again".to_owned() }.into())
+            Err(Unavailable::Store {
+                reason: "the session is being changed concurrently by another request; try \
+                again"
+                    .to_owned(),
+            }
+            .into())
         })
     }
 

@@ -76,7 +76,8 @@ impl Leader {
             if this.takeover.is_drill() {
                 return refused(
                     "this is a test restore of a backup, in which no job may run; restart the JobManagers without \
-                     jobmanager.backup.drill first".to_owned(),
+                     jobmanager.backup.drill first"
+                        .to_owned(),
                 );
             }
             if this.meta.state().predecessors().map_err(unreadable)?.is_empty() {

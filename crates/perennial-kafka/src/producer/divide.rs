@@ -42,8 +42,12 @@ fn only_record(batch: &Batch) -> Option<String> {
     let number = i64::from(whole.base_sequence) + 1;
     let (partition, since) =
         (batch.place.partition, if whole.is_transactional() { "the last checkpoint" } else { "its start" });
-    Some(name_record(record.key, || format!("record {number} of those that the task has sent to partition {partition} \
-        since {since}")))
+    Some(name_record(record.key, || {
+        format!(
+            "record {number} of those that the task has sent to partition {partition} \
+        since {since}"
+        )
+    }))
 }
 
 /// Divides a batch into some of at most `bytes_max` bytes each, unless a record alone has more. The records keep their numbers, so a broker

@@ -79,9 +79,12 @@ impl Security {
     }
 
     pub(super) fn token_file(&mut self, value: &Value<'_>) -> Result<(), SettingsError> {
-        let path =
-            value.text.strip_prefix("file://").ok_or_else(|| value.invalid("a URL of the form file:///PATH that names \
-                a token file"))?;
+        let path = value.text.strip_prefix("file://").ok_or_else(|| {
+            value.invalid(
+                "a URL of the form file:///PATH that names \
+                a token file",
+            )
+        })?;
         self.token_file = Some(path.into());
         Ok(())
     }

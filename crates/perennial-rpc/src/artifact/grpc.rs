@@ -198,7 +198,7 @@ impl ArtifactClient {
                     return Err(self
                         .peer
                         .unreachable(
-                            "the JobManager that received the first chunks of the upload is no longer the leader"
+                            "the JobManager that received the first chunks of the upload is no longer the leader",
                         )
                         .into());
                 }

@@ -177,7 +177,8 @@ impl DispatcherClient {
         let Some(response) = self.answer(call).await? else {
             let message = format!(
                 "the JobManager at {} or its leader runs an older version that does not support this request",
-                self.endpoint);
+                self.endpoint
+            );
             return Err(RequestError::refused(ErrorCode::Unsupported, message));
         };
         match response.result {

@@ -220,8 +220,9 @@ pub trait Ask: DispatcherGateway {
     fn ask<Q: Question>(&self, question: Q) -> impl Future<Output = Result<Q::Answer, Unavailable>> + Send {
         let answer = self.answer(question.into());
         async move {
-            let other = || Unavailable::Unreachable { reason:
-                "internal error: the response belongs to a different query".to_owned() };
+            let other = || Unavailable::Unreachable {
+                reason: "internal error: the response belongs to a different query".to_owned(),
+            };
             Q::read(answer.await?).ok_or_else(other)
         }
     }

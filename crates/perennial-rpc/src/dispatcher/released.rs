@@ -78,9 +78,12 @@ pub(super) async fn dispatch<G: DispatcherGateway + ?Sized>(
             AnyResponse::Rescale(split_unavailable(gateway.rescale_job(job, id, to).await)?)
         }
         AnyRequest::Watch(request::Watch(job)) => AnyResponse::Watch(gateway.watch_job(job).await?),
-        _ => return Err(RequestError::refused(ErrorCode::Unsupported,
-            "the JobManager runs an older version that does not support this request"
-        )),
+        _ => {
+            return Err(RequestError::refused(
+                ErrorCode::Unsupported,
+                "the JobManager runs an older version that does not support this request",
+            ));
+        }
     })
 }
 

@@ -49,8 +49,9 @@ pub trait SendRequest: DispatcherGateway {
 impl<G: DispatcherGateway + ?Sized> SendRequest for G {}
 
 pub(super) fn typed<R: Request>(response: AnyResponse) -> Result<R::Response, RequestError> {
-    let mismatch = || Unavailable::Unreachable { reason:
-        "internal error: the response belongs to a different request".to_owned() };
+    let mismatch = || Unavailable::Unreachable {
+        reason: "internal error: the response belongs to a different request".to_owned(),
+    };
     Ok(R::response(response).ok_or_else(mismatch)?)
 }
 

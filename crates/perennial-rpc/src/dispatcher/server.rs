@@ -58,9 +58,9 @@ impl DispatcherServer {
         let role = role_of(&call);
         let pb::GetAnswerRequest { question, asked } = call.into_inner();
         let request = AnyRequest::from_json(&question, &asked)
-            .ok_or_else(|| Status::unimplemented(format!(
-                "the JobManager's version does not know the request {question}"
-            )))?
+            .ok_or_else(|| {
+                Status::unimplemented(format!("the JobManager's version does not know the request {question}"))
+            })?
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let answer = match self.serve(role, request).await? {
             Ok(mut response) => {

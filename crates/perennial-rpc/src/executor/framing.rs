@@ -53,9 +53,12 @@ pub fn read_to_executor(from: &mut impl Read) -> Result<ToExecutor, ReadError> {
 /// Length and bytes of a message.
 pub(super) fn frame(message: &impl Message) -> io::Result<Vec<u8>> {
     let length = message.encoded_len();
-    let too_long = || io::Error::new(io::ErrorKind::InvalidInput, format!(
-        "a message of {length} bytes is too long to send between a TaskManager and a job's process"
-    ));
+    let too_long = || {
+        io::Error::new(
+            io::ErrorKind::InvalidInput,
+            format!("a message of {length} bytes is too long to send between a TaskManager and a job's process"),
+        )
+    };
     let prefix = u32::try_from(length).ok().filter(|_| length <= MESSAGE_BYTES_MAX).ok_or_else(too_long)?;
     let mut frame = Vec::with_capacity(4 + length);
     frame.extend_from_slice(&prefix.to_le_bytes());

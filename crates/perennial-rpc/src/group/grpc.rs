@@ -244,11 +244,10 @@ impl GroupGateway for GroupClient {
         let call = async {
             match self.client.lease_files(request).await {
                 Ok(response) => Ok(response.into_inner().refusal.map(|refusal| self.refusal(refusal))),
-                Err(status) if status.code() == Code::Unimplemented => {
-                    Ok(Some(GroupError::Refused(format!(
-                        "{} runs an older version that cannot protect files from cleanup during a backup",
-                        self.endpoint))))
-                }
+                Err(status) if status.code() == Code::Unimplemented => Ok(Some(GroupError::Refused(format!(
+                    "{} runs an older version that cannot protect files from cleanup during a backup",
+                    self.endpoint
+                )))),
                 Err(status) => Err(status),
             }
         };

@@ -111,9 +111,9 @@ fn is_clear(whom: Whom) -> bool {
 
 /// What TLS needs to reach `whom`, and to speak one of these protocols with a REST port.
 fn tls(whom: Whom, protocols: &[&[u8]]) -> io::Result<Arc<ClientConfig>> {
-    let identity = IDENTITY.get().ok_or_else(|| io::Error::other(
-        "this process has no trusted CA configured for TLS; set security.ssl.dir"
-    ))?;
+    let identity = IDENTITY
+        .get()
+        .ok_or_else(|| io::Error::other("this process has no trusted CA configured for TLS; set security.ssl.dir"))?;
     match (whom, &identity.members, &identity.rest) {
         (Whom::Member, Some(members), _) => Ok(members.client()),
         (Whom::Rest { .. }, _, Some(rest)) => {

@@ -52,8 +52,9 @@ async fn handshake(mut socket: TcpStream, config: Arc<ServerConfig>) -> io::Resu
         Ok(_) if is_tls(first[0]) => {}
         Ok(_) => {
             turn_away(&mut socket).await?;
-            return Err(io::Error::new(io::ErrorKind::InvalidData,
-                "the client does not speak TLS, which this port requires"
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the client does not speak TLS, which this port requires",
             ));
         }
     }

@@ -181,21 +181,31 @@ pub(super) fn placement_of(graph: &JobGraph, deploy: &Deploy, me: &str) -> Resul
         let mut places = Vec::new();
         for subtask in 0..vertex.parallelism {
             let Some([at]) = by_subtask.get(&(vertex.id, subtask)).map(Vec::as_slice) else {
-                return Err(format!("internal error: subtask {subtask} of `{}` is not assigned to exactly one \
-                    slot", vertex.name));
+                return Err(format!(
+                    "internal error: subtask {subtask} of `{}` is not assigned to exactly one \
+                    slot",
+                    vertex.name
+                ));
             };
             let executor = at.executor as usize;
             if executor >= deploy.executors.len() {
-                return Err(format!("internal error: subtask {subtask} of `{}` is not assigned to any \
-                    TaskManager", vertex.name));
+                return Err(format!(
+                    "internal error: subtask {subtask} of `{}` is not assigned to any \
+                    TaskManager",
+                    vertex.name
+                ));
             }
             places.push(Place { attempt: at.attempt, executor });
         }
         vertices.push(places);
     }
     let here = deploy.executors.iter().position(|executor| executor.taskmanager.0 == me);
-    let here = here.ok_or_else(|| format!("internal error: the task deployment does not list the job's process on \
-        TaskManager {me}"))?;
+    let here = here.ok_or_else(|| {
+        format!(
+            "internal error: the task deployment does not list the job's process on \
+        TaskManager {me}"
+        )
+    })?;
     let peer = |at: &ExecutorAddress| Peer { name: at.taskmanager.0.clone(), address: at.data_address.clone() };
     Ok(Placement { places: vertices, executors: deploy.executors.iter().map(peer).collect(), here })
 }

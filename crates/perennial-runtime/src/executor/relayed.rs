@@ -48,8 +48,10 @@ impl Relayed {
             match ask(&self.socket, digest, range.clone(), PATIENCE) {
                 Err(_) if began.elapsed() < PATIENCE => std::thread::sleep(AGAIN_AFTER),
                 Err(error) => {
-                    return Err(io::Error::other(format!("cannot get the checkpoint file {digest} from the TaskManager: \
-                        {error}")));
+                    return Err(io::Error::other(format!(
+                        "cannot get the checkpoint file {digest} from the TaskManager: \
+                        {error}"
+                    )));
                 }
                 bytes => return bytes,
             }

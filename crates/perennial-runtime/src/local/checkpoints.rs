@@ -211,8 +211,10 @@ impl Checkpoints {
             && let Err(error) = note_output(&self.places, &stopped.location, PreparedOutput::Committed)
         {
             let (location, error) = (&stopped.location, error_chain(&error));
-            eprintln!("cannot record in the savepoint at {location} that the job's sinks have committed their output: \
-                {error}");
+            eprintln!(
+                "cannot record in the savepoint at {location} that the job's sinks have committed their output: \
+                {error}"
+            );
         }
     }
 }

@@ -126,9 +126,11 @@ impl JobMaster {
     pub(super) fn fail_if_asked(&self, event: &mut TaskEvent) {
         if event.state == ExecutionState::Canceled && self.requests.failing.contains(&event.attempt) {
             event.state = ExecutionState::Failed;
-            event.error =
-                Some(TaskError::user(&self.job.executions().name_of(event.attempt), "the failure was injected on \
-                    purpose, for a test"));
+            event.error = Some(TaskError::user(
+                &self.job.executions().name_of(event.attempt),
+                "the failure was injected on \
+                    purpose, for a test",
+            ));
         }
     }
 

@@ -50,8 +50,10 @@ pub trait SourceReader<T>: Send {
         if !splits.is_empty() {
             return Err("the source does not store positions, but the checkpoint has positions for it".into());
         }
-        tracing::warn!("a source cannot replay its input, so after this restore it restarts without its position; \
-            records may be lost or repeated");
+        tracing::warn!(
+            "a source cannot replay its input, so after this restore it restarts without its position; \
+            records may be lost or repeated"
+        );
         Ok(())
     }
 }

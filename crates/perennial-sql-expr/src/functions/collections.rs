@@ -280,8 +280,12 @@ fn map_union(call: Call) -> Compiled {
 fn from_arrays(a: &Arguments) -> Evaluated {
     let (keys, values) = (a.list(0), a.list(1));
     if keys.len() != values.len() {
-        let message = format!("`MAP_FROM_ARRAYS` needs two arrays of the same length, but got {} keys and {} \
-            values", keys.len(), values.len());
+        let message = format!(
+            "`MAP_FROM_ARRAYS` needs two arrays of the same length, but got {} keys and {} \
+            values",
+            keys.len(),
+            values.len()
+        );
         return Err(EvalError::Argument(message.into()));
     }
     Ok(Value::map(keys.iter().cloned().zip(values.iter().cloned()).collect()))
@@ -310,8 +314,13 @@ fn cardinality(a: &Arguments) -> Evaluated {
 fn only(a: &Arguments) -> Evaluated {
     match a.list(0).len() {
         ..=1 => or_null(a.list(0).first()),
-        count => Err(EvalError::Argument(format!("`ELEMENT` got an array of {count} elements, but allows at most one; \
-            use `array[1]` to get the first").into())),
+        count => Err(EvalError::Argument(
+            format!(
+                "`ELEMENT` got an array of {count} elements, but allows at most one; \
+            use `array[1]` to get the first"
+            )
+            .into(),
+        )),
     }
 }
 

@@ -82,8 +82,12 @@ fn is_scalar(json: &str) -> bool {
 }
 
 fn no_result(path: &str) -> EvalError {
-    EvalError::argument("JSON path", path, "it selects no suitable value, and the call specifies `ERROR ON EMPTY` or \
-        `ERROR ON ERROR`")
+    EvalError::argument(
+        "JSON path",
+        path,
+        "it selects no suitable value, and the call specifies `ERROR ON EMPTY` or \
+        `ERROR ON ERROR`",
+    )
 }
 
 fn is_json(mut call: Call) -> Compiled {

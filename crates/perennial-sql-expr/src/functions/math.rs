@@ -40,10 +40,13 @@ pub(super) fn table() -> Vec<Function> {
         strict("ASIN(x)", "The arc sine.", unary, |a| double(a.float(0).asin())),
         strict("ACOS(x)", "The arc cosine.", unary, |a| double(a.float(0).acos())),
         strict("ATAN(x)", "The arc tangent.", unary, |a| double(a.float(0).atan())),
-        strict("ATAN2(y, x)", "The arc tangent of `y / x`; the signs of `x` and `y` determine the \
-            quadrant.", binary, |a| {
-            double(a.float(0).atan2(a.float(1)))
-        }),
+        strict(
+            "ATAN2(y, x)",
+            "The arc tangent of `y / x`; the signs of `x` and `y` determine the \
+            quadrant.",
+            binary,
+            |a| double(a.float(0).atan2(a.float(1))),
+        ),
         strict("SINH(x)", "The hyperbolic sine.", unary, |a| double(a.float(0).sinh())),
         strict("COSH(x)", "The hyperbolic cosine.", unary, |a| double(a.float(0).cosh())),
         strict("TANH(x)", "The hyperbolic tangent.", unary, |a| double(a.float(0).tanh())),
@@ -51,9 +54,14 @@ pub(super) fn table() -> Vec<Function> {
         strict("RADIANS(x)", "Converts degrees to radians.", unary, |a| double(a.float(0).to_radians())),
         strict("PI()", "The number π.", nullary, |_| double(PI)),
         strict("E()", "The number e.", nullary, |_| double(E)),
-        strict("RAND()", "A random number from 0 (inclusive) to 1 (exclusive). A seed is not \
-            supported.", nullary, |_| double(fastrand::f64()))
-            .volatile(),
+        strict(
+            "RAND()",
+            "A random number from 0 (inclusive) to 1 (exclusive). A seed is not \
+            supported.",
+            nullary,
+            |_| double(fastrand::f64()),
+        )
+        .volatile(),
         strict(
             "RAND_INTEGER(bound)",
             "A random integer from 0 (inclusive) to `bound` (exclusive). A seed is not supported.",

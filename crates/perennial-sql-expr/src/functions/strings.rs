@@ -22,8 +22,13 @@ pub(super) fn table() -> Vec<Function> {
         strict("LOWER(string)", "Converts to lower case.", unary, |a| {
             change_case(a.str(0), str::make_ascii_lowercase, CompactString::from_str_to_lowercase)
         }),
-        strict("INITCAP(string)", "Capitalizes each word. A word is a sequence of ASCII letters and \
-            digits.", unary, capitalize),
+        strict(
+            "INITCAP(string)",
+            "Capitalizes each word. A word is a sequence of ASCII letters and \
+            digits.",
+            unary,
+            capitalize,
+        ),
         strict("REVERSE(string)", "Backwards.", unary, |a| string(a.str(0).chars().rev().collect::<CompactString>())),
         strict(
             "TRIM([[BOTH | LEADING | TRAILING] [characters] FROM] string)",

@@ -32,8 +32,11 @@ pub const AGGREGATES: &[(&str, &str)] = &[
     ("MAX", "The greatest value."),
     ("MIN", "The least value."),
     ("RANK", "`RANK() OVER (…)` is 1 plus the number of rows that sort before the row in its partition."),
-    ("ROW_NUMBER", "`ROW_NUMBER() OVER (…)` numbers the rows of a partition from 1. Use it for top-N and \
-        deduplication."),
+    (
+        "ROW_NUMBER",
+        "`ROW_NUMBER() OVER (…)` numbers the rows of a partition from 1. Use it for top-N and \
+        deduplication.",
+    ),
     ("STDDEV_POP", "The population standard deviation. The result type is the same as for `AVG`."),
     ("STDDEV_SAMP", "The sample standard deviation. The result type is the same as for `AVG`. `STDDEV` is a synonym."),
     ("SUM", "The sum. It has the type of its argument, but a decimal has 38 digits."),
@@ -178,8 +181,15 @@ impl Block<'_> {
             match (&mut *function, index) {
                 (Function::ListAgg(separator), 0) => {
                     let value = binder.constant(&self.expr(parameter)?, "the separator")?;
-                    value.as_str().ok_or_else(|| binder.error("the separator must be a string in LISTAGG(x, \
-                        separator)"))?.clone_into(separator);
+                    value
+                        .as_str()
+                        .ok_or_else(|| {
+                            binder.error(
+                                "the separator must be a string in LISTAGG(x, \
+                        separator)",
+                            )
+                        })?
+                        .clone_into(separator);
                 }
                 (Function::Lag(offset, _), 0) => *offset = binder.count(parameter, "the offset")?,
                 (Function::Lag(_, default), 1) => {

@@ -109,8 +109,11 @@ impl Binder<'_> {
                     (*with_ordinality && args.is_none(), "WITH ORDINALITY"),
                     (sample.is_some(), "TABLESAMPLE"),
                     (!with_hints.is_empty() || !index_directives.is_empty(), "this form of hint"),
-                    (!partitions.is_empty() || json_path.is_some() || inheritance.is_some(), "selecting partitions, a \
-                        JSON path or inherited tables in FROM"),
+                    (
+                        !partitions.is_empty() || json_path.is_some() || inheritance.is_some(),
+                        "selecting partitions, a \
+                        JSON path or inherited tables in FROM",
+                    ),
                 ])?;
                 let as_of = match (args, version) {
                     (None, None) => None,
@@ -124,9 +127,9 @@ impl Binder<'_> {
                         );
                     }
                     _ => {
-                        return Err(self
-                            .unsupported("time travel")
-                            .hint("use a temporal join: JOIN … FOR SYSTEM_TIME AS OF a time column of the left table"));
+                        return Err(self.unsupported("time travel").hint(
+                            "use a temporal join: JOIN … FOR SYSTEM_TIME AS OF a time column of the left table",
+                        ));
                     }
                 };
                 (self.table(&syntax::path(name))?, alias, as_of)
@@ -145,8 +148,14 @@ impl Binder<'_> {
             TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
                 return self.table_function(&syntax::function_name(name), args, alias.as_ref(), *with_ordinality);
             }
-            _ => return Err(self.unsupported("this kind of table expression in \
-                FROM").hint("write a table name or a subquery")),
+            _ => {
+                return Err(self
+                    .unsupported(
+                        "this kind of table expression in \
+                FROM",
+                    )
+                    .hint("write a table name or a subquery"));
+            }
         };
         self.aliased(source, alias.as_ref(), as_of)
     }

@@ -163,8 +163,12 @@ impl Block<'_> {
         if matches!(frame, Frame::Range(Some(1..)))
             && !matches!(order.as_slice(), [item] if item.expr.ty.is_timestamp())
         {
-            return Err(binder.error("RANGE with an interval needs an ORDER BY with exactly one timestamp \
-                column").hint("use ROWS"));
+            return Err(binder
+                .error(
+                    "RANGE with an interval needs an ORDER BY with exactly one timestamp \
+                column",
+                )
+                .hint("use ROWS"));
         }
         let ty = aggregate.ty.clone();
         let over = Over::Aggregate(OverWindow { partition, order, frame }, Box::new(aggregate));

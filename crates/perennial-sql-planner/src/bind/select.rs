@@ -61,8 +61,12 @@ impl Binder<'_> {
     fn check_ttls(self, from: &Scope, is_grouped: bool) -> Result<()> {
         let names: Vec<&String> = from.tables().into_iter().filter_map(<[String]>::last).collect();
         if let Some((name, _)) = self.ttls.iter().find(|(name, _)| !names.contains(&name)) {
-            return Err(self.error(format!("the STATE_TTL hint names `{name}`, which is not in \
-                FROM")).suggest(name, names));
+            return Err(self
+                .error(format!(
+                    "the STATE_TTL hint names `{name}`, which is not in \
+                FROM"
+                ))
+                .suggest(name, names));
         }
         if !self.ttls.is_empty() && names.len() == 1 && !is_grouped {
             return Err(self

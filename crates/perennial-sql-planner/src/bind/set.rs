@@ -71,8 +71,12 @@ impl Binder<'_> {
     /// The names of the first columns, with types that hold the values of both.
     pub(super) fn common_columns(self, clause: &str, first: &[Field], next: &[Field]) -> Result<Vec<Field>> {
         if first.len() != next.len() {
-            let error = self.error(format!("the parts of {clause} have {} and {} columns, but the numbers must \
-                match", first.len(), next.len()));
+            let error = self.error(format!(
+                "the parts of {clause} have {} and {} columns, but the numbers must \
+                match",
+                first.len(),
+                next.len()
+            ));
             return Err(error.hint("give each query the same number of columns"));
         }
         let columns = first.iter().zip(next).map(|(first, next)| match functions::common_type(&first.ty, &next.ty) {

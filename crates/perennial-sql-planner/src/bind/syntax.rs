@@ -97,8 +97,11 @@ impl Binder<'_> {
             ast::FunctionArguments::List(ast::FunctionArgumentList { duplicate_treatment, args, clauses }) => {
                 match clauses.as_slice() {
                     [ast::FunctionArgumentClause::IgnoreOrRespectNulls(treatment)] => null_treatment = Some(*treatment),
-                    _ => self.refuse(&[(!clauses.is_empty(), "a clause such as ORDER BY among the arguments of a \
-                        function")])?,
+                    _ => self.refuse(&[(
+                        !clauses.is_empty(),
+                        "a clause such as ORDER BY among the arguments of a \
+                        function",
+                    )])?,
                 }
                 (args.as_slice(), *duplicate_treatment == Some(ast::DuplicateTreatment::Distinct))
             }

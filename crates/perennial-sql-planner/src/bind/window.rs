@@ -114,8 +114,12 @@ impl Binder<'_> {
             [Some(data), Some(time), Some(step), Some(size), offset] => (data, time, Some(step), size, offset),
             _ => {
                 let signature = parameters.join(", ").replace(", OFFSET", " [, OFFSET]");
-                return Err(self.error(format!("{name}({signature}) lacks an argument for a required \
-                    parameter")).hint(EXAMPLE));
+                return Err(self
+                    .error(format!(
+                        "{name}({signature}) lacks an argument for a required \
+                    parameter"
+                    ))
+                    .hint(EXAMPLE));
             }
         };
         let (Source { mut relation, scope }, partition) = self.table_argument(data)?;
@@ -148,8 +152,13 @@ impl Binder<'_> {
                     operator: _,
                 } => {
                     let position = parameters.iter().position(|parameter| parameter.eq_ignore_ascii_case(&name.value));
-                    let unknown = || self.at_name(name).error(format!("the window function has no parameter \
-                        `{}`", name.value));
+                    let unknown = || {
+                        self.at_name(name).error(format!(
+                            "the window function has no parameter \
+                        `{}`",
+                            name.value
+                        ))
+                    };
                     (position.ok_or_else(|| unknown().suggest(&name.value, parameters))?, value)
                 }
                 _ => return Err(self.error("invalid argument for a window function").hint(EXAMPLE)),
@@ -165,8 +174,14 @@ impl Binder<'_> {
 
     /// The input of a window, and its `PARTITION BY`.
     fn table_argument(self, data: &ast::Expr) -> Result<(Source, Vec<Expr>)> {
-        let invalid = || self.at_expr(data).error("expected `TABLE table_name` or a subquery as the window function's \
-            input").hint(EXAMPLE);
+        let invalid = || {
+            self.at_expr(data)
+                .error(
+                    "expected `TABLE table_name` or a subquery as the window function's \
+            input",
+                )
+                .hint(EXAMPLE)
+        };
         let arguments = self.arguments_of("TABLE", data)?;
         let (table, partition) = arguments.as_ref().and_then(|all| all.split_first()).unwrap_or((&data, &[]));
         let source = match syntax::without_parentheses(table) {

@@ -39,8 +39,10 @@ impl Catalog {
         let connection = self.connections.get(&path).ok_or_else(|| {
             let others = self.connections.keys().filter(|other| other.namespace == path.namespace);
             SqlError::new(name_span(name), format!("there is no connection `{}`", path.name))
-                .hint("connections are stored in the catalog `cluster`: run USE CATALOG cluster, then CREATE \
-                    CONNECTION")
+                .hint(
+                    "connections are stored in the catalog `cluster`: run USE CATALOG cluster, then CREATE \
+                    CONNECTION",
+                )
                 .suggest(&path.name, others.map(|other| &other.name))
         })?;
         let has_registry = connection.options.iter().any(|option| option.key.contains(REGISTRY));
@@ -51,11 +53,15 @@ impl Catalog {
         };
         match beside.iter().find(is_locked) {
             None => Ok(connection),
-            Some(TableOption { key, key_span, .. }) => {
-                Err(SqlError::new(*key_span, format!("only the connection `{}` may set the option `{key}`; a table \
-                    that uses the connection cannot set it", path.name))
-                    .hint("remove the option, or use another connection"))
-            }
+            Some(TableOption { key, key_span, .. }) => Err(SqlError::new(
+                *key_span,
+                format!(
+                    "only the connection `{}` may set the option `{key}`; a table \
+                    that uses the connection cannot set it",
+                    path.name
+                ),
+            )
+            .hint("remove the option, or use another connection")),
         }
     }
 

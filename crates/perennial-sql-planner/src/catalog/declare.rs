@@ -66,9 +66,10 @@ impl Like {
                 None => columns.push(column),
                 Some(old) if feature(old) == feature(&column) && merge(old) == Merge::Overwriting => *old = column,
                 Some(_) => {
-                    return Err(conflict(span(column.name.span), "this column")
-                        .hint("rename the column; only computed and metadata columns can be replaced, with \
-                            OVERWRITING GENERATED or OVERWRITING METADATA"));
+                    return Err(conflict(span(column.name.span), "this column").hint(
+                        "rename the column; only computed and metadata columns can be replaced, with \
+                            OVERWRITING GENERATED or OVERWRITING METADATA",
+                    ));
                 }
             }
         }

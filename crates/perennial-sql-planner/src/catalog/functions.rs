@@ -10,9 +10,12 @@ use crate::{Span, SqlError, is_reserved_function_name};
 fn alias(target: &Target) -> Result<String, SqlError> {
     let name = if let [part] = target.name.0.as_slice() { part.as_ident() } else { None };
     name.map(|name| name.value.to_ascii_uppercase()).ok_or_else(|| {
-        SqlError::new(name_span(&target.name), "a user-defined function belongs to the script, so its name cannot \
-            include a catalog or database")
-            .hint("write the function name without a catalog or database")
+        SqlError::new(
+            name_span(&target.name),
+            "a user-defined function belongs to the script, so its name cannot \
+            include a catalog or database",
+        )
+        .hint("write the function name without a catalog or database")
     })
 }
 
@@ -34,8 +37,14 @@ impl Catalog {
         let name = alias(target)?;
         let function = registered(&function.to_ascii_uppercase()).ok_or_else(|| {
             let signatures = Vec::from_iter(user::all().iter().map(|function| function.syntax));
-            SqlError::new(at, format!("this executable has no function `{function}` compiled into \
-                it")).hint(match signatures.len() {
+            SqlError::new(
+                at,
+                format!(
+                    "this executable has no function `{function}` compiled into \
+                it"
+                ),
+            )
+            .hint(match signatures.len() {
                 0 => "user-defined functions are written in Rust: create a project with `perennial new --sql`, \
                      register the function there, and run the script with that project's executable"
                     .to_owned(),
@@ -57,8 +66,13 @@ impl Catalog {
         let name = alias(target)?;
         match self.function_aliases.remove(&name) {
             Some(_) => Ok(()),
-            None => target.fail(SqlError::new(name_span(&target.name), format!("no function `{name}` was created with \
-                CREATE FUNCTION, so there is nothing to drop"))),
+            None => target.fail(SqlError::new(
+                name_span(&target.name),
+                format!(
+                    "no function `{name}` was created with \
+                CREATE FUNCTION, so there is nothing to drop"
+                ),
+            )),
         }
     }
 

@@ -76,8 +76,9 @@ impl Catalog {
         if target.is_temporary || !self.namespaces.iceberg.contains_key(&namespace.catalog) {
             return Ok(());
         }
-        Err(SqlError::unsupported(name_span(&target.name), "DROP in an Iceberg catalog")
-            .hint("drop it with another tool, such as Spark or PyIceberg; DROP CATALOG removes only this session's \
-                table definitions, not the data"))
+        Err(SqlError::unsupported(name_span(&target.name), "DROP in an Iceberg catalog").hint(
+            "drop it with another tool, such as Spark or PyIceberg; DROP CATALOG removes only this session's \
+                table definitions, not the data",
+        ))
     }
 }

@@ -140,8 +140,11 @@ impl Catalog {
         }
         for (number, path) in &definition.dependencies {
             if self.visible(path).is_none_or(|visible| visible.number != *number) {
-                let message = format!("this view reads `{}`, which was dropped or replaced after the view was \
-                    created", path.name);
+                let message = format!(
+                    "this view reads `{}`, which was dropped or replaced after the view was \
+                    created",
+                    path.name
+                );
                 return Err(SqlError::new(name_span(name), message).hint("drop the view and create it again"));
             }
         }
@@ -248,8 +251,10 @@ impl Catalog {
         }
         let nodes = if let Entry::View(view) = &entry { bind::relation_size(view) } else { 0 };
         if nodes > 0 && nodes + self.definitions.values().map(|it| it.nodes).sum::<usize>() > VIEW_NODES_MAX {
-            let message = format!("the views of this session are too large: together, their query plans exceed the \
-                limit of {VIEW_NODES_MAX} nodes");
+            let message = format!(
+                "the views of this session are too large: together, their query plans exceed the \
+                limit of {VIEW_NODES_MAX} nodes"
+            );
             return Err(
                 SqlError::new(name_span(&target.name), message).hint("drop the views that are no longer needed")
             );
@@ -301,10 +306,10 @@ impl Catalog {
         let is_dropped = |it: &Namespace| *it == found || is_catalog && it.catalog == found.catalog;
         let at = name_span(&target.name);
         if is_dropped(&self.namespaces.current) {
-            return Err(
-                SqlError::new(at, "the current catalog or database cannot be dropped").hint("switch to another one \
-                    with USE first")
-            );
+            return Err(SqlError::new(at, "the current catalog or database cannot be dropped").hint(
+                "switch to another one \
+                    with USE first",
+            ));
         }
         if self.is_stored(&found) {
             return Err(SqlError::new(at, "the catalog `cluster` cannot be dropped"));

@@ -81,10 +81,10 @@ pub(crate) fn name_span(name: &ObjectName) -> Span {
 /// Completes a name with the leading parts of `defaults`.
 fn qualify<const N: usize>(name: &ObjectName, mut defaults: [&str; N]) -> Result<[String; N], SqlError> {
     if name.0.len() > N {
-        return Err(
-            SqlError::new(name_span(name), "this name has too many parts").hint("if a name contains dots, quote it \
-                with backticks")
-        );
+        return Err(SqlError::new(name_span(name), "this name has too many parts").hint(
+            "if a name contains dots, quote it \
+                with backticks",
+        ));
     }
     defaults.reverse();
     let mut given = name.0.iter().rev().filter_map(ObjectNamePart::as_ident);

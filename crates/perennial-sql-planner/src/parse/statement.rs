@@ -21,8 +21,7 @@ const OBJECTS: [(&str, Object); 8] = [
     ("SYSTEM FUNCTION", Object::Function),
 ];
 
-const RUST_ONLY: &str =
-    "write the function in Rust, in a project created with `perennial new --sql`; SHOW FUNCTIONS lists the available \
+const RUST_ONLY: &str = "write the function in Rust, in a project created with `perennial new --sql`; SHOW FUNCTIONS lists the available \
      functions";
 
 pub(crate) enum Command {
@@ -259,9 +258,13 @@ fn create(cursor: &mut Cursor) -> Result<Command, SqlError> {
             if !cursor.accept("LANGUAGE RUST") {
                 return Err(SqlError::unsupported(at, "CREATE FUNCTION without LANGUAGE RUST").hint(RUST_ONLY));
             }
-            cursor.refuse("CREATE FUNCTION …", "USING", "user-defined functions are compiled into the job's \
+            cursor.refuse(
+                "CREATE FUNCTION …",
+                "USING",
+                "user-defined functions are compiled into the job's \
                 executable: remove USING, and run the script with the executable that contains the function (see \
-                `perennial new --sql`)")?;
+                `perennial new --sql`)",
+            )?;
             Ok(Command::CreateFunction(target, (name, at)))
         }
     }
@@ -280,15 +283,22 @@ fn catalog_options(cursor: &mut Cursor) -> Result<CatalogOptions, SqlError> {
         }
         "generic_in_memory" => match others.next() {
             Some(TableOption { key, key_span, .. }) => {
-                return Err(SqlError::new(*key_span, format!("a 'generic_in_memory' catalog has no option \
-                    `{key}`")).suggest(key, known));
+                return Err(SqlError::new(
+                    *key_span,
+                    format!(
+                        "a 'generic_in_memory' catalog has no option \
+                    `{key}`"
+                    ),
+                )
+                .suggest(key, known));
             }
             None => None,
         },
         other => {
-            return Err(SqlError::unsupported(kind.value_span, format!("the catalog type `{other}`"))
-                .hint("use 'generic_in_memory' or 'iceberg'; to store table definitions in the cluster, run USE \
-                    CATALOG cluster"));
+            return Err(SqlError::unsupported(kind.value_span, format!("the catalog type `{other}`")).hint(
+                "use 'generic_in_memory' or 'iceberg'; to store table definitions in the cluster, run USE \
+                    CATALOG cluster",
+            ));
         }
     };
     let database = options.iter().find(|option| option.key == "default-database");

@@ -25,8 +25,11 @@ fn require(tree: Tree, stable: Columns) -> Result<Tree, SqlError> {
     {
         let key = source.table.primary_key.clone();
         if key.is_empty() {
-            let message = format!("the metadata column `{}` differs between a row and its retraction, so the \
-                retraction would not match the row", column.name);
+            let message = format!(
+                "the metadata column `{}` differs between a row and its retraction, so the \
+                retraction would not match the row",
+                column.name
+            );
             return Err(SqlError::new(tree.span, message)
                 .hint(format!("add a PRIMARY KEY to `{}`, or leave the column out", source.table.name)));
         }

@@ -18,9 +18,10 @@ impl Plan {
             }
             let uid = &step.uid;
             if !step.has_ttl() {
-                warnings
-                    .push(format!("the join `{uid}` keeps both inputs forever, so its state grows without limit: set \
-                        'table.exec.state.ttl' or a STATE_TTL hint, or add time bounds"));
+                warnings.push(format!(
+                    "the join `{uid}` keeps both inputs forever, so its state grows without limit: set \
+                        'table.exec.state.ttl' or a STATE_TTL hint, or add time bounds"
+                ));
             }
             if keys.is_empty() && *strategy == JoinStrategy::Regular {
                 warnings.push(format!(
@@ -85,8 +86,10 @@ impl Plan {
             _ => false,
         };
         let uid = &self.steps.iter().filter(|step| step.has_ttl()).find(expires)?.uid;
-        Some(format!("the operator `{uid}` forgets rows after the state TTL, so a later update or delete of an \
-            expired row leaves stale results"))
+        Some(format!(
+            "the operator `{uid}` forgets rows after the state TTL, so a later update or delete of an \
+            expired row leaves stale results"
+        ))
     }
 
     /// A subtask without a file is not idle by itself: the next file could have earlier rows, which would then be late.
@@ -111,7 +114,12 @@ fn precision_warnings(step: &Step) -> Vec<String> {
     let Operator::Source(Source { table, usage }) = &step.operator else { return Vec::new() };
     let read = table.columns.iter().zip(usage).filter(|(_, usage)| **usage != Usage::Unused);
     let cut = read.filter(|(column, _)| matches!(column.ty, DataType::Time(4..)));
-    cut.map(|(column, _)| format!("the column `{}.{}` is a TIME, which keeps only milliseconds; further fractional \
-        digits are lost", table.name, column.name))
-        .collect()
+    cut.map(|(column, _)| {
+        format!(
+            "the column `{}.{}` is a TIME, which keeps only milliseconds; further fractional \
+        digits are lost",
+            table.name, column.name
+        )
+    })
+    .collect()
 }

@@ -37,8 +37,12 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
          in a job's script file",
     ),
     (STATE_TTL, "0", "How long state is kept after its last update; 0 keeps it forever"),
-    (IDLE_TIMEOUT, "0", "A source that receives no rows for this long is marked idle and no longer holds back the \
-        watermark; 0 disables the timeout"),
+    (
+        IDLE_TIMEOUT,
+        "0",
+        "A source that receives no rows for this long is marked idle and no longer holds back the \
+        watermark; 0 disables the timeout",
+    ),
     (NOT_NULL_ENFORCER, "error", "A null for a `NOT NULL` column fails the job (`error`) or drops the row (`drop`)"),
     (
         REPEATED_CHANGES,
@@ -132,8 +136,7 @@ impl Options {
                 _ = parse_duration(value).map_err(|_| invalid("a duration such as '30 min'"))?
             }
             (MATERIALIZE, _) => {
-                let effect =
-                    "the sink always behaves as with 'AUTO', and writes the latest row of each key that has not been \
+                let effect = "the sink always behaves as with 'AUTO', and writes the latest row of each key that has not been \
                      retracted";
                 return Ok(Some(format!("{}: {effect}", no_effect(key))));
             }

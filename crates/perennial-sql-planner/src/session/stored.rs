@@ -113,11 +113,14 @@ impl Session {
         let wanted = slots(plan);
         let mut tables = self.catalog.stored.iter().flat_map(|stored| stored.entries.iter().chain(&stored.pending));
         match tables.find_map(|table| Some((&table.name, table.slots.intersection(&wanted).next()?))) {
-            Some((table, slot)) => {
-                Err(SqlError::new(at, format!("the materialized table `{table}` reads the replication slot {slot}, \
-                    and two jobs cannot share a slot"))
-                    .hint("give this job its own slot: FROM source /*+ OPTIONS('slot.name' = 'another') */"))
-            }
+            Some((table, slot)) => Err(SqlError::new(
+                at,
+                format!(
+                    "the materialized table `{table}` reads the replication slot {slot}, \
+                    and two jobs cannot share a slot"
+                ),
+            )
+            .hint("give this job its own slot: FROM source /*+ OPTIONS('slot.name' = 'another') */")),
             None => Ok(()),
         }
     }
@@ -244,8 +247,10 @@ impl Session {
             checked => _ = checked?,
         }
         if subject.kind == Kind::Database && self.catalog.namespaces.current == subject.path.namespace {
-            return Err(subject.error("the current database cannot be dropped").hint("switch to another database with \
-                USE first"));
+            return Err(subject.error("the current database cannot be dropped").hint(
+                "switch to another database with \
+                USE first",
+            ));
         }
         if let Some(user) = self.catalog.stored.as_ref().and_then(|stored| stored.user_of(&subject.name)) {
             let error = subject.error(format!(
@@ -313,8 +318,10 @@ impl Session {
         let (deployment, path) = (subject.name.to_string(), &subject.path);
         if !is_valid_name(&deployment) || path.name.contains('.') {
             return Err(subject
-                .error(format!("`{deployment}` is not a valid name for the deployment (the managed job) that updates \
-                    the materialized table"))
+                .error(format!(
+                    "`{deployment}` is not a valid name for the deployment (the managed job) that updates \
+                    the materialized table"
+                ))
                 .hint("use up to 63 ASCII letters, digits, `_` and `-`, and start with a letter or digit"));
         }
         let complete =

@@ -94,8 +94,12 @@ impl Levels {
         if frozen.base {
             return Ok(Some(Self::of_base(origin, runs.wait()?)));
         }
-        let mut levels = before.ok_or_else(|| io::Error::other("internal error: an incremental state file has no base \
-            snapshot"))?;
+        let mut levels = before.ok_or_else(|| {
+            io::Error::other(
+                "internal error: an incremental state file has no base \
+            snapshot",
+            )
+        })?;
         levels.snapshots += 1;
         match (origin.residence, uploader) {
             (Residence::InMemory { .. }, _) => {}

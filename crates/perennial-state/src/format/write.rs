@@ -83,8 +83,10 @@ pub fn write_state_file(
     for KeyedState { operator, uid, name, version, layout, frozen } in states {
         let Frozen { base, entries, removed, runs: unnamed, named: runs, origin } = frozen;
         if !unnamed.is_empty() {
-            return Err(io::Error::other(format!("internal error: the state files of operator `{uid}` are not in the \
-                checkpoint")));
+            return Err(io::Error::other(format!(
+                "internal error: the state files of operator `{uid}` are not in the \
+                checkpoint"
+            )));
         }
         let types = entries.layout();
         let entries = blocks_of(entries, &header, &uid)?;
@@ -217,8 +219,10 @@ struct OpenBlock {
 /// Why entries cannot be written.
 #[derive(Debug, thiserror::Error)]
 enum CannotWrite {
-    #[error("a key in keyed state cannot be read back: the key type's `Record` implementation cannot deserialize what \
-        it serializes")]
+    #[error(
+        "a key in keyed state cannot be read back: the key type's `Record` implementation cannot deserialize what \
+        it serializes"
+    )]
     Key(#[from] DecodeError),
     #[error("operator {uid} has state of key group {group}, which belongs to another subtask")]
     NotOurs { uid: String, group: u16 },

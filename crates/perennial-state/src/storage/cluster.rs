@@ -34,9 +34,11 @@ pub(super) struct InCluster {
 
 impl Storage for InCluster {
     fn put(&self, path: &str, _pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()> {
-        let text =
-            format!("{}/{path}: cannot write this file directly: it is in the JobManagers' built-in checkpoint \
-                storage", self.location);
+        let text = format!(
+            "{}/{path}: cannot write this file directly: it is in the JobManagers' built-in checkpoint \
+                storage",
+            self.location
+        );
         Err(io::Error::new(io::ErrorKind::Unsupported, text))
     }
 

@@ -96,10 +96,12 @@ fn split(bytes: &[u8], start: u64, members: &[Member]) -> io::Result<Vec<Vec<u8>
         let digest = member.file.digest;
         let found = bytes.get((member.offset - start) as usize..(member.end() - start) as usize);
         let intact = found.filter(|found| FileDigest::from_bytes(Sha256::digest(found)) == digest);
-        intact
-            .map(<[u8]>::to_vec)
-            .ok_or_else(|| io::Error::other(format!("the JobManager sent corrupt data for the checkpoint file \
-                {digest}")))
+        intact.map(<[u8]>::to_vec).ok_or_else(|| {
+            io::Error::other(format!(
+                "the JobManager sent corrupt data for the checkpoint file \
+                {digest}"
+            ))
+        })
     };
     members.iter().map(content).collect()
 }

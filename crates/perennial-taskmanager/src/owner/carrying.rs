@@ -220,7 +220,8 @@ impl Owner {
         if let Some(fetching) = self.carrying.fetching.get_mut(&job) {
             if fetching.then.len() >= WAITING_MAX {
                 let full = "too many commands from the JobManager are waiting for the download of the job's \
-                    state".to_owned();
+                    state"
+                    .to_owned();
                 self.answer(ReplyTo { stream, id: command.id }, Err(CommandError::Failed(full)));
                 return None;
             }

@@ -107,8 +107,11 @@ impl Owner {
             return None;
         }
         if executor.identity != identity {
-            return Some(failed(format!("job {job} already runs on this TaskManager, from the executable with digest \
-                {}", executor.identity.0)));
+            return Some(failed(format!(
+                "job {job} already runs on this TaskManager, from the executable with digest \
+                {}",
+                executor.identity.0
+            )));
         }
         match &mut executor.stage {
             Stage::Starting { waiting } => {

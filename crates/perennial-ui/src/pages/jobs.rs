@@ -147,7 +147,9 @@ pub(super) fn tasks(context: &Context<'_>, JobSummary { tasks, status, .. }: &Jo
     let text = match status {
         _ if !text.is_empty() => text.join(" · "),
         // A running job has tasks, but only the leader tracks them.
-        JobStatus::Running => context.text("task states unknown: no leading JobManager", "沒有 leader，任務狀態不明").to_owned(),
+        JobStatus::Running => {
+            context.text("task states unknown: no leading JobManager", "沒有 leader，任務狀態不明").to_owned()
+        }
         _ => context.text("no tasks", "沒有任務").to_owned(),
     };
     let parts: Vec<(Tone, f64)> =

@@ -171,8 +171,12 @@ impl<T: Record> RecordCode for Records<T> {
             ShipStrategy::Hash | ShipStrategy::Custom => {
                 let factory = route.and_then(|route| route.downcast_ref::<RouteFactory<T>>());
                 (factory
-                    .ok_or_else(|| wrong_job("internal error: a data exchange between operators has no key selector or \
-                        partitioner"))?
+                    .ok_or_else(|| {
+                        wrong_job(
+                            "internal error: a data exchange between operators has no key selector or \
+                        partitioner",
+                        )
+                    })?
                     .0)()
             }
         };

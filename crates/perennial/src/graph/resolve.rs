@@ -99,8 +99,12 @@ fn max_parallelism(node: &StreamNode, of_job: Option<u32>) -> Result<MaxParallel
     }
     if !node.parallel && node.parallelism != 1 {
         let problem = format!("parallelism {} is set for a source that only one subtask can read", node.parallelism);
-        return Err(JobError::operator(name, problem, "set the source's parallelism to 1, and distribute the records \
-            with `rebalance` after the source"));
+        return Err(JobError::operator(
+            name,
+            problem,
+            "set the source's parallelism to 1, and distribute the records \
+            with `rebalance` after the source",
+        ));
     }
     if node.parallelism > MaxParallelism::UPPER_BOUND {
         let problem = format!("parallelism {} is above the limit of {}", node.parallelism, MaxParallelism::UPPER_BOUND);

@@ -293,8 +293,10 @@ impl<A: Record, B: Record, K: Key> IntervalJoined<A, B, K> {
     #[must_use]
     pub fn between(self, lower_ms: i64, upper_ms: i64) -> Self {
         if lower_ms > upper_ms {
-            let problem = format!("an interval from {lower_ms} to {upper_ms} ms is empty, because its lower bound is \
-                above its upper bound");
+            let problem = format!(
+                "an interval from {lower_ms} to {upper_ms} ms is empty, because its lower bound is \
+                above its upper bound"
+            );
             let error = JobError::operator("Interval Join", problem, "specify the lower bound first");
             self.both.stream().environment().fail(error);
         }

@@ -69,11 +69,12 @@ pub(super) fn read(path: &Path, client: &Configuration) -> Result<JobFile, Failu
 pub(super) async fn prepare(file: &JobFile, scratch: &Path, config: &Configuration) -> Result<Prepared, Failure> {
     let locations: Vec<String> = [&file.artifact].into_iter().chain(&file.sql).chain(&file.files).cloned().collect();
     let jars = Jars::new(&locations, &[]).map_err(|failure| failure.at(file.origin(Field::Files)))?;
-    let artifact = jars
-        .artifact(scratch, config)
-        .await
-        .map_err(|error| Failure::new(Exit::Usage, error).hint("nothing was changed; check `artifact` and `files` in \
-            the job file"))?;
+    let artifact = jars.artifact(scratch, config).await.map_err(|error| {
+        Failure::new(Exit::Usage, error).hint(
+            "nothing was changed; check `artifact` and `files` in \
+            the job file",
+        )
+    })?;
     let timeout = config.get(&options::JOBMANAGER_PLAN_TIMEOUT);
     Prepared::new(&artifact, request(file), timeout).await.map_err(|error| match error {
         PrepareError::UnknownJob { jobs, .. } | PrepareError::AmbiguousJob { jobs, .. } => {

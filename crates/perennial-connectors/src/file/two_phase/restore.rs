@@ -208,8 +208,13 @@ fn copy_start(from: &Path, to: &Path, bytes: u64) -> Result<(), FileError> {
     let mut copy = File::create(to).map_err(FileError::io("create", to))?;
     let copied = io::copy(&mut source.take(bytes), &mut copy).map_err(FileError::io("copy", from))?;
     if copied < bytes {
-        let source = io::Error::new(io::ErrorKind::UnexpectedEof, format!("the file has {copied} of {bytes} bytes \
-            that the checkpoint refers to"));
+        let source = io::Error::new(
+            io::ErrorKind::UnexpectedEof,
+            format!(
+                "the file has {copied} of {bytes} bytes \
+            that the checkpoint refers to"
+            ),
+        );
         return Err(FileError::Io { action: "copy", path: from.to_owned(), source });
     }
     copy.sync_all().map_err(FileError::io("sync", to))

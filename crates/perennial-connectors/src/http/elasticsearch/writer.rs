@@ -143,17 +143,24 @@ impl Sender {
             Err(error) | Ok((Next::Done, _, Err(error))) => Reply::Failed(Duration::ZERO, error.to_string()),
             Ok((Next::Done, _, Ok(response))) => match outcomes(&response, actions.len()) {
                 Some(outcomes) => Reply::Items(outcomes),
-                None => Reply::Failed(Duration::ZERO, format!("Elasticsearch's answer is not a complete bulk \
-                    response: {}", shown(Ok(response)))),
+                None => Reply::Failed(
+                    Duration::ZERO,
+                    format!(
+                        "Elasticsearch's answer is not a complete bulk \
+                    response: {}",
+                        shown(Ok(response))
+                    ),
+                ),
             },
             Ok((Next::Again(wanted), status, response)) => {
                 Reply::Failed(wanted, format!("status {status}: {}", shown(response)))
             }
             Ok((Next::Halve, ..)) if actions.len() > 1 => Reply::TooLarge,
-            Ok((Next::Halve, ..)) => {
-                Reply::Items(vec![Outcome::Rejected(format!("a request of {} bytes is too large for the Elasticsearch \
-                    server", body.len()))])
-            }
+            Ok((Next::Halve, ..)) => Reply::Items(vec![Outcome::Rejected(format!(
+                "a request of {} bytes is too large for the Elasticsearch \
+                    server",
+                body.len()
+            ))]),
             Ok((Next::Fail, status, response)) => {
                 return Err(HttpError::Refused { server: client.server(), status, answer: shown(response) }.for_task());
             }

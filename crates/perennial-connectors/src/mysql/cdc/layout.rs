@@ -77,8 +77,11 @@ impl Layout {
     pub(super) fn new(map: &TableMapEvent<'_>, catalog: &Catalog) -> Result<Self, CdcError> {
         let (names, encodings): (Vec<_>, Vec<_>) = columns(map, catalog).map_err(unreadable)?.into_iter().unzip();
         if names.len() as u64 != map.columns_count() {
-            return Err(CdcError::Gap("a change was logged without binlog_row_metadata=FULL, which CDC requires; set \
-                it on the MySQL server".to_owned()));
+            return Err(CdcError::Gap(
+                "a change was logged without binlog_row_metadata=FULL, which CDC requires; set \
+                it on the MySQL server"
+                    .to_owned(),
+            ));
         }
         let mut layout = Vec::from_iter(encodings.into_iter().map(|encoding| (encoding, None)));
         for (index, column) in catalog.columns.iter().enumerate() {
@@ -105,8 +108,11 @@ impl Layout {
     pub(super) fn decode(&self, event: &RowsEventData<'_>, images: &mut Images<'_>) -> Result<(), CdcError> {
         let mut present = [event.columns_before_image(), event.columns_after_image()].into_iter().flatten();
         if self.0.is_empty() || present.any(|columns| columns.count_ones() != self.0.len()) {
-            return Err(CdcError::Gap("a change was logged without binlog_row_image=FULL, which CDC requires; set it \
-                on the MySQL server and in every session".to_owned()));
+            return Err(CdcError::Gap(
+                "a change was logged without binlog_row_image=FULL, which CDC requires; set it \
+                on the MySQL server and in every session"
+                    .to_owned(),
+            ));
         }
         images.clear();
         let mut input = ParseBuf(event.rows_data());

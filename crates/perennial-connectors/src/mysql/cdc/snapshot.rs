@@ -127,8 +127,10 @@ async fn begin(source: &CdcSource, catalog: &Catalog, connection: &mut Connectio
     match locked {
         // A timeout, or a read-only server.
         Err(Failure::Refused { code: 1205 | 1290, .. }) => {
-            return Err(CdcError::unavailable("open transactions on the table delay the snapshot, which needs a brief \
-                table lock to start"));
+            return Err(CdcError::unavailable(
+                "open transactions on the table delay the snapshot, which needs a brief \
+                table lock to start",
+            ));
         }
         locked => locked?,
     }

@@ -101,8 +101,12 @@ impl Watched {
         };
         let is_mentioned = || follows(&|word| word != ".");
         let unlogged = |what: &str| Effect::Unlogged(what.to_owned());
-        let as_statement = || unlogged("a change was logged without binlog_format=ROW, which CDC requires; set it on \
-            the MySQL server and in every session");
+        let as_statement = || {
+            unlogged(
+                "a change was logged without binlog_format=ROW, which CDC requires; set it on \
+            the MySQL server and in every session",
+            )
+        };
         match words.as_slice() {
             ["TRUNCATE", ..] if is_mentioned() => Effect::Truncated,
             ["DROP" | "RENAME", "TABLE" | "TABLES", ..] if is_mentioned() => {
@@ -142,7 +146,8 @@ impl Watched {
                 (["DROP" | "TRUNCATE", "PARTITION", ..], _) => return Effect::Truncated,
                 (["EXCHANGE" | "DISCARD" | "IMPORT", "PARTITION" | "TABLESPACE", ..], _) => {
                     "the table's files were replaced by an EXCHANGE, DISCARD or IMPORT of a partition or \
-                     tablespace".to_owned()
+                     tablespace"
+                        .to_owned()
                 }
                 (["DROP" | "RENAME", "INDEX" | "KEY" | "PRIMARY" | "FOREIGN" | "CHECK" | "CONSTRAINT", ..], _)
                 | (["RENAME", "COLUMN", ..], None) => continue,

@@ -86,8 +86,11 @@ pub(super) async fn read(
 }
 
 fn without_gtid() -> CdcError {
-    CdcError::Gap("a transaction was logged without gtid_mode=ON, which CDC requires; set it on the MySQL \
-        server".to_owned())
+    CdcError::Gap(
+        "a transaction was logged without gtid_mode=ON, which CDC requires; set it on the MySQL \
+        server"
+            .to_owned(),
+    )
 }
 
 #[derive(PartialEq, Eq)]
@@ -149,8 +152,11 @@ impl Log<'_> {
             }
             Some(EventData::AnonymousGtidEvent(_)) => return Err(without_gtid()),
             Some(EventData::IncidentEvent(_)) if is_new || self.open.is_none() => {
-                return Err(CdcError::Gap("the server could not log some changes (its binary log has an incident \
-                    event)".to_owned()));
+                return Err(CdcError::Gap(
+                    "the server could not log some changes (its binary log has an incident \
+                    event)"
+                        .to_owned(),
+                ));
             }
             None if !event.header().flags().contains(EventFlags::LOG_EVENT_IGNORABLE_F) => {
                 return Err(unreadable(format!(
@@ -192,8 +198,11 @@ impl Log<'_> {
             _ if text.starts_with("XA START") => open.boundary = Boundary::XaStart,
             // The server logs rows that were rolled back if the transaction has also changed a non-transactional table.
             _ if text.starts_with("ROLLBACK") && open.images > 0 => {
-                return Err(CdcError::Gap("a transaction has rolled back rows that are in the binary log and were \
-                    already read".to_owned()));
+                return Err(CdcError::Gap(
+                    "a transaction has rolled back rows that are in the binary log and were \
+                    already read"
+                        .to_owned(),
+                ));
             }
             _ if open.is_repeated => {}
             _ => match self.catalog.watched.effect(database, text) {
@@ -225,12 +234,16 @@ impl Log<'_> {
                 return gap("an XA transaction has changed the table, which is not supported");
             }
             _ if matches!(event, RowsEventData::PartialUpdateRowsEvent(_)) => {
-                return gap("a change was logged with binlog_row_value_options=PARTIAL_JSON, and partial JSON updates \
-                    are unsupported; set binlog_row_value_options to '' on the MySQL server and in every session");
+                return gap(
+                    "a change was logged with binlog_row_value_options=PARTIAL_JSON, and partial JSON updates \
+                    are unsupported; set binlog_row_value_options to '' on the MySQL server and in every session",
+                );
             }
             Some((id, _)) if *id != open.id => {
-                return gap("this server has logged the table's transactions in a different order than the server that \
-                    the job read before");
+                return gap(
+                    "this server has logged the table's transactions in a different order than the server that \
+                    the job read before",
+                );
             }
             Some((_, count)) => *count,
             None => 0,

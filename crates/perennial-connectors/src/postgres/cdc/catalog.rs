@@ -43,8 +43,11 @@ impl Table {
         );
         let mut table: Self = connection.query(&sql).await?.ok_or_else(|| match known {
             Some(_) => CdcError::Gap("the table was dropped or renamed".to_owned()),
-            None => CdcError::setup("there is no such table", "specify one table and its schema; both names are \
-                case-sensitive"),
+            None => CdcError::setup(
+                "there is no such table",
+                "specify one table and its schema; both names are \
+                case-sensitive",
+            ),
         })?;
         let TableIdentity { columns, key, .. } = &mut table.identity;
         let find = |name: &String| match columns.iter().find(|column| column.name == *name) {

@@ -95,10 +95,15 @@ async fn open(config: &Config) -> Result<Connection, CdcError> {
             let connector =
                 MakeTlsConnect::<TcpStream>::make_tls_connect(&mut tls, name).map_err(CdcError::unavailable)?;
             match connector.connect(socket).await {
-                Err(error) if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) => Err(
-                    CdcError::Refused(format!("{error}; add the server's CA certificate to the system's trust store, \
-                        or name its file in SSL_CERT_FILE").into()),
-                ),
+                Err(error) if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) => {
+                    Err(CdcError::Refused(
+                        format!(
+                            "{error}; add the server's CA certificate to the system's trust store, \
+                        or name its file in SSL_CERT_FILE"
+                        )
+                        .into(),
+                    ))
+                }
                 result => Ok(Connection::new(result?)),
             }
         }
@@ -141,8 +146,13 @@ async fn authenticate(connection: &mut Connection, user: &str, password: Option<
                 scram.finish(fields.0)?;
                 exchange = None;
             }
-            _ => return Err(CdcError::setup("the authentication method is not supported", "allow scram-sha-256 in the \
-                server's pg_hba.conf")),
+            _ => {
+                return Err(CdcError::setup(
+                    "the authentication method is not supported",
+                    "allow scram-sha-256 in the \
+                server's pg_hba.conf",
+                ));
+            }
         }
     }
 }

@@ -67,8 +67,10 @@ impl Capture<'_> {
 impl PostgresReader {
     /// Connects to the first host that is a primary. A snapshot alone can also be read from a standby.
     async fn find_server(&self) -> Result<(Config, Connection), CdcError> {
-        let mut failure = CdcError::unavailable("the server is a standby, but changes can only be read from the \
-            primary");
+        let mut failure = CdcError::unavailable(
+            "the server is a standby, but changes can only be read from the \
+            primary",
+        );
         for host in address::by_host(&self.config) {
             match connect(&host, Purpose::Queries).await {
                 Ok(mut connection) => {

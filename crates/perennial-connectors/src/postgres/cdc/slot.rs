@@ -205,7 +205,8 @@ impl ServerLog {
         if self.system != known.system {
             return Err(CdcError::Gap(
                 "the server belongs to another database cluster than the one that the job's state was taken \
-                 from".to_owned(),
+                 from"
+                    .to_owned(),
             ));
         }
         let shared = if self.timeline > known.timeline {

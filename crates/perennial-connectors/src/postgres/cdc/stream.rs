@@ -233,6 +233,7 @@ fn missing_column(name: &str) -> CdcError {
 fn missing_old_row() -> CdcError {
     CdcError::Gap(
         "a change in the write-ahead log lacks its old row; set REPLICA IDENTITY FULL on the table and all its \
-         partitions".to_owned(),
+         partitions"
+            .to_owned(),
     )
 }

@@ -196,8 +196,11 @@ fn check_entry(catalog: &Catalog, entry: &Entry) -> Result<(), DeploymentError> 
     if let Some(other) = catalog.entry(&entry.name).filter(|other| other.kind != entry.kind) {
         Err(refused(format!("`{}` is a {}", other.name, other.kind.keyword())))
     } else if bytes(entry) > ENTRY_BYTES_MAX {
-        Err(refused(format!("the definition is larger than {} KiB, the limit for one catalog \
-            entry", ENTRY_BYTES_MAX >> 10)))
+        Err(refused(format!(
+            "the definition is larger than {} KiB, the limit for one catalog \
+            entry",
+            ENTRY_BYTES_MAX >> 10
+        )))
     } else if others.len() >= ENTRIES_MAX || others.iter().sum::<usize>() + bytes(entry) > CATALOG_BYTES_MAX {
         let limit = CATALOG_BYTES_MAX >> 20;
         Err(refused(format!("the catalog is limited to {ENTRIES_MAX} entries and {limit} MiB; drop unused entries")))

@@ -58,7 +58,8 @@ where
     }
 
     fn async_invoke(&mut self, record: T, result: ResultFuture<U>) -> Result<(), UserError> {
-        let work = self.work.as_ref().ok_or("internal error: the async function was invoked before its `open` method")?;
+        let work =
+            self.work.as_ref().ok_or("internal error: the async function was invoked before its `open` method")?;
         work.send((record, result)).map_err(|_| "every thread of the async function has panicked".into())
     }
 }

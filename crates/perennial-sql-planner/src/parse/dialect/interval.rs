@@ -75,8 +75,13 @@ pub(super) fn parse(parser: &mut Parser) -> Parsed<Expr> {
     let text = text.trim();
     let sign = if text.starts_with('-') { -sign } else { sign };
     let Some(amount) = amount(text.strip_prefix(['-', '+']).unwrap_or(text), first, last) else {
-        let error = SqlError::new(span(token.span), format!("'{text}' is not a valid interval value for the given \
-            time unit"));
+        let error = SqlError::new(
+            span(token.span),
+            format!(
+                "'{text}' is not a valid interval value for the given \
+            time unit"
+            ),
+        );
         return Err(parser_error(
             error.hint("write the interval like '1.5' SECOND, '1 02:30' DAY TO MINUTE or '1-6' YEAR TO MONTH"),
         ));

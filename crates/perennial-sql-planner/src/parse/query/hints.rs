@@ -96,8 +96,11 @@ fn hint(parser: &mut Parser, hints: &mut Hints) -> Result<(), ParserError> {
             if let Some(retry) =
                 parser.parse_comma_separated(option)?.iter().find(|option| option.key == "retry-predicate")
             {
-                let error = SqlError::unsupported(retry.key_span, "retrying a lookup that finds no row \
-                    ('retry-predicate')");
+                let error = SqlError::unsupported(
+                    retry.key_span,
+                    "retrying a lookup that finds no row \
+                    ('retry-predicate')",
+                );
                 return Err(parser_error(error.hint("remove the hint")));
             }
         }

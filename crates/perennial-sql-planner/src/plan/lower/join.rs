@@ -102,21 +102,25 @@ impl JoinInputs {
         let left_type = exprs::field(&self.left.tree.columns, left_time).ty;
         let right_type = exprs::field(&columns, time).ty;
         if std::mem::discriminant(&left_type) != std::mem::discriminant(&right_type) {
-            return Err(refuse(&format!("has a time attribute of type {right_type}, but the left side has {left_type}"))
-                .hint("declare both as TIMESTAMP or both as TIMESTAMP_LTZ"));
+            return Err(refuse(&format!(
+                "has a time attribute of type {right_type}, but the left side has {left_type}"
+            ))
+            .hint("declare both as TIMESTAMP or both as TIMESTAMP_LTZ"));
         }
         if expose_versions(&mut self.right.tree).is_none() {
-            return Err(refuse("is filtered, which is not supported: if the filter dropped a row's new version, the \
-                join would keep using the old one")
-                .hint("move the filter into the join's ON or WHERE"));
+            return Err(refuse(
+                "is filtered, which is not supported: if the filter dropped a row's new version, the \
+                join would keep using the old one",
+            )
+            .hint("move the filter into the join's ON or WHERE"));
         }
         self.take_keys(|equality| exprs::injective_source(&equality.right).is_some_and(|column| key.remove(&column)));
         if !key.is_empty() {
             let missing = exprs::names(&columns, &Vec::from_iter(key));
-            return Err(
-                refuse("must be joined by its whole PRIMARY KEY").hint(format!("add an equality for {missing} to the \
-                    ON clause"))
-            );
+            return Err(refuse("must be joined by its whole PRIMARY KEY").hint(format!(
+                "add an equality for {missing} to the \
+                    ON clause"
+            )));
         }
         Ok(JoinStrategy::Temporal(left_time, time))
     }

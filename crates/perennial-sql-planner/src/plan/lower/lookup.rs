@@ -33,8 +33,10 @@ pub(super) fn lower(
             span,
             format!("a lookup join needs an equality with a column of `{}`", view.table.name),
         )
-        .hint("in ON, use `=` on a non-computed column of the lookup table, and cast the other operand to that \
-            column's type"));
+        .hint(
+            "in ON, use `=` on a non-computed column of the lookup table, and cast the other operand to that \
+            column's type",
+        ));
     };
 
     let added = left.tree.width() - width;

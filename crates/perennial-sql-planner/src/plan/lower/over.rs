@@ -16,9 +16,12 @@ pub(super) fn aggregates(
     relation: &Relation,
 ) -> Result<Stream, SqlError> {
     if mixes_null_orders && final_order(&input, &over).is_none() {
-        return Err(SqlError::unsupported(relation.span, "using OVER windows that differ only in NULLS FIRST and NULLS \
-            LAST")
-            .hint("compute one of the windows in a subquery"));
+        return Err(SqlError::unsupported(
+            relation.span,
+            "using OVER windows that differ only in NULLS FIRST and NULLS \
+            LAST",
+        )
+        .hint("compute one of the windows in a subquery"));
     }
     Ok(lower(input, over, relation))
 }

@@ -109,8 +109,11 @@ fn cancel_effect(context: &Context<'_>, job: &JobOverview, has_deployment: bool)
         _ = config.set(retention.key, own, Origin::Flag("job".to_owned()));
     }
     let state = if has_deployment {
-        context.text("The job belongs to a deployment, so the next run of perennial deploy starts \
-            it again.", "此作業屬於某個部署，下次執行 perennial deploy 會再次啟動它。")
+        context.text(
+            "The job belongs to a deployment, so the next run of perennial deploy starts \
+            it again.",
+            "此作業屬於某個部署，下次執行 perennial deploy 會再次啟動它。",
+        )
     } else if config.get(retention).keeps(JobStatus::Canceled) {
         context.text("The job's checkpoints are retained.", "其檢查點會保留。")
     } else {
