@@ -73,7 +73,10 @@ fn find_project(options: &mut ChaosRun) -> Result<(), Failure> {
     if choice.risks.is_empty() {
         return Ok(());
     }
-    eprintln!("The temporary cluster uses the same external servers as the original:\n  {}", choice.risks.join("\n  "));
+    eprintln!(
+        "The test runs a copy of your Compose project, which may use the same external servers as the project:\n  {}",
+        choice.risks.join("\n  ")
+    );
     ask_to_continue(options)
 }
 

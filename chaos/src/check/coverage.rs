@@ -83,7 +83,7 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, is_whole: b
     }
     if evidence.sink.is_none() && timeline.tasks.iter().any(|(_, task)| task.wraps_sink) {
         findings.push(finding(
-            "the results reach the job's own sink",
+            "whether the results reach the job's own sink",
             "the sink was not read; pass --committed with a script that prints the sink's contents".to_owned(),
             false,
         ));

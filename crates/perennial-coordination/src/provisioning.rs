@@ -42,8 +42,9 @@ pub struct Policy {
 /// No positive number of TaskManagers satisfies both limits.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "slotmanager.number-of-slots.max is {max}, but must be at least {required} to allow enough whole TaskManagers \
-     (taskmanager.numberOfTaskSlots each) for slotmanager.number-of-slots.min"
+    "slotmanager.number-of-slots.max is {max}, but must be at least {required}. Slots are added in whole TaskManagers, \
+     so the minimum (slotmanager.number-of-slots.min, at least 1) is rounded up to a multiple of \
+     taskmanager.numberOfTaskSlots"
 )]
 pub struct LimitsError {
     max: u32,

@@ -121,8 +121,8 @@ pub fn with_blocked_rollouts(health: ClusterHealth, blocked: &[(String, String)]
     reasons.extend(blocked.iter().map(|(name, obstacle)| {
         let reason = Reason::new(ReasonKind::Deployment, &format!("deployment {name}"), "cannot complete its rollout");
         reason.detail(format!("it waits for {obstacle}")).next_step(
-            "If the cluster that wrote the backup is lost, run `perennial backup take-over` so that this cluster \
-                 takes over its jobs.",
+            "This cluster was restored from another cluster's backup. If that other cluster is lost, run \
+             `perennial backup take-over` so that this cluster takes over its jobs.",
         )
     }));
     ClusterHealth::new(leader, epoch, members, reasons)

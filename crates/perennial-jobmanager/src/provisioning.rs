@@ -195,7 +195,7 @@ fn missed_target(target: &Target, postponed: Duration) -> Option<String> {
     } else if !not_stopped.is_empty() {
         format!(
             "the resource provider (resourcemanager.provider.*) has not stopped the released TaskManagers {}; if it \
-             did not start them, stop them manually",
+             did not start them, stop them manually. The provider's last status",
             not_stopped.join(", ")
         )
     } else if target.is_churning {

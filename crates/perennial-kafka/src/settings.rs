@@ -203,7 +203,9 @@ impl Value<'_> {
 
     fn number<N: FromStr + PartialOrd + Default>(&self) -> Result<N, SettingsError> {
         let number = self.text.parse::<N>().ok().filter(|number| *number >= N::default());
-        number.ok_or_else(|| self.invalid("a number in the allowed range"))
+        number.ok_or_else(|| {
+            self.invalid("a whole number of bytes without a unit, such as 16384, not negative and not too large")
+        })
     }
 
     fn millis(&self) -> Result<Duration, SettingsError> {

@@ -785,9 +785,8 @@ impl Joining {
                 let (dir, name) = (self.config.data_dir.display(), &self.config.name);
                 let reason = match self.marker.get().is_blank() {
                     true => format!(
-                        "{reason}. The data directory {dir} is new; if the previous one is lost, replace this \
-                         JobManager: perennial member replace {name}. After that command, the JobManager joins the \
-                         Raft group at its next start"
+                        "{reason}. The data directory {dir} of {name} is new. If its previous directory is lost, run \
+                         `perennial member replace {name}`, then start {name} again so that it joins the Raft group"
                     ),
                     false => format!(
                         "{reason}; this JobManager must not join the Raft group with the data directory {dir}: remove \

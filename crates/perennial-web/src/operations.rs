@@ -358,10 +358,14 @@ pub const UNLIKE_THE_DOCUMENT: &[(&str, &[&str], &str)] = &[
     (
         "JobVertexBackPressureInfo",
         &["backpressure-level"],
-        "an alias of `backpressureLevel`, which the dashboard reads",
+        "an alias of `backpressureLevel`; Flink's dashboard reads `backpressure-level`",
     ),
     ("SubtaskBackPressureInfo", &["backpressure-level"], "the same"),
-    ("SubtaskExecutionAttemptDetailsInfo", &["start_time"], "an alias of `start-time`, which the dashboard reads"),
+    (
+        "SubtaskExecutionAttemptDetailsInfo",
+        &["start_time"],
+        "an alias of `start-time`; Flink's dashboard reads `start_time`",
+    ),
     (
         "SlotSharingGroupId",
         &[],

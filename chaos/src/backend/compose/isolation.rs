@@ -82,7 +82,7 @@ impl Service {
             (has_mounts, "mounts files, which may refer to external servers"),
             (
                 self.role() == Some(Role::TaskManager) && self.peers().is_empty(),
-                "may join JobManagers that are not in the Compose file",
+                "has no JobManager address in the Compose file, so it may register with a JobManager outside the test",
             ),
         ];
         risks.into_iter().find_map(|(applies, risk)| applies.then_some(risk))

@@ -161,8 +161,9 @@ impl Client {
             }
             // The table keeps only the newest commit of a chain, so it cannot tell whether that job has applied the pending ones.
             Relation::Ahead if !pending.is_empty() => tracing::warn!(
-                "the Iceberg table `{name}` has later commits than the restored state; the sink assumes that they \
-                 include that state's pending files, and does not commit those files again"
+                "the Iceberg table `{name}` has later commits than the restored state; the sink assumes that the \
+                 state's pending files are already committed and skips them. If they were not committed, their rows \
+                 are missing from the table"
             ),
             Relation::Ahead => {}
         }

@@ -41,7 +41,7 @@ impl fmt::Display for Shortage {
             if position == SHORTAGE_NAMES_MAX {
                 return write!(f, ", and {} more", self.taskmanagers.len() - SHORTAGE_NAMES_MAX);
             }
-            write!(f, "{} {id} {free} of {total}", if position == 0 { ":" } else { "," })?;
+            write!(f, "{} {id} has {free} of {total} free", if position == 0 { ":" } else { "," })?;
         }
         Ok(())
     }
@@ -444,7 +444,10 @@ mod tests {
         ledger.register(tm("tm-b"), 2);
         ledger.register(tm("tm-a"), 2);
         assert!(ledger.grant(allocations()).is_empty());
-        assert_eq!(text(&ledger).as_deref(), Some("needs 8 slots, 4 are free: tm-a 2 of 2, tm-b 2 of 2"));
+        assert_eq!(
+            text(&ledger).as_deref(),
+            Some("needs 8 slots, 4 are free: tm-a has 2 of 2 free, tm-b has 2 of 2 free")
+        );
     }
 
     #[test]

@@ -21,8 +21,11 @@ pub(super) async fn handle(
     leader: Option<&Arc<Leader>>,
     request: AnyRequest,
 ) -> Result<AnyResponse, RequestError> {
-    let leader =
-        || leader.ok_or_else(|| Unavailable::NoLeader { reason: "this JobManager is not the leader".to_owned() });
+    let leader = || {
+        leader.ok_or_else(|| Unavailable::NoLeader {
+            reason: "the request reached only a JobManager that is not the leader".to_owned(),
+        })
+    };
     Ok(match request {
         AnyRequest::Query(query) => AnyResponse::Query(Box::new(match (leader(), query) {
             (Ok(_), Query::Stored(_)) => Answer::Stored(local.repair.copies()),

@@ -134,7 +134,7 @@ async fn missing_slots_are_told_at_once_and_after_the_timeout() {
     let dispatcher = jobmanager.dispatcher();
     let artifact = upload(&jobmanager.artifacts()).await;
     let id = dispatcher.submit_job(job(artifact, 8)).await.unwrap();
-    let text = "needs 8 slots, 2 are free: tm-a 2 of 2";
+    let text = "needs 8 slots, 2 are free: tm-a has 2 of 2 free";
     follow(&dispatcher, id, |summary| summary.waiting_for == text).await;
     let failed = reach(&dispatcher, id, JobStatus::Failed).await;
     assert_eq!(failed.failure, format!("{text} (waited 300 ms, slot.request.timeout)"));

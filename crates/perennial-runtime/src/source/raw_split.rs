@@ -32,6 +32,9 @@ impl Record for RawSplit {
     }
 
     fn decode_batch(_: &[u8], _: usize, _: &mut Vec<Self>) -> Result<(), DecodeError> {
-        Err(DecodeError::Invalid("valid stream record: a `RawSplit` cannot be sent between tasks"))
+        Err(DecodeError::Invalid(
+            "valid stream record: a source split that is stored as raw bytes (the type `RawSplit`) cannot be sent \
+             between tasks",
+        ))
     }
 }

@@ -184,8 +184,8 @@ options! {
     BUFFER_TIMEOUT: Duration = "execution.buffer-timeout.interval", "5 ms",
         "Maximum time that a record waits in a batch that is not full. 0 sends every batch at once.";
     PROCESS_MEMORY_SIZE: Option<ByteSize> = "taskmanager.memory.process.size", "",
-        "Total memory of a TaskManager and its job processes, if less than that of the container or machine. It sizes \
-         the memory for state and is not a hard limit. 0 means unset.";
+        "Total memory of a TaskManager and its job processes. It sizes the memory for state and is not a hard limit. \
+         If the container or machine has less memory, that amount is used instead. 0 means unset.";
     MANAGED_MEMORY_SIZE: Option<ByteSize> = "taskmanager.memory.managed.size", "",
         "Memory for keyed state, divided equally among the slots. State beyond it spills to the local disk. If unset \
          or 0, `taskmanager.memory.managed.fraction` applies.";

@@ -217,7 +217,7 @@ fn typed<T: 'static>(output: AnyOutput) -> Result<Box<dyn Output<T>>, TaskError>
     match output.downcast() {
         Ok(output) => Ok(*output),
         Err(_) => Err(wrong_job(&format!(
-            "internal error: an operator's output does not have the record type {}",
+            "an operator emits records of type `{}`, but the next operator reads another type",
             std::any::type_name::<T>()
         ))),
     }

@@ -82,7 +82,10 @@ impl Decoder {
         if let Some((member, _)) = self.members.iter().zip(&columns).find(|(_, column)| column.is_none()) {
             let found = header.join(&char::from(file.format.delimiter).to_string());
             let hint = self.delimiter_hint(&found, &file.format).unwrap_or_else(|| {
-                format!("to read columns by position, set '{}{}' instead", self.dialect.prefix, SKIP_FIRST.key)
+                format!(
+                    "to read columns by position, set '{0}{1}' instead of '{0}{2}'",
+                    self.dialect.prefix, SKIP_FIRST.key, HEADER.key
+                )
             });
             let problem = Problem::NotInHeader { name: member.name.clone(), found: excerpt(&found) };
             return Err(RowError::from(problem).hint(hint).for_whole_file());
