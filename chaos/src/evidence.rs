@@ -92,7 +92,7 @@ pub(crate) enum What {
         epoch: u64,
         leader: Option<String>,
     },
-    /// The job has changed. `placement` has the attempt, place and start time of each task.
+    /// The job has changed. `placement` has the attempt, place and start time of each unfinished task.
     Job {
         job: String,
         status: JobStatus,

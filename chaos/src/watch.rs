@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use perennial_client::{Ask, ClusterStatus, JobDetails, query};
+use perennial_client::{Ask, ClusterStatus, ExecutionSummary, JobDetails, query};
 use perennial_rpc::dispatcher::{DispatcherClient, DispatcherGateway};
 use perennial_rpc::transport::channel;
 use perennial_types::{ExceptionEntry, ExceptionKind, ExecutionState, JobId};
@@ -160,11 +160,15 @@ fn newest_exception(history: &[ExceptionEntry]) -> Option<String> {
     Some(newest.task.as_ref().map_or_else(|| newest.text.clone(), |task| format!("{}: {}", task.name, newest.text)))
 }
 
+/// `None` for a finished task: a new leader shows the start of its deployment until the task's TaskManager has reported.
+fn placement(task: &ExecutionSummary) -> Option<String> {
+    let (host, start_ms) = (task.taskmanager.as_ref()?, task.start_ms?);
+    (task.state != ExecutionState::Finished)
+        .then(|| format!("{}/{} attempt {} on {host} since {start_ms}", task.vertex, task.subtask, task.attempt))
+}
+
 fn changed(job: JobId, details: &JobDetails) -> What {
-    let placement = details.executions.iter().filter_map(|task| {
-        let (host, start_ms) = (task.taskmanager.as_ref()?, task.start_ms?);
-        Some(format!("{}/{} attempt {} on {host} since {start_ms}", task.vertex, task.subtask, task.attempt))
-    });
+    let placement = details.executions.iter().filter_map(placement);
     let (status, restarts) = (details.summary.status, details.summary.restarts);
     What::Job { job: job.to_string(), status, restarts, placement: placement.collect() }
 }
@@ -189,5 +193,35 @@ pub(crate) async fn tell_ui(endpoint: String, journal: Journal) {
             _ = perennial_base::spawn_blocking(move || _ = request.send_json(shown)).await;
         }
         sleep(Duration::from_secs(1)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_types::{TaskManagerId, VertexId};
+
+    use super::*;
+
+    #[test]
+    fn another_start_time_is_a_redeployment_unless_the_task_has_finished() {
+        for (state, is_redeployed) in [(ExecutionState::Running, true), (ExecutionState::Finished, false)] {
+            let [before, after] = [1100, 1000].map(|start_ms| {
+                placement(&ExecutionSummary {
+                    vertex: VertexId::from_bytes([1; 16]),
+                    subtask: 1,
+                    attempt: 0,
+                    state,
+                    taskmanager: Some(TaskManagerId("tm-2".to_owned())),
+                    host: String::new(),
+                    endpoint: String::new(),
+                    times: Default::default(),
+                    start_ms: Some(start_ms),
+                    end_ms: None,
+                    metrics: Default::default(),
+                    failure: String::new(),
+                })
+            });
+            assert_eq!(before != after, is_redeployed, "{state:?}");
+        }
     }
 }
