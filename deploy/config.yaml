@@ -22,7 +22,7 @@
 # Takes a whole number.
 # env.log.max: 10
 
-# Directory in which `jobmanager.sh start` and similar scripts keep the ids of their processes.
+# Directory in which `jobmanager.sh start` and similar scripts keep their PID files.
 # Takes a string.
 # env.pid.dir: /tmp
 
@@ -91,9 +91,9 @@
 # Takes `true` or `false`.
 # execution.shutdown-on-application-finish: true
 
-# Applies when a job is restored from a savepoint or checkpoint and its output has changed since. If true, the job
-# continues although its output will have missing records or duplicates, and logs which. If false, it fails before it
-# writes anything.
+# Applies when a job is restored from a savepoint or checkpoint and the data in its sinks' target systems has changed
+# since. If true, the job continues although its output will have missing records or duplicates, and logs which. If
+# false, the job fails before it writes anything.
 # Takes `true` or `false`.
 # execution.state-recovery.accept-inexact-output: false
 
@@ -111,11 +111,12 @@
 # Takes a string.
 # execution.state-recovery.path: ~
 
-# Time after which an executor stops itself if it reaches neither a TaskManager nor a JobManager.
+# Time after which an executor (a job's process on a TaskManager) stops itself if it reaches neither a TaskManager nor a
+# JobManager.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # executor.orphan-timeout: 10 min
 
-# Timeout for a new executor to start accepting commands.
+# Timeout for a new executor (a job's process on a TaskManager) to start accepting commands.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # executor.start-timeout: 30 s
 
@@ -171,11 +172,11 @@
 # Takes a number such as `1.5`, not negative.
 # job.autoscaler.scale-up.max-factor: 3
 
-# If true, an ineffective scale-up prevents the next one for an hour.
+# If true, a scale-up that gains too little capacity blocks the next scale-up for an hour.
 # Takes `true` or `false`.
 # job.autoscaler.scaling.effectiveness.detection.enabled: true
 
-# Fraction of the expected gain in capacity below which a scale-up is ineffective.
+# A scale-up counts as ineffective if it achieves less than this fraction of the expected gain in capacity.
 # Takes a number such as `1.5`, not negative.
 # job.autoscaler.scaling.effectiveness.threshold: 0.1
 
@@ -253,17 +254,17 @@
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # jobmanager.blobs.min-free-space: ~
 
-# Directory of the metadata log, its state machine and the job artifacts. By default, a directory below
-# `process.working-dir`.
+# Directory of the cluster's metadata (the Raft log and its state) and the uploaded job executables. By default, a
+# directory below `process.working-dir`.
 # Takes a string.
 # jobmanager.data-dir: ~
 
-# Free space that a JobManager needs on the disk of its data directory. With less, it accepts no new jobs and artifacts
-# and transfers its leadership. 0 allows it to fill the disk.
+# Free space that a JobManager needs on the disk of its data directory. With less, it accepts no new jobs and job
+# executables, and transfers its leadership. 0 allows it to fill the disk.
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # jobmanager.data-dir.min-free-space: 64 mb
 
-# Time that a job's program has to build its JobGraph.
+# Timeout for a job's program to build its JobGraph.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # jobmanager.plan-timeout: 10 s
 
@@ -372,8 +373,8 @@
 # Takes a string.
 # pipeline.name: ~
 
-# An `s3://…` address that the job accesses, such as its input. The job sets it itself. TaskManagers then pass their
-# `AWS_…` variables to its executors.
+# An `s3://…` address that the job accesses, such as its input. The job sets this option itself. TaskManagers then pass
+# their `AWS_…` environment variables to the job's processes.
 # Takes a string.
 # pipeline.object-store: ~
 
@@ -387,7 +388,7 @@
 # Takes a string.
 # pipeline.sql.connections: ~
 
-# Statements of a SQL job without their passwords, for the web UI. The job sets it itself.
+# Statements of a SQL job without their passwords, for the web UI. The job sets this option itself.
 # Takes a string.
 # pipeline.sql.script: ~
 
@@ -446,7 +447,7 @@
 # Takes a port, 0 to 65535.
 # rest.port: 8081
 
-# Largest artifact that can be uploaded, the job's attached files included.
+# Maximum size of a job executable that can be uploaded, the job's attached files included.
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # rest.server.max-content-length: 256 mb
 
@@ -495,9 +496,9 @@
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # restart-strategy.fixed-delay.delay: 1 s
 
-# Decides if and when a job restarts after a failure. Without it, a job with checkpoints restarts as with
-# `exponential-delay`, but usually at once if a process or machine was lost. A job without checkpoints then restarts
-# only after such a loss, and a failed task fails the job.
+# Decides if and when a job restarts after a failure. If unset, a job with checkpoints restarts as with
+# `exponential-delay`, but usually at once if a process or machine was lost; a job without checkpoints restarts only
+# after such a loss, and fails if a task fails.
 # Takes `none`, `fixed-delay`, `failure-rate` or `exponential-delay`.
 # restart-strategy.type: ~
 
@@ -528,7 +529,8 @@
 # Takes a string.
 # security.ssl.dir: ~
 
-# If true, JobManagers, TaskManagers and executors use mutual TLS (mTLS). By default, true if `security.ssl.dir` is set.
+# If true, JobManagers, TaskManagers and job processes use mutual TLS (mTLS). By default, true if `security.ssl.dir` is
+# set.
 # Takes `true` or `false`.
 # security.ssl.internal.enabled: ~
 
@@ -569,8 +571,8 @@
 # Takes a string.
 # security.ssl.rest.truststore-password: ~
 
-# File with the tokens that the REST port accepts, as `perennial token create` writes it. Without it, every client may
-# do everything.
+# File with the tokens that the REST port accepts, as `perennial token create` writes it. If unset, every client may do
+# everything.
 # Takes a string.
 # security.tokens.file: ~
 
@@ -611,12 +613,12 @@
 # Takes a whole number.
 # sql-gateway.session.max-num: 100
 
-# Time that a cancelled task has to end. After it, the executor is killed, and the job's other tasks there with it. 0
+# Timeout for a cancelled task to end. After it, the job's process on that TaskManager is killed, with all its tasks. 0
 # disables the timeout. A job can override this value.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # task.cancellation.timeout: 3 min
 
-# Total size of unused job artifacts that a TaskManager keeps. Above it, the oldest are removed.
+# Total size of unused job executables that a TaskManager keeps. Above it, the oldest are removed.
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # taskmanager.artifact-cache.max-size: 1 gb
 
@@ -624,7 +626,8 @@
 # Takes a string.
 # taskmanager.bind-host: 0.0.0.0
 
-# First data port that executors listen on, if NAT maps it to another port. By default, `taskmanager.data.port`.
+# First data port that a TaskManager's job processes listen on, if NAT maps it to another port. By default,
+# `taskmanager.data.port`.
 # Takes a port, 0 to 65535.
 # taskmanager.data.bind-port: ~
 
@@ -633,11 +636,11 @@
 # Takes a port, 0 to 65535.
 # taskmanager.data.port: 0
 
-# If true, records between executors are encrypted too when the processes use TLS.
+# If true, records sent between TaskManagers are encrypted too when the cluster uses TLS.
 # Takes `true` or `false`.
 # taskmanager.data.ssl.enabled: true
 
-# Host name or address at which other TaskManagers reach the executors of this one. By default, the address of this
+# Host name or address at which other TaskManagers reach the job processes of this one. By default, the address of this
 # machine that faces the JobManagers.
 # Takes a string.
 # taskmanager.host: ~
@@ -656,8 +659,8 @@
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # taskmanager.memory.managed.size: ~
 
-# Total memory of a TaskManager and its executors, if less than that of the container or machine. It sizes the memory
-# for state and is not a hard limit. 0 means unset.
+# Total memory of a TaskManager and its job processes. It sizes the memory for state and is not a hard limit. If the
+# container or machine has less memory, that amount is used instead. 0 means unset.
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # taskmanager.memory.process.size: ~
 
@@ -707,7 +710,7 @@
 # Takes a whole number, at least 1.
 # web.exception-history-size: 16
 
-# If false, REST refuses to upload and run artifacts, and the SQL gateway accepts only statements such as `SHOW` and
-# `DESCRIBE`. `perennial run` may always submit jobs.
+# If false, REST refuses to upload and run job executables, and the SQL gateway accepts only statements such as `SHOW`
+# and `DESCRIBE`. `perennial run` may always submit jobs.
 # Takes `true` or `false`.
 # web.submit.enable: true
