@@ -22,6 +22,9 @@ const FIRST_RECORD_MAX: Duration = Duration::from_secs(10);
 /// Resident memory of all processes of an idle JobManager's container.
 const IDLE_KIB_MAX: u64 = 40 * 1024;
 
+/// A JobManager unmaps its startup code once a second for ten seconds, so its resident set rises and falls until then.
+const STARTUP: Duration = Duration::from_secs(12);
+
 /// Different keys of the job: the state of each subtask is too large to ride in the metadata.
 const KEYS: u64 = 40_000;
 
@@ -232,12 +235,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Memory of JobManagers that have nothing to do and have just started.
+    /// Memory of JobManagers that were restarted and have nothing to do.
     fn check_idle(&self, report: &mut Report) -> Result<()> {
         for name in JOBMANAGERS {
             self.project.container(name)?.docker(&["restart"])?;
         }
         self.wait_whole()?;
+        std::thread::sleep(STARTUP);
         let mut kib = Vec::new();
         for name in JOBMANAGERS {
             // Health checks come and go beside them.
