@@ -203,7 +203,7 @@ mod tests {
             r#"{"Pending":{"text":"a","options":{"k":"v"},"restriction":"r","is_dry_run":false}}"#,
             r#"{"Waiting":{"Job":ID}}"#,
             r#"{"Waiting":{"Savepoint":[ID,ID]}}"#,
-            r#"{"Waiting":{"Change":{"Done":[[ID,"a"]]}}}"#,
+            r#"{"Waiting":{"Change":[{"Done":[[ID,"a"]]},["warning"]]}}"#,
             r#"{"Query":{"columns":"[]"}}"#,
             r#"{"Drained":{"columns":"[]","token":3}}"#,
             r#"{"Ended":{"Finished":{"columns":["a"],"rows":[["b"]],"job":ID}}}"#,
