@@ -36,7 +36,7 @@ fn options_have_kafkas_names() {
 fn what_is_wrong_is_named() {
     for (key, value, expected) in [
         ("fetch.min.byte", "1", "did you mean fetch.min.bytes?"),
-        ("fetch.min.bytes", "-1", "fetch.min.bytes is not a number"),
+        ("fetch.min.bytes", "-1", "fetch.min.bytes is not a whole number of bytes"),
         ("linger.ms", "5s", "linger.ms is not a number of milliseconds"),
         ("isolation.level", "serializable", "read_committed"),
         ("bootstrap.servers", "kafka", "HOST:PORT"),

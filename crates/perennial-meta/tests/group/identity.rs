@@ -127,7 +127,7 @@ async fn a_directory_of_another_member_or_group_is_not_opened() {
     three.stop(0).await;
     copy_dir(&three.dir(0), &other.dir(1));
     let refused = other.try_start(1).await.unwrap_err();
-    assert!(refused.to_string().contains("belongs to jm-1, this JobManager is jm-2"), "{refused}");
+    assert!(refused.to_string().contains("belongs to jm-1, but the JobManager that is starting is jm-2"), "{refused}");
 }
 
 /// Once a group is founded its log says who is in it. A member of a founded group that is given another list stays in its
