@@ -208,7 +208,7 @@ mod tests {
         assert_eq!((status, headers["grpc-status"].as_bytes()), (StatusCode::OK, &b"7"[..]));
         assert_eq!(
             headers["grpc-message"],
-            "s has the role submitter; GET /perennial.v1.Group/ShutDown needs the role operator"
+            "the token s has the role submitter; GET /perennial.v1.Group/ShutDown needs the role operator"
         );
     }
 }
