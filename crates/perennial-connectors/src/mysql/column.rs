@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::table::quote;
 
 /// A value for the server, which converts it to the type of its column.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Value {
     Null,
     /// Also numbers, dates and times.

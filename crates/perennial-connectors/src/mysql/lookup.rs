@@ -10,7 +10,7 @@ use super::connection::{Connection, cell};
 use super::error::{Failure, MySqlError};
 use super::session::Session;
 use super::table::{Table, quote};
-use crate::cache::SharedCache;
+use crate::cache::{CacheFirst, CachedJoin};
 
 /// Of each subtask.
 const CONNECTIONS: usize = 4;
@@ -41,22 +41,21 @@ impl Lookup {
         read: impl Fn(TextRow) -> Result<R, UserError> + Send + Sync + 'static,
         join: impl Fn(T, &[R]) -> Result<Vec<T>, UserError> + Send + Sync + 'static,
     ) -> impl AsyncFunction<T, T> + Clone + Sync + 'static {
-        let cache = SharedCache::new(self.cached_keys, self.cache_time);
-        let shared = Arc::new((self, cache, key, read, join));
-        Blocking::new(CONNECTIONS, move |context| {
+        let join = CachedJoin::new(self.cached_keys, self.cache_time, key, join);
+        let shared = Arc::new((self, read, Arc::clone(&join)));
+        let on_miss = Blocking::new(CONNECTIONS, move |context| {
             let (shared, columns) = (Arc::clone(&shared), OnceLock::new());
             let mut session = Session::new(&shared.0.table.address);
             session.retries.count(context);
-            Ok::<_, UserError>(move |record: T| {
-                let (lookup, cache, key, read, join) = &*shared;
-                let key = key(&record);
-                let rows = cache.get_or_load(&format!("{key:?}"), || {
-                    let rows = session.run(async |connection| lookup.query(connection, &columns, &key).await);
+            Ok::<_, UserError>(move |miss| {
+                let (lookup, read, join) = &*shared;
+                join.load_and_join(miss, |key| {
+                    let rows = session.run(async |connection| lookup.query(connection, &columns, key).await);
                     rows.map_err(MySqlError::for_task)?.into_iter().map(read).collect()
-                })?;
-                join(record, &rows)
+                })
             })
-        })
+        });
+        CacheFirst { join, on_miss }
     }
 
     async fn query(

@@ -13,7 +13,7 @@ use tokio_postgres::types::{Format, IsNull, ToSql, Type, to_sql_checked};
 use super::address::parse;
 use super::error::PostgresError;
 use super::session::{Session, Transaction};
-use crate::cache::SharedCache;
+use crate::cache::{CacheFirst, CachedJoin};
 
 /// Asks PostgreSQL for rows by a key, as a function for `ordered_wait` and `unordered_wait`. Flink's lookup join.
 ///
@@ -64,6 +64,8 @@ impl PostgresLookup {
     }
 
     /// The function: `key` says what to ask for, and `join` what follows from a record and the rows for it, perhaps none.
+    ///
+    /// Neither should block: `key` runs on the task's thread, and so does `join` if the rows are cached.
     pub fn join<T, K, R, U>(
         self,
         key: impl Fn(&T) -> K + Send + Sync + 'static,
@@ -100,22 +102,21 @@ impl PostgresLookup {
         // Queries are copied with the semicolon at their end, and with a comment behind them.
         let query = query.trim_end_matches(|character: char| character == ';' || character.is_whitespace());
         let query = format!("SELECT row_to_json(found)::text FROM (\n{query}\n) AS found");
-        let cache = Arc::new(SharedCache::new(entries_max, cache_time));
-        let functions = Arc::new((parameters, read, join));
-        Blocking::new(connections, move |context| {
+        let join = CachedJoin::new(entries_max, cache_time, parameters, join);
+        let shared = Arc::new((query, read, Arc::clone(&join)));
+        let on_miss = Blocking::new(connections, move |context| {
             let config = parse(&address)?;
             let mut session = Session::new(&config)?;
             session.count_retries(context);
-            let (query, cache, functions) = (query.clone(), Arc::clone(&cache), Arc::clone(&functions));
-            Ok::<_, UserError>(move |record: T| {
-                let (parameters, read, join) = &*functions;
-                let parameters = parameters(&record);
-                let rows = cache.get_or_load(&format!("{parameters:?}"), || {
-                    ask(&mut session, &query, &parameters)?.into_iter().map(|row| read(&row)).collect()
-                })?;
-                join(record, &rows)
+            let shared = Arc::clone(&shared);
+            Ok::<_, UserError>(move |miss| {
+                let (query, read, join) = &*shared;
+                join.load_and_join(miss, |parameters| {
+                    ask(&mut session, query, parameters)?.into_iter().map(|row| read(&row)).collect()
+                })
             })
-        })
+        });
+        CacheFirst { join, on_miss }
     }
 }
 
