@@ -63,7 +63,7 @@ pub use metrics::{Counter, Gauge, MetricGroup};
 pub use operator::{ChainEvent, Output, SuppressRestarts, Sweeping, TaskError, UserError};
 pub use pacing::Sliced;
 pub use perennial_exchange::{Counters, KeyHash, Payload, Route};
-pub use perennial_state::{ByOwned, ByRef, KeySelector};
+pub use perennial_state::{ByOwned, ByRef, KeySelector, prefetch_slice};
 pub use restore::{OperatorState, Restored, StateContext};
 pub use snapshot::{Durable, Flushing, SnapshotWriter};
 pub use source::{RawSplit, ReaderAdapter, Source, SourceHead, SourceOutput, SourceStatus, splits_state};

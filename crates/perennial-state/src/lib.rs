@@ -34,6 +34,7 @@ pub use format::{
     StateHeader, WrittenFile, write_state_file,
 };
 pub use kept::{Kept, delete_checkpoint, is_mark, shared_names};
+pub use memory::prefetch_slice;
 pub use metadata::{
     EncodedMetadata, METADATA_FILE, METADATA_VERSION, MetadataError, check_files, encode_metadata, metadata_file,
     read_metadata, write_metadata,

@@ -13,6 +13,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use allocator_api2::alloc::{AllocError, Allocator, Global};
 use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap_anonymous, munmap};
 
+/// Bytes that an x86 CPU loads at once.
+pub(crate) const CACHE_LINE: usize = 64;
+
 /// Bytes of a huge page wherever it matters; others round more off.
 const HUGE_PAGE: usize = 2 << 20;
 
@@ -141,6 +144,14 @@ pub(crate) fn prefetch<T>(address: *const T) {
     }
     #[cfg(not(target_arch = "x86_64"))]
     let _ = address;
+}
+
+/// Starts to load the elements into the CPU's cache, without waiting.
+#[inline(always)]
+pub fn prefetch_slice<T>(elements: &[T]) {
+    let Some(last) = size_of_val(elements).checked_sub(1) else { return };
+    (0..last).step_by(CACHE_LINE).for_each(|at| prefetch(elements.as_ptr().wrapping_byte_add(at)));
+    prefetch(elements.as_ptr().wrapping_byte_add(last));
 }
 
 /// So many bytes were freed. The allocator returns them to the kernel now, if they are many. By itself mimalloc keeps them for a second,

@@ -206,6 +206,12 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         self.fetch()
     }
 
+    /// Prefetches the entries of a few records of the batch, and has `prefetch_heap` do the same for the memory that their values own.
+    #[inline]
+    pub fn prefetch_values<T, S: KeySelector<T, Key = K>>(&self, records: &[T], selector: &S, prefetch_heap: fn(&V)) {
+        self.table.prefetch_values(records, selector, prefetch_heap);
+    }
+
     /// Has one key at hand.
     #[inline]
     pub fn load(&mut self, key: &K) -> Result<(), StateFileError> {

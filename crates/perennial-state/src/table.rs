@@ -22,7 +22,7 @@ use hashbrown::hash_table::{Entry, OccupiedEntry};
 use perennial_types::{Key, Record};
 
 use crate::background::drop_aside;
-use crate::memory::{Progress, TableMemory, prefetch};
+use crate::memory::{CACHE_LINE, Progress, TableMemory, prefetch};
 use crate::sweep::{Change, Marks, full_buckets};
 use crate::{Freeze, Frozen, KeySelector};
 
@@ -31,9 +31,6 @@ const PREFETCHED_BYTES_MIN: usize = 1 << 20;
 
 /// The same if values own heap memory, which competes for that cache.
 const PREFETCHED_BYTES_MIN_WITH_HEAP: usize = 128 << 10;
-
-/// Bytes that an x86 processor loads at once.
-const CACHE_LINE: usize = 64;
 
 /// A value per key, in memory.
 pub struct KeyedTable<K, V> {
@@ -170,6 +167,20 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
             if size_of::<(K, V)>() > CACHE_LINE / 2 {
                 prefetch(bucket.wrapping_add(1).wrapping_byte_sub(1));
             }
+        }
+    }
+
+    /// Prefetches the entries of these records' keys, and has `prefetch_heap` do the same for the memory that their values own.
+    #[inline(never)]
+    pub(crate) fn prefetch_values<T, S: KeySelector<T, Key = K>>(
+        &self,
+        records: &[T],
+        selector: &S,
+        prefetch_heap: fn(&V),
+    ) {
+        if self.len() * Self::BUCKET_BYTES >= PREFETCHED_BYTES_MIN {
+            self.prefetch(records, selector, false);
+            records.iter().filter_map(|record| self.get(selector.key(record).borrow())).for_each(prefetch_heap);
         }
     }
 

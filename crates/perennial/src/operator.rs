@@ -43,4 +43,6 @@ mod setup;
 pub use dynamic::{DynamicRecord, RecordLayout};
 pub(crate) use function::{ByClosure, Plain};
 pub use perennial_runtime::operators::Operator;
+#[doc(hidden)]
+pub use perennial_runtime::prefetch_slice;
 pub use setup::OperatorSetup;

@@ -203,7 +203,7 @@ where
         }
         let Self { core, input, broadcast, function, .. } = self;
         core.begin(batch, input.selector())?;
-        input.each(batch, |record, selector, timestamp| {
+        input.each(batch, |record, selector, timestamp, _| {
             core.record(record, selector, timestamp, |ctx, record, state, out| {
                 function.process_element(ctx, record, state, broadcast, out)
             })

@@ -14,6 +14,9 @@ use crate::timers::{TimeDomain, Timer, Timers};
 use crate::windows::progress;
 use crate::{ChainEvent, StateContext, TaskClock, TaskError, UserError, cancellation};
 
+/// The state of a whole batch would not stay in the CPU's cache and TLB until it is used.
+const PREFETCHED_RECORDS: usize = 32;
+
 /// The job's function for a timer that is due.
 pub(super) trait OnTimer<O, K, S, U>:
     FnMut(&mut O, Timer, &mut KeyContext<'_, K>, &mut KeyState<'_, S>, &mut Collector<'_, U>) -> Result<(), UserError>
@@ -114,6 +117,17 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
             self.scope.timers.begin(batch, selector)?;
             self.scope.ttl.as_mut().map_or(Ok(()), |ttl| ttl.begin(batch, selector))
         })
+    }
+
+    /// Precedes each record, with the records that follow it. Prefetches the state of the next few, so that their cache misses overlap.
+    #[inline(always)]
+    pub(super) fn prefetch<T>(&self, rest: &[T], selector: &impl KeySelector<T, Key = K>, prefetcher: Option<fn(&S)>) {
+        if let Some(prefetcher) = prefetcher
+            && rest.len().is_multiple_of(PREFETCHED_RECORDS)
+            && let Some(next) = rest.get(..PREFETCHED_RECORDS)
+        {
+            self.table.prefetch_values(next, selector, prefetcher);
+        }
     }
 
     /// Calls a function with a record and what belongs to its key.

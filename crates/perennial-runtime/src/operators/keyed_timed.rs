@@ -46,6 +46,12 @@ pub trait KeyedProcessFunction<K: Key, T, S, U>: Send {
         let _ = (timer, ctx, state, out);
         Ok(())
     }
+
+    /// A function that prefetches the heap memory of a key's state shortly before its record. It must not read pages.
+    #[doc(hidden)]
+    fn state_prefetcher(&self) -> Option<fn(&S)> {
+        None
+    }
 }
 
 /// A function over two streams keyed alike, with one state per key that both share. Flink's `KeyedCoProcessFunction`.
@@ -85,6 +91,12 @@ pub trait KeyedCoProcessFunction<K: Key, A, B, S, U>: Send {
         let _ = (timer, ctx, state, out);
         Ok(())
     }
+
+    /// A function that prefetches the heap memory of a key's state shortly before its record. It must not read pages.
+    #[doc(hidden)]
+    fn state_prefetcher(&self) -> Option<fn(&S)> {
+        None
+    }
 }
 
 /// How an operator reads one of its inputs: where the keys lie, and the timestamps if anybody knows.
@@ -105,19 +117,23 @@ impl<T, Sel> KeyedInput<T, Sel> {
         &self.selector
     }
 
-    /// Calls a function with each record of a batch, the key selector and the timestamp.
+    /// Calls a function with each record of a batch, the key selector, the timestamp and the rest of the batch.
     #[inline(always)]
     pub(super) fn each(
         &mut self,
         batch: &mut Vec<T>,
-        mut call: impl FnMut(T, &Sel, Option<i64>) -> Result<(), TaskError>,
+        mut call: impl FnMut(T, &Sel, Option<i64>, &[T]) -> Result<(), TaskError>,
     ) -> Result<(), TaskError> {
         self.times.clear();
         if let Some(timestamps) = &self.timestamps {
             timestamps.timestamps(batch, &mut self.times);
         }
         let mut times = self.times.iter().copied();
-        batch.drain(..).try_for_each(|record| call(record, &self.selector, times.next()))
+        let mut records = batch.drain(..);
+        while let Some(record) = records.next() {
+            call(record, &self.selector, times.next(), records.as_slice())?;
+        }
+        Ok(())
     }
 }
 
@@ -159,7 +175,9 @@ where
         }
         let Self { core, input, function } = self;
         core.begin(batch, input.selector())?;
-        input.each(batch, |record, selector, timestamp| {
+        let prefetcher = function.state_prefetcher();
+        input.each(batch, |record, selector, timestamp, rest| {
+            core.prefetch(rest, selector, prefetcher);
             core.record(record, selector, timestamp, |ctx, record, state, out| {
                 function.process_element(ctx, record, state, out)
             })
@@ -217,7 +235,9 @@ where
         }
         let Self { core, first, function, .. } = self;
         core.begin(batch, first.selector())?;
-        first.each(batch, |record, selector, timestamp| {
+        let prefetcher = function.state_prefetcher();
+        first.each(batch, |record, selector, timestamp, rest| {
+            core.prefetch(rest, selector, prefetcher);
             core.record(record, selector, timestamp, |ctx, record, state, out| {
                 function.process_element1(ctx, record, state, out)
             })
@@ -231,7 +251,9 @@ where
         }
         let Self { core, second, function, .. } = self;
         core.begin(batch, second.selector())?;
-        second.each(batch, |record, selector, timestamp| {
+        let prefetcher = function.state_prefetcher();
+        second.each(batch, |record, selector, timestamp, rest| {
+            core.prefetch(rest, selector, prefetcher);
             core.record(record, selector, timestamp, |ctx, record, state, out| {
                 function.process_element2(ctx, record, state, out)
             })

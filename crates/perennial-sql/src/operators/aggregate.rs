@@ -103,4 +103,8 @@ impl RowFunction<GroupState> for GroupBy {
         }
         Ok(())
     }
+
+    fn state_prefetcher(&self) -> Option<fn(&GroupState)> {
+        Some(|state| state.group.prefetch())
+    }
 }

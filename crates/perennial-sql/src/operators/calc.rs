@@ -8,7 +8,7 @@ use perennial_sql_expr::{EvalError, Evaluator, Expr, Row, Scope, Value, Zone};
 use perennial_sql_planner::physical::Calc;
 
 use super::Context;
-use super::paths::{Path, Reads, path, take_at};
+use super::paths::{Path, Reads, move_to, path};
 
 /// Whether it only renames the columns of its input.
 pub(crate) fn is_identity(calc: &Calc, input_width: usize) -> bool {
@@ -147,7 +147,7 @@ impl Program {
         values.extend((0..width).map(|_| Value::Null));
         for (output, slot) in self.outputs.iter().zip(&mut values) {
             match &output.moved_from {
-                Some(path) => slot.fill(take_at(&mut row.values, path)),
+                Some(path) => move_to(&mut row.values, path, slot),
                 None => slot.fill(self.scope.eval(&output.evaluator, &row.values)?),
             }
         }

@@ -49,6 +49,11 @@ pub(super) trait RowFunction<S>: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Prefetches the heap memory that most rows need of their key's state.
+    fn state_prefetcher(&self) -> Option<fn(&S)> {
+        None
+    }
+
     /// Whether the watermark decides which rows are late, so that it must survive a restore.
     fn uses_event_time(&self) -> bool {
         false
@@ -124,6 +129,10 @@ impl<S: 'static> KeyedProcessFunction<StateKey, Row, S, Row> for Keyed<S> {
     ) -> Result<(), UserError> {
         self.function.on_timer(timer, state, Call { key, out: out.records(), side: Side::Left })
     }
+
+    fn state_prefetcher(&self) -> Option<fn(&S)> {
+        self.function.state_prefetcher()
+    }
 }
 
 impl<S: 'static> KeyedCoProcessFunction<StateKey, Row, Row, S, Row> for Keyed<S> {
@@ -155,5 +164,9 @@ impl<S: 'static> KeyedCoProcessFunction<StateKey, Row, Row, S, Row> for Keyed<S>
         out: &mut Collector<'_, Row>,
     ) -> Result<(), UserError> {
         KeyedProcessFunction::on_timer(self, timer, key, state, out)
+    }
+
+    fn state_prefetcher(&self) -> Option<fn(&S)> {
+        self.function.state_prefetcher()
     }
 }

@@ -14,14 +14,14 @@ pub(super) fn path(expr: &Expr) -> Option<Path> {
     }
 }
 
-/// Moves a value out of a row, and leaves null.
+/// Moves a value out of a row into a slot that is null, and leaves null. Returning the value would stall store forwarding.
 #[inline(always)]
-pub(super) fn take_at(mut values: &mut [Value], mut path: &[usize]) -> Value {
+pub(super) fn move_to(mut values: &mut [Value], mut path: &[usize], slot: &mut Value) {
     loop {
         match path.split_off_first().and_then(|index| values.get_mut(*index)) {
-            Some(value) if path.is_empty() => return std::mem::take(value),
+            Some(value) if path.is_empty() => return slot.fill(std::mem::take(value)),
             Some(Value::List(fields)) => values = fields,
-            _ => return Value::Null,
+            _ => return,
         }
     }
 }

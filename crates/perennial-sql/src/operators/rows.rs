@@ -1,10 +1,15 @@
 //! Rows in keyed state.
 
+mod bytes;
+
 use std::cell::RefCell;
 use std::ops::{ControlFlow, RangeBounds, RangeInclusive};
 
+use perennial::operator::prefetch_slice;
 use perennial::{DecodeError, MapState, Record};
 use perennial_sql_expr::{Row, RowKey, RowKind, Value};
+
+use self::bytes::RowBytes;
 
 /// A [`RowMap`] with more entries becomes a tree.
 const FEW_MAX: usize = if cfg!(test) { 3 } else { 32 };
@@ -15,14 +20,14 @@ thread_local! {
 
 /// An encoded row. It takes a fraction of the memory of its values, and checkpoints and pages only copy it.
 #[derive(Clone, Debug, Record)]
-pub(super) struct StoredRow(Vec<u8>);
+pub(super) struct StoredRow(RowBytes);
 
 impl StoredRow {
     pub(super) fn new(row: &Row) -> Self {
         BUFFER.with_borrow_mut(|buffer| {
             buffer.clear();
             row.encode(buffer);
-            Self(buffer.clone())
+            Self(RowBytes::new(buffer))
         })
     }
 
@@ -84,6 +89,11 @@ impl<K: Ord + Record, V: Record> RowMap<K, V> {
 
     pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Prefetches the entries of a small map.
+    pub(super) fn prefetch(&self) {
+        prefetch_slice(&self.few);
     }
 
     fn position(&self, key: &K) -> Option<usize> {

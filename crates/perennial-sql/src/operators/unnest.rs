@@ -5,7 +5,7 @@ use perennial_sql_expr::{DataType, EvalError, Evaluator, Row, Value};
 use perennial_sql_planner::physical::{Operator, Step, Unnest};
 
 use super::Context;
-use super::paths::{Path, Reads, take_at};
+use super::paths::{Path, Reads, move_to};
 
 pub(crate) fn build(rows: &DataStream<Row>, spec: &Unnest, context: &Context<'_>) -> DataStream<Row> {
     let ty = &spec.collection.ty;
@@ -51,7 +51,7 @@ impl Expansion {
         let emitted_before = out.len();
         let collection = self.collection.eval(&row.values)?;
         for path in &self.unused {
-            take_at(&mut row.values, path);
+            move_to(&mut row.values, path, &mut Value::Null);
         }
         match collection {
             Value::List(elements) => out.extend(elements.into_iter().map(|element| self.with_element(&row, element))),

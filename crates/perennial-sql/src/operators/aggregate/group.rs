@@ -1,6 +1,6 @@
 //! All aggregates of an operator, over one group of rows.
 
-use perennial::operator::DynamicRecord;
+use perennial::operator::{DynamicRecord, prefetch_slice};
 use perennial::{DecodeError, Key, Record, Shape, Types};
 use perennial_sql_expr::{Field, Row, RowKind, Value};
 use perennial_sql_planner::calls::AggregateCall;
@@ -20,6 +20,10 @@ impl Group {
     /// The rows that were added and not retracted.
     pub(crate) fn rows(&self) -> i64 {
         self.rows
+    }
+
+    pub(super) fn prefetch(&self) {
+        prefetch_slice(&self.accumulators);
     }
 
     /// Removes its values from the multisets, before it is dropped.

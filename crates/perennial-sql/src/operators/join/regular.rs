@@ -78,6 +78,10 @@ impl RowFunction<JoinState> for RegularJoin {
         end_call(state, call);
         Ok(())
     }
+
+    fn state_prefetcher(&self) -> Option<fn(&JoinState)> {
+        Some(|state| [&state.left, &state.right].into_iter().for_each(Entries::prefetch))
+    }
 }
 
 fn end_call(state: &mut KeyState<'_, JoinState>, call: Call<'_, '_>) {
