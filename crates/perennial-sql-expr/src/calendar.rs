@@ -41,12 +41,13 @@ impl Date {
     }
 
     /// Days since 1970. A day beyond the end of the month rolls over.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn days(self) -> i64 {
         let year = self.year - i64::from(self.month <= 2);
-        let of_era = year.rem_euclid(400);
-        let of_year = (153 * ((self.month + 9) % 12) + 2) / 5 + self.day - 1;
-        year.div_euclid(400) * DAYS_PER_ERA + of_era * 365 + of_era / 4 - of_era / 100 + of_year - DAYS_TO_1970
+        // Small unsigned numbers are divided faster.
+        let (of_era, from_march) = (year.rem_euclid(400) as u32, (self.month as u32).wrapping_add(9) % 12);
+        let before_month = of_era * 365 + of_era / 4 - of_era / 100 + (153 * from_march + 2) / 5;
+        year.div_euclid(400) * DAYS_PER_ERA + i64::from(before_month) + self.day - 1 - DAYS_TO_1970
     }
 
     #[inline]

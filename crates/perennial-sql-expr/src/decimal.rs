@@ -22,7 +22,10 @@ pub(crate) fn power(exponent: u8) -> i128 {
 }
 
 fn wide_power(exponent: u8) -> Option<I256> {
-    I256::new(10).checked_pow(exponent.into())
+    POWERS
+        .get(usize::from(exponent))
+        .map(|power| I256::new(*power))
+        .or_else(|| I256::new(10).checked_pow(exponent.into()))
 }
 
 #[inline]
@@ -40,6 +43,16 @@ fn product(a: i128, b: i128) -> Option<i128> {
 }
 
 fn quotient(dividend: I256, divisor: I256, precision: u8) -> Option<i128> {
+    match (i64::try_from(dividend), i64::try_from(divisor)) {
+        (Ok(dividend), Ok(divisor)) => {
+            let (dividend, divisor) = (i128::from(dividend), i128::from(divisor));
+            fit((dividend + divisor.abs() / 2 * dividend.signum()).checked_div(divisor)?, precision)
+        }
+        _ => wide_quotient(dividend, divisor, precision),
+    }
+}
+
+fn wide_quotient(dividend: I256, divisor: I256, precision: u8) -> Option<i128> {
     let half = divisor.abs() / 2 * dividend.signum();
     fit(dividend.checked_add(half)?.checked_div(divisor)?.try_into().ok()?, precision)
 }
@@ -85,7 +98,9 @@ pub fn rescale(value: i128, from_scale: u8, precision: u8, scale: u8) -> Option<
 /// `a / b`. Also `None` if `b` is zero.
 pub fn divide(a: i128, a_scale: u8, b: i128, b_scale: u8, precision: u8, scale: u8) -> Option<i128> {
     let needed = scale + b_scale;
-    let dividend = I256::new(a).checked_mul(wide_power(needed.saturating_sub(a_scale))?)?;
+    let factor = wide_power(needed.saturating_sub(a_scale))?;
+    let dividend = i128::try_from(factor).ok().and_then(|factor| product(a, factor));
+    let dividend = dividend.map(I256::new).or_else(|| I256::new(a).checked_mul(factor))?;
     quotient(dividend, I256::new(b) * power(a_scale.saturating_sub(needed)), precision)
 }
 
@@ -130,4 +145,20 @@ pub fn to_f64(value: i128, scale: u8) -> f64 {
         return value as i64 as f64 / power(scale) as i64 as f64;
     }
     format!("{value}e-{scale}").parse().unwrap_or(f64::NAN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_operands_are_divided_as_wide_ones_are() {
+        let magnitudes = [0, 1, 2, 3, 4, 5, 10, 14, 15, 16, 999, (1 << 63) - 1, 1 << 63, 1 << 64];
+        let numbers = Vec::from_iter(magnitudes.into_iter().flat_map(|it| [I256::new(it), I256::new(-it)]));
+        for (&a, &b) in numbers.iter().flat_map(|a| numbers.iter().map(move |b| (a, b))) {
+            for precision in [2, PRECISION_MAX] {
+                assert_eq!(quotient(a, b, precision), wide_quotient(a, b, precision), "{a} / {b}");
+            }
+        }
+    }
 }

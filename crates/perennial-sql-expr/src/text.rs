@@ -273,7 +273,10 @@ pub fn parse_padded_timestamp(text: &[u8]) -> Option<Timestamp> {
         [b'.', digits @ ..] if digits.len() <= 9 => number(digits)? * decimal::power(9 - digits.len() as u8) as i64,
         _ => return None,
     };
-    (date.is_valid() && hour < 24 && minute < 60 && second < 60).then(|| Timestamp {
+    if !(date.is_valid() && hour < 24 && minute < 60 && second < 60) {
+        return None;
+    }
+    Some(Timestamp {
         millis: date.millis() + hour * HOUR + minute * MINUTE + second * SECOND + nanos / 1_000_000,
         nanos: (nanos % 1_000_000) as u32,
     })

@@ -80,11 +80,11 @@ impl Decoder {
     fn object(&self, json: &mut Scanner<'_>, members: &[Member], capacity: usize) -> Result<Vec<Value>, RowError> {
         let start = *json;
         let mut values = node::nulls(members.len(), capacity);
-        let mut next = 0;
-        json.items(b'}', |json| {
+        let (mut next, mut local) = (0, start);
+        local.items(b'}', |json| {
             let found = match members.get(next) {
                 Some(member) if json.eat_key(&member.key) => Some((next, member)),
-                _ => other_key(json, members, next)?,
+                _ => json.with_copy(|json| other_key(json, members, next))?,
             };
             let Some((index, member)) = found else { return json.skip() };
             next = index + 1;
@@ -94,6 +94,7 @@ impl Decoder {
             }
             .map_err(|error| error.within(&member.name))
         })?;
+        json.advance_to(local);
         if self.fails_on_missing {
             check_complete(start, members, &values)?;
         }
@@ -110,7 +111,7 @@ impl Decoder {
             json.advance_to(ahead);
             return Ok(());
         }
-        self.any_value(json, node, slot)
+        json.with_copy(|json| self.any_value(json, node, slot))
     }
 
     /// The fast path for the usual spelling of the common types.

@@ -30,12 +30,13 @@ impl KeyPattern {
     }
 }
 
-/// The next `N` bytes near the end of the text, padded with zeros.
+/// The last bytes of the text, padded with zeros. Unlike an array, a number is returned in registers.
 #[inline(never)]
-fn padded<const N: usize>(rest: &[u8]) -> [u8; N] {
-    let mut bytes = [0; N];
-    bytes.iter_mut().zip(rest).for_each(|(to, from)| *to = *from);
-    bytes
+fn padded(text: &[u8], rest: &[u8]) -> u128 {
+    match text.last_chunk() {
+        Some(last) => u128::from_le_bytes(*last).unbounded_shr(8 * (16 - rest.len() as u32)),
+        None => rest.iter().rfold(0, |bytes, byte| bytes << 8 | u128::from(*byte)),
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -59,9 +60,31 @@ impl<'a> Scanner<'a> {
         self.text.as_bytes().get(self.at).copied()
     }
 
+    /// The next eight bytes.
     #[inline(always)]
-    fn ahead<const N: usize>(&self) -> [u8; N] {
-        self.rest().first_chunk().map_or_else(|| padded(self.rest()), |bytes| *bytes)
+    fn word(&self) -> u64 {
+        match self.rest().first_chunk() {
+            Some(bytes) => u64::from_le_bytes(*bytes),
+            None => padded(self.text.as_bytes(), self.rest()) as u64,
+        }
+    }
+
+    /// The next sixteen bytes.
+    #[inline(always)]
+    fn vector(&self) -> u8x16 {
+        match self.rest().first_chunk() {
+            Some(bytes) => u8x16::from_array(*bytes),
+            None => u8x16::from_array(padded(self.text.as_bytes(), self.rest()).to_le_bytes()),
+        }
+    }
+
+    /// Lets `read` advance a copy. The position stays in a register only as long as no other function gets its address.
+    #[inline(always)]
+    pub(super) fn with_copy<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
+        let mut copy = *self;
+        let result = read(&mut copy);
+        self.advance_to(copy);
+        result
     }
 
     /// Continues where a copy has stopped.
@@ -73,8 +96,7 @@ impl<'a> Scanner<'a> {
     /// Consumes the key and its colon if they come next, without white space.
     #[inline(always)]
     pub(super) fn eat_key(&mut self, key: &KeyPattern) -> bool {
-        let is_next =
-            u8x16::from_array(self.ahead()).simd_eq(key.bytes).to_bitmask().trailing_ones() as usize >= key.length;
+        let is_next = self.vector().simd_eq(key.bytes).to_bitmask().trailing_ones() as usize >= key.length;
         if is_next {
             self.at += key.length;
         }
@@ -94,7 +116,7 @@ impl<'a> Scanner<'a> {
                 (Some((bytes, later)), _) if matches(*bytes) == 0 => rest = later,
                 (Some((bytes, _)), _) => break matches(*bytes),
                 (None, Some(last)) => break matches(*last) >> (16 - rest.len()),
-                (None, None) => break matches(padded(rest)),
+                (None, None) => break matches(padded(self.text.as_bytes(), rest).to_le_bytes()),
             }
         };
         self.at = self.text.len() - rest.len() + found.trailing_zeros() as usize;
@@ -117,7 +139,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Skips white space, and returns the next byte.
-    #[inline]
+    #[inline(always)]
     pub(super) fn peek(&mut self) -> Option<u8> {
         loop {
             let byte = self.byte()?;
@@ -138,7 +160,7 @@ impl<'a> Scanner<'a> {
         is_next
     }
 
-    #[inline]
+    #[inline(always)]
     fn eat_byte(&mut self, byte: u8) -> bool {
         let is_next = self.byte() == Some(byte) || self.peek() == Some(byte);
         if is_next {
@@ -159,7 +181,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Calls `item` at each item of the array or object whose opening bracket was peeked.
-    #[inline]
+    #[inline(always)]
     pub(super) fn items(
         &mut self,
         close: u8,
@@ -172,7 +194,11 @@ impl<'a> Scanner<'a> {
         loop {
             item(self)?;
             if !self.eat_byte(b',') {
-                return if self.eat_byte(close) { Ok(()) } else { Err(self.error("`,` or a closing bracket")) };
+                return if self.eat_byte(close) {
+                    Ok(())
+                } else {
+                    Err(self.with_copy(|json| json.error("`,` or a closing bracket")))
+                };
             }
         }
     }
@@ -214,7 +240,7 @@ impl<'a> Scanner<'a> {
         const POWERS: [u64; 9] = [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000];
         let start = self.at;
         loop {
-            let digits = u64::from_le_bytes(self.ahead()) ^ (ONES * 0x30);
+            let digits = self.word() ^ (ONES * 0x30);
             // A byte above 9 gets its highest bit. A carry reaches only bytes after the first of those.
             let count = ((digits.wrapping_add(ONES * 0x76) | digits) & (ONES * 0x80)).trailing_zeros() / 8;
             let digits = digits.unbounded_shl(64 - 8 * count);
@@ -276,7 +302,7 @@ impl<'a> Scanner<'a> {
         let mut ahead = *self;
         let is_plain = if ahead.peek() == Some(b'"') { ahead.plain_string().is_some() } else { ahead.number() };
         if !is_plain {
-            return self.skip_nested(0);
+            return self.with_copy(|json| json.skip_nested(0));
         }
         self.advance_to(ahead);
         Ok(())
