@@ -21,6 +21,10 @@ def a_query(browser, server, pictures: Path):
     def states():
         return {job["state"] for job in server.get("/jobs/overview")["jobs"] if job["name"] in ("select", "example_revenue")}
 
+    editor.fill("CREATE TABLE pairs (n INT) WITH ('connector' = 'datagen'); SELECT * FROM pairs a, pairs b")
+    click("Explain")
+    expect(cells).to_contain_text(["one subtask compares all pairs"])
+
     click("Materialized table")
     click("Explain")
     expect(cells).to_contain_text(["example_revenue"])

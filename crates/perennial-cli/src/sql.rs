@@ -10,6 +10,7 @@ mod runner;
 mod shell;
 mod warnings;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{IsTerminal, stdin};
 use std::path::Path;
@@ -21,7 +22,7 @@ use perennial_sql::{Error, read_script};
 use perennial_sql_planner::Session;
 use perennial_sql_planner::session::options::{Options, TIME_ZONE};
 use perennial_types::Configuration;
-use perennial_types::config::{Origin, options};
+use perennial_types::config::{Origin, SetError, options};
 use runner::{Flow, Runner};
 
 pub(crate) fn run(arguments: &Sql, mut global: Global) -> Result<Exit, Failure> {
@@ -108,4 +109,9 @@ fn apply_restore_flags(arguments: &Sql, config: &mut Configuration) -> Result<()
         config.set(key, &value, Origin::Flag("--fromSavepoint".to_owned())).context("cannot restore")?;
     }
     Ok(())
+}
+
+/// Applies the job options that `SET` statements have given.
+fn set_job_options(config: &mut Configuration, options: &BTreeMap<String, String>) -> Result<(), SetError> {
+    options.iter().try_for_each(|(key, value)| config.set(key, value, Origin::Flag("SET".to_owned())))
 }

@@ -12,7 +12,7 @@ use perennial_rpc::dispatcher::{ErrorCode, RequestError};
 use perennial_sql::Error;
 use perennial_sql_planner::session::Rows;
 use perennial_sql_planner::{Job, Session};
-use perennial_types::config::{Origin, options};
+use perennial_types::config::options;
 use perennial_types::sql_catalog::{Catalog, Change, Entry};
 use perennial_types::{Configuration, PlanRequest, RequestId, RestoreSettings};
 use tokio::time::{Instant, sleep};
@@ -47,9 +47,7 @@ impl<'a> Cluster<'a> {
         mut config: Configuration,
         format: Format,
     ) -> anyhow::Result<Self> {
-        for (key, value) in session.options().of_job() {
-            config.set(&key, &value, Origin::Flag("SET".to_owned()))?;
-        }
+        super::set_job_options(&mut config, &session.options().of_job())?;
         Ok(Self { session, global, config, format })
     }
 

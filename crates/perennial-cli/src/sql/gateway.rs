@@ -17,7 +17,7 @@ use perennial_rpc::dispatcher::{
     Ask, DispatcherGateway, MaybeUnavailable, RequestError, SnapshotStatus, SubmitJob, SubmitJobError, TakeSnapshot,
     Unavailable, query,
 };
-use perennial_types::config::{Origin, options};
+use perennial_types::config::options;
 use perennial_types::sql_catalog::{Change, Name};
 use perennial_types::{Configuration, JobId, JobStatus, PlanRequest, SnapshotKind, error_chain};
 use tokio::io::AsyncWriteExt;
@@ -177,9 +177,7 @@ impl Runner {
         plan: PlanRequest,
     ) -> Result<JobId, RequestError> {
         let mut config = Configuration::new();
-        for (key, value) in &plan.config {
-            config.set(key, value, Origin::Flag("SET".to_owned())).map_err(refused)?;
-        }
+        super::set_job_options(&mut config, &plan.config).map_err(refused)?;
         let flags = Restore { from: None, allow_non_restored: false, claim: None };
         let restore = restore_settings(&flags, &config).map_err(|failure| refused(failure.reason()))?;
         let (mut prepared, mut is_uploaded) = (self.prepare(plan).await?, false);

@@ -106,7 +106,10 @@ impl<'a> Runner<'a> {
         let format = self.arguments.output;
         let cluster = Cluster::new(&self.session, self.global, self.config.clone(), format)?;
         let signals = &mut self.signals;
-        warnings::of(&action, self.config).iter().for_each(|line| eprintln!("{line}"));
+        // The warnings are about jobs that run for long. `EXPLAIN` shows those of a `SELECT`.
+        if !matches!(action, Action::Query(_)) {
+            warnings::of(&action, self.config).iter().for_each(|line| eprintln!("{line}"));
+        }
         let waits = self.arguments.wait || self.session.options().is(DML_SYNC, "true");
         match action {
             Action::Done => Ok(Flow::Continue),

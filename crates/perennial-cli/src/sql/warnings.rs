@@ -5,19 +5,20 @@ use perennial_sql::{is_bounded, warnings};
 use perennial_sql_planner::Action;
 use perennial_sql_planner::physical::{Operator, Source};
 use perennial_types::Configuration;
-use perennial_types::config::{Origin, options};
+use perennial_types::config::options;
 
 const NOT_REFRESHED: &str = "all inputs of the materialized table are bounded, so its job finishes and the table is not refreshed \
     after that. A `jdbc` table is read once, and so is a `filesystem` table without 'source.monitor-interval'";
 
 /// `config` has the options that the job does not set itself.
 pub(super) fn of(action: &Action, config: &Configuration) -> Vec<String> {
-    let (Action::Insert(job) | Action::Explain(job) | Action::Materialize(.., job)) = action else { return Vec::new() };
+    let (Action::Query(job) | Action::Insert(job) | Action::Explain(job) | Action::Materialize(.., job)) = action
+    else {
+        return Vec::new();
+    };
     let mut config = config.clone();
-    for (key, value) in &job.options {
-        // Submission reports an invalid value.
-        _ = config.set(key, value, Origin::Flag("SET".to_owned()));
-    }
+    // Submission reports an invalid value.
+    _ = super::set_job_options(&mut config, &job.options);
     let own = job.plan.steps.iter().filter_map(|step| match &step.operator {
         Operator::Source(Source { table, .. }) => table.option("scan.parallelism")?.value.trim().parse().ok(),
         _ => None,
