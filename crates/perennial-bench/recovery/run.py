@@ -1,0 +1,166 @@
+#!/usr/bin/env python3
+"""Measures the longest time between two commits of a file sink when a TaskManager is lost or drained, and when the job is changed."""
+
+import argparse
+import contextlib
+import itertools
+import json
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+TIMEOUT_SECONDS = 300
+KEY_BYTES = 100
+FILES_PER_SECOND = 10
+# Enough that each subtask has output in each checkpoint.
+MARKERS_PER_FILE = 8
+
+# The state is the set of all keys. Only markers reach the output.
+SCRIPT = """
+CREATE TABLE events (k STRING, arrival AS PROCTIME(), is_marker BOOLEAN)
+WITH ('connector' = 'filesystem', 'path' = '{directory}/in', 'format' = 'csv', 'source.monitor-interval' = '100ms');
+CREATE TABLE markers (k STRING)
+WITH ('connector' = 'filesystem', 'path' = '{directory}/out', 'format' = 'csv', 'sink.rolling-policy.rollover-interval' = '1ms');
+INSERT INTO markers SELECT k FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY arrival) AS n FROM events)
+WHERE n = 1 AND is_marker;"""
+
+
+class Cluster:
+    """Three JobManagers and five TaskManagers with one slot each, in the working directory."""
+
+    def __init__(self, binary: Path, options: list[str], cleanup: contextlib.ExitStack) -> None:
+        with contextlib.ExitStack() as probes:
+            ports = [probes.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(6)]
+        self.binary, self.rest = binary, f"127.0.0.1:{ports[3]}"
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        hosts = "rest.bind-address", "jobmanager.bind-host", "taskmanager.bind-host", "taskmanager.host"
+        peers = ",".join(f"jm-{index}=127.0.0.1:{ports[index]}" for index in range(3))
+        options = [*options, *(f"{key}=127.0.0.1" for key in hosts), f"jobmanager.raft.peers={peers}"]
+        members = [("jobmanager", f"jm-{index}", f"rest.port={ports[3 + index]}") for index in range(3)]
+        members += [("taskmanager", f"tm-{index}", "taskmanager.numberOfTaskSlots=1") for index in range(5)]
+        for role, name, own in members:
+            flags = [f"-D{option}" for option in (*options, own, f"{role}.resource-id={name}", f"process.working-dir={Path.cwd() / name}")]
+            self.processes[name] = subprocess.Popen([binary, role, *flags], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            cleanup.callback(self.kill, name)
+        self.command("status", "--wait-healthy", "60s").wait()
+
+    def command(self, *arguments: str) -> subprocess.Popen[bytes]:
+        return subprocess.Popen([self.binary, *arguments], env=os.environ | {"PERENNIAL_ENDPOINTS": self.rest}, stdout=subprocess.DEVNULL)
+
+    def deploy(self, parallelism: int, version: int) -> subprocess.Popen[bytes]:
+        options = {"execution.checkpointing.interval": "200ms", "pipeline.name": f"version-{version}"}
+        Path("job.yaml").write_text(json.dumps({"name": "recovery", "sql": "job.sql", "parallelism": parallelism, "options": options}))
+        return self.command("deploy", "job.yaml")
+
+    def get(self, path: str) -> Any:
+        with urllib.request.urlopen(f"http://{self.rest}{path}", timeout=TIMEOUT_SECONDS) as response:
+            return json.load(response)
+
+    def busy_taskmanager(self) -> str:
+        job = next(f"/jobs/{job['id']}" for job in self.get("/jobs")["jobs"] if job["status"] == "RUNNING")
+        return str(self.get(f"{job}/vertices/{self.get(job)['vertices'][-1]['id']}")["subtasks"][0]["taskmanager-id"])
+
+    def send(self, name: str, number: signal.Signals) -> None:
+        """Signals a process and its executors."""
+        parent = self.processes[name].pid
+        children = [int(pid) for file in Path(f"/proc/{parent}/task").glob("*/children") for pid in file.read_text().split()]
+        for pid in parent, *children:
+            os.kill(pid, number)
+
+    def kill(self, name: str) -> None:
+        if self.processes[name].poll() is None:
+            self.send(name, signal.SIGKILL)
+            self.processes[name].wait()
+            shutil.rmtree(name, ignore_errors=True)
+
+
+class Load:
+    """Writes the job's input at a fixed rate, and records when output is committed."""
+
+    def __init__(self, keys_per_second: int) -> None:
+        self.keys_per_file = keys_per_second // FILES_PER_SECOND
+        self.files = 0
+        self.pending: set[str] = set()
+        self.parts: set[str] = set()
+        self.commits: list[float] = []
+
+    def write(self, keys: int) -> None:
+        markers = [f"{self.files}-{index}" for index in range(MARKERS_PER_FILE)]
+        rows = [f"{os.urandom(KEY_BYTES // 2).hex()},false\n" for _ in range(keys)] + [f"{marker},true\n" for marker in markers]
+        Path("next").write_text("".join(rows))
+        Path("next").rename(f"in/{self.files:08}.csv")
+        self.pending.update(markers)
+        self.files += 1
+
+    def read(self) -> None:
+        for part in {name for name in os.listdir("out") if name.startswith("part-")} - self.parts:
+            self.parts.add(part)
+            self.commits.append(time.monotonic())
+            for marker in Path("out", part).read_text().split():
+                if marker not in self.pending:
+                    raise SystemExit(f"the output has a duplicate of {marker}")
+                self.pending.remove(marker)
+
+    def run_until(self, is_done: Callable[[], bool]) -> None:
+        start, first = time.monotonic(), self.files
+        while not is_done():
+            elapsed = time.monotonic() - start
+            if elapsed > TIMEOUT_SECONDS:
+                raise SystemExit(f"timed out, with {len(self.pending)} rows missing from the output")
+            if self.files - first <= elapsed * FILES_PER_SECOND:
+                self.write(self.keys_per_file)
+            self.read()
+            time.sleep(0.02)
+
+    def longest_pause(self, command: subprocess.Popen[bytes] | None, seconds: float) -> float:
+        """From the last commit until the command has ended, and the input of `seconds` more is committed."""
+        first = max(len(self.commits) - 1, 0)
+        if command:
+            self.run_until(lambda: command.poll() is not None)
+            if command.returncode:
+                raise SystemExit(f"{command.args!r} failed")
+        end = time.monotonic() + seconds
+        self.run_until(lambda: time.monotonic() >= end)
+        expected = set(self.pending)
+        self.run_until(lambda: expected.isdisjoint(self.pending))
+        return max(later - earlier for earlier, later in itertools.pairwise(self.commits[first:]))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=lambda path: Path(path).resolve(), help="a release build of perennial")
+    parser.add_argument("--megabytes", type=int, default=1, help="the size of the initial state")
+    parser.add_argument("--rate", type=int, default=10_000, help="new keys per second")
+    parser.add_argument("--seconds", type=float, default=10, help="the time between two events")
+    parser.add_argument("-D", dest="options", action="append", default=[], metavar="KEY=VALUE", help="an option of the cluster")
+    arguments = parser.parse_args()
+    with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory), contextlib.ExitStack() as cleanup:
+        cluster, load = Cluster(arguments.binary, arguments.options, cleanup), Load(arguments.rate)
+        Path("job.sql").write_text(SCRIPT.format(directory=directory))
+        Path("in").mkdir()
+        Path("out").mkdir()
+        for _ in range(arguments.megabytes):
+            load.write(1_000_000 // KEY_BYTES)
+        load.longest_pause(cluster.deploy(2, version=1), 2 * arguments.seconds)
+        events: dict[str, Callable[[], subprocess.Popen[bytes] | None]] = {
+            "no fault": lambda: None,
+            "killed": lambda: cluster.kill(cluster.busy_taskmanager()),
+            "silent": lambda: cluster.send(cluster.busy_taskmanager(), signal.SIGSTOP),
+            "upgraded": lambda: cluster.deploy(2, version=2),
+            "drained": lambda: cluster.command("tm", "drain", cluster.busy_taskmanager()),
+            "rescaled": lambda: cluster.deploy(1, version=2),
+        }
+        for name, event in events.items():
+            print(f"{name}: {load.longest_pause(event(), arguments.seconds):.1f} s", flush=True)
+
+
+if __name__ == "__main__":
+    main()
