@@ -15,11 +15,11 @@ use super::pages::{PAGED_LEN_MIN, WHOLE_MAX};
 const PAGED_MIN: usize = PAGED_LEN_MIN / 4;
 
 /// Memory of a whole map. It is read and written with each use of a key that is on disk.
-const WHOLE_BYTES_MAX: usize = 32 << 10;
+const WHOLE_BYTES_MAX: usize = 8 << 10;
 
 /// A map, in the order of its keys. Flink's `MapState`.
 ///
-/// Where an operator's state is larger than its memory, a map of more than about 32 KiB is stored in pages. A call of a function then costs what it
+/// Where an operator's state is larger than its memory, a map of more than about 8 KiB is stored in pages. A call of a function then costs what it
 /// touches.
 pub struct MapState<K, V> {
     /// Empty while the map is in pages.
