@@ -283,7 +283,7 @@ pub(crate) fn prepare(scenario: &Scenario, seed: u64, job: &Job, options: &Chaos
             (1..).map(|nth: u64| options.out.join(name(nth))).map(|path| fs::create_dir(&path).map(|()| path));
         let directory = made
             .find(|made| !made.as_ref().is_err_and(|error| error.kind() == ErrorKind::AlreadyExists))
-            .context("no name")??;
+            .context("internal error: there is no unused name for the run's directory")??;
         let (version, started_ms) = (perennial_base::version::full().to_owned(), perennial_base::unix_ms());
         let run = Run {
             scenario: scenario.name.clone(),

@@ -15,20 +15,20 @@ use crate::shell::has;
 pub(crate) fn table() -> String {
     let backend = |backend| Script::of(backend).map_or(Ok(()), Script::check);
     let tried = [
-        ("kill, stop, pause, crash points", Ok(())),
-        ("network", network()),
-        ("scripts", program("bash")),
+        ("killing, stopping, pausing and crashing processes", Ok(())),
+        ("network faults", network()),
+        ("shell scripts", program("bash")),
         ("power cuts, full disks", disks()),
         ("slow and failing disks", strace()),
-        ("clocks", program("cc")),
-        ("jobs from a crate", program("cargo")),
-        ("backend compose", Compose::check(None)),
-        ("backend kubernetes", backend(ChaosBackend::Kubernetes)),
+        ("clock jumps", program("cc")),
+        ("building a job from a Rust crate", program("cargo")),
+        ("--backend compose", Compose::check(None)),
+        ("--backend kubernetes", backend(ChaosBackend::Kubernetes)),
     ];
     let row = |(what, tried): (&str, Result<()>)| {
         [what.to_owned(), tried.map_or_else(|why| format!("no: {why:#}"), |()| "yes".to_owned())]
     };
-    output::table(["WHAT", "WORKS HERE"], tried.map(row))
+    output::table(["TEST FEATURE", "AVAILABLE ON THIS MACHINE"], tried.map(row))
 }
 
 /// Fails with the reason why a scenario cannot run.
@@ -41,7 +41,7 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
             Compose::check(options.compose.as_deref())?;
         }
     } else if script.is_some() || !options.cluster.is_empty() {
-        ensure!(!needs_processes(scenario), "the scenario needs --backend proc");
+        ensure!(!needs_processes(scenario), "the scenario needs --backend proc, which runs the cluster as local processes");
         let is_network = |step: &&Step| matches!(step, Step::Fault(Fault::Network { .. }, _) | Step::Release(..));
         ensure!(
             !needs_own_cluster(scenario) && !scenario.all_steps().iter().any(is_network),
@@ -56,7 +56,7 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
         );
         script.check()?;
     }
-    ensure!(!file.cluster.released || options.released.is_some(), "it needs --released BINARY");
+    ensure!(!file.cluster.released || options.released.is_some(), "the scenario needs --released BINARY, the binary of an earlier Perennial release");
     for need in &file.needs {
         match need.as_str() {
             "processes" => {}
@@ -83,7 +83,7 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
 
 fn fits_compose(scenario: &Scenario, has_file: bool, is_running: bool) -> Result<()> {
     let cluster = &scenario.file.cluster;
-    ensure!(!needs_processes(scenario), "the scenario needs --backend proc");
+    ensure!(!needs_processes(scenario), "the scenario needs --backend proc, which runs the cluster as local processes");
     ensure!(
         !scenario.faults().any(|fault| matches!(fault, Fault::Kill(Target::TaskManager | Target::TaskManagers))),
         "killing only the TaskManager process is not supported in a container, where its job processes would die \

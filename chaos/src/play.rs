@@ -119,7 +119,7 @@ struct Play<'a> {
 pub(crate) fn play(plan: Plan<'_>) -> Result<()> {
     let journal = Journal::create(plan.directory)?;
     let played = catch_unwind(AssertUnwindSafe(|| play_in_scratch(plan, &journal)));
-    let played = played.unwrap_or_else(|_| Err(Stop::Harness("the command panicked".to_owned())));
+    let played = played.unwrap_or_else(|_| Err(Stop::Harness("`perennial chaos` panicked (internal error)".to_owned())));
     let broken = journal.now().broken.clone();
     match played {
         // Ctrl-C also makes the runs without faults fail.
@@ -291,7 +291,7 @@ impl<'a> Play<'a> {
             if !is_under_test && let Stop::Failed(why) = stop {
                 let hint =
                     if why.contains("is not reached") { "; specify this machine's address with --listen" } else { "" };
-                Stop::Inconclusive(format!("before the first fault: {why}{hint}"))
+                Stop::Inconclusive(format!("the run failed before the first fault: {why}{hint}"))
             } else {
                 stop
             }
@@ -442,7 +442,7 @@ impl<'a> Play<'a> {
     fn stop_clients(&mut self) -> Result<(), Stop> {
         let Some((clients, mut writer)) = self.clients.take() else { return Ok(()) };
         clients.stop();
-        self.wait("the clients' last request", |_, _| writer.try_join_next().map(drop).context("no response yet"))
+        self.wait("the response to the test clients' last request", |_, _| writer.try_join_next().map(drop).context("no response yet"))
     }
 }
 
@@ -479,6 +479,6 @@ pub(crate) fn own_address_toward(host: &str) -> Result<IpAddr> {
     };
     let found = toward("0.0.0.0").or_else(|_| toward("::"));
     Ok(found
-        .with_context(|| format!("there is no route to `{host}`; specify this machine's address with --listen"))?
+        .with_context(|| format!("cannot detect the address at which `{host}` can reach this machine (specify it with --listen)"))?
         .ip())
 }

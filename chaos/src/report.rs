@@ -18,7 +18,7 @@ use crate::scenario::BUILT_IN;
 /// Faults that a table lists. Of more, it lists those with the longest pauses.
 const FAULTS_LISTED: usize = 40;
 
-const FAULT_HEAD: [&str; 7] = ["At", "Fault", "Failover", "Restarts", "Processing paused", "Output paused", "Delayed"];
+const FAULT_HEAD: [&str; 7] = ["At", "Fault", "Failover", "Restarts", "Processing paused", "Output paused", "Delayed records"];
 
 const FINDING_HEAD: [&str; 3] = ["Invariant", "Observed", "Holds"];
 
@@ -150,7 +150,7 @@ pub(crate) fn summary(reports: &[Report]) -> String {
             longest(|effect| effect.output_pause_ms),
         ]
     });
-    table(["Scenario", "Verdict", "Faults", "Elections", "Restarts", "Processing paused", "Output paused"], rows)
+    table(["Scenario", "Verdict", "Faults", "Elections", "Restarts", "Max processing pause", "Max output pause"], rows)
 }
 
 /// A run that has shown nothing is an error there, never a pass.

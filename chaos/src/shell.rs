@@ -55,7 +55,7 @@ impl Program {
                 errors.read_to_end(&mut bytes)?;
             }
             let said = String::from_utf8_lossy(&bytes).trim().to_owned();
-            ensure!(is_success, if said.is_empty() { "it failed".to_owned() } else { said });
+            ensure!(is_success, if said.is_empty() { "it failed without printing anything".to_owned() } else { said });
             Ok(said)
         };
         Some(read())

@@ -60,7 +60,7 @@ pub(crate) struct Sql {
 impl Sql {
     /// Reads the input once, so a missing file or server is reported before a cluster starts.
     pub(crate) fn new(script: Box<dyn SqlScript>, options: &ChaosRun) -> Result<Self> {
-        eprintln!("counting the input");
+        eprintln!("counting the input rows");
         let rows = script.count_input(console::is_interrupted)?;
         let input_rows = options.workload.rate.is_none().then_some(rows);
         ensure!(

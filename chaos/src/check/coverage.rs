@@ -48,7 +48,7 @@ impl Exercised {
         let advice = if evidence.scenario.file.expect.recovery {
             "the job wrote no output during the checkpoints that the faults interrupted; give the job more input"
         } else {
-            "run job-recovery"
+            "to test it, run the scenario `job-recovery`"
         };
         let gaps = [
             (self.restores == 0, "that state is restored"),

@@ -48,7 +48,7 @@ fn never_back(timeline: &Timeline<'_>) -> Finding {
     });
     let count = committed().map(|(_, transaction)| transaction.checkpoint).collect::<BTreeSet<_>>().len();
     Finding::new(
-        "checkpoint numbers increase, and restarts restore the latest",
+        "checkpoint numbers increase, and each restart restores the latest checkpoint",
         count,
         "checkpoint",
         goes_back.or(falls),

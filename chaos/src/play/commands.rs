@@ -173,7 +173,7 @@ impl Play<'_> {
             said => said.context("cannot submit the job")?,
         };
         let job = said.split_once("JobID ").and_then(|(_, rest)| rest.split_whitespace().next()?.parse().ok());
-        Ok(job.with_context(|| format!("no JobID in: {said}"))?)
+        Ok(job.with_context(|| format!("the output of the job submission has no JobID: {said}"))?)
     }
 
     /// Submits the job that is verified.

@@ -76,13 +76,13 @@ impl Play<'_> {
 
     /// Waits until a node that was just started exits. Returns whether it did so without an error.
     pub(super) fn wait_for_exit(&mut self, node: &Node) -> Result<bool, Stop> {
-        let what = format!("{node} to be refused");
+        let what = format!("{node} to fail at startup, as the scenario expects");
         if let Backend::Compose(compose) = &mut self.backend {
             let mut exit = compose.expect_exit(node)?;
-            return Ok(self.wait_unlocked(&what, |_| exit.ended().context("it runs"))?? == "0");
+            return Ok(self.wait_unlocked(&what, |_| exit.ended().context("it is still running"))?? == "0");
         }
         let mut process = self.backend.processes()?.take(node)?;
-        Ok(self.wait_unlocked(&what, |_| process.status().context("it runs"))?.success())
+        Ok(self.wait_unlocked(&what, |_| process.status().context("it is still running"))?.success())
     }
 
     /// Deletes all data of a stopped JobManager.

@@ -26,8 +26,7 @@ impl Play<'_> {
             let cause = play.cause_of_stall(now).inspect_err(|_| unexplained = Instant::now())?;
             ensure!(
                 unexplained.elapsed() >= CAUSE_LASTS,
-                "the job has no output, and the health check has not reported `{cause}` for long enough to count as \
-                 the cause"
+                "the job has no output; the health check reports `{cause}`, but that is too recent to explain it"
             );
             Ok(Some(cause))
         })?;
@@ -46,9 +45,7 @@ impl Play<'_> {
         let cause = reasons.iter().find(|reason| stops_job(reason, now.job, self.turns_slow()));
         cause.map(describe).with_context(|| {
             format!(
-                "the health check reports no problem that would stop the job; it \
-                reports {:?}",
-                Vec::from_iter(reasons.iter().map(describe))
+                "the health check reports no problem that would stop the job; it reports [{}]", Vec::from_iter(reasons.iter().map(describe)).join("; ")
             )
         })
     }

@@ -21,7 +21,7 @@ struct Reference {
 
 /// The input does not depend on the run, so the runs without faults come first, and a job that cannot be tested ends early.
 pub(super) fn play(plan: Plan<'_>, scratch: &Path, journal: &Journal) -> Result<(), Stop> {
-    plan.tell(journal, "running the job twice without faults, for the expected results");
+    plan.tell(journal, "running the job twice without faults to compute the expected results");
     let (expected, again) = (reference(plan, scratch)?, reference(plan, scratch)?);
     require_deterministic(plan, &expected.results, &again.results)?;
     if let Some((first, second)) = expected.tables.as_ref().zip(again.tables.as_ref()) {

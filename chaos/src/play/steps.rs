@@ -25,7 +25,7 @@ impl Play<'_> {
                 let time = time.map(|time| time.draw(&mut self.random));
                 if !self.inject(fault, time)? {
                     return Err(Stop::Inconclusive(format!(
-                        "the scenario's fault number {} found no target to be injected into",
+                        "cannot inject the scenario's fault number {}: no matching process is available as its target",
                         self.journal.now().faults.len() + 1
                     )));
                 }

@@ -129,8 +129,8 @@ impl Play<'_> {
                 let committed = now.checkpoints_committed_from(first) as u64;
                 ensure!(
                     committed >= wanted,
-                    "the sink has pre-committed {}, but has committed the output of fewer checkpoints than the test \
-                     waits for",
+                    "the sink has pre-committed {}, but has committed only {committed} of the {count} expected \
+                     checkpoints",
                     counted(new, "transaction")
                 );
                 Ok(())

@@ -29,7 +29,7 @@ pub(super) fn page(report: &Report, evidence: &Evidence, timeline: &Timeline<'_>
         format!("{} ms", thousands(judgement.faults.iter().map(ms).max().unwrap_or(0)))
     };
     let figures = [
-        ("Records", thousands(report.records)),
+        ("Input records", thousands(report.records)),
         (
             "Faults, elections, restarts",
             format!("{}, {}, {}", judgement.faults.len(), report.elections, timeline.restarts.len()),
@@ -60,7 +60,7 @@ pub(super) fn page(report: &Report, evidence: &Evidence, timeline: &Timeline<'_>
                 div.card {
                     h2 { "Run it again" }
                     pre { (report.repeat) }
-                    p.muted { "Perennial " (run.version) " · " (perennial_types::utc(run.started_ms as i64)) " UTC" " · " (report.seconds) " s" }
+                    p.muted { "Perennial " (run.version) " · " (perennial_types::utc(run.started_ms as i64)) " UTC" " · took " (report.seconds) " s" }
                     details { summary { "The scenario" } pre { (evidence.scenario.text) } }
                 }
             } }
@@ -92,7 +92,7 @@ fn over_time(evidence: &Evidence, timeline: &Timeline<'_>) -> Markup {
     let led = |leader: &str| -> Vec<Band> {
         let reigns = timeline.reigns.iter().filter(|reign| reign.leader == leader && reign.until_us / 1000 > from_ms);
         reigns
-            .map(|reign| band(reign.from_us, reign.until_us / 1000, "good", format!("epoch {}", reign.epoch)))
+            .map(|reign| band(reign.from_us, reign.until_us / 1000, "good", format!("leader epoch {}", reign.epoch)))
             .collect()
     };
     let read =
@@ -139,7 +139,7 @@ fn faults(report: &Report) -> Markup {
             thead { tr { @for name in FAULT_HEAD { th { (name) } } } }
             tbody { @for row in report.fault_rows() { tr { @for cell in row { td { (cell) } } } } }
         }
-        p.muted { "Processing pauses are shown minus a baseline: the longest pause before the first fault. Output \
+        p.muted { "The longest pause before the first fault is subtracted from each processing pause. Output \
             pauses include the checkpoint interval. Delayed records waited at the source for over a second." }
     }
 }

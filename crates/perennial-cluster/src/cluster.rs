@@ -496,7 +496,7 @@ impl Cluster {
             self.check_alive()?;
             let overview = self.rest("/v1/taskmanagers")?;
             let known = overview.get("taskmanagers").and_then(Value::as_array).map_or(0, Vec::len);
-            ensure!(known >= expect, "{known} are");
+            ensure!(known >= expect, "the number registered is {known}");
             Ok(())
         })
     }
@@ -521,7 +521,7 @@ impl Cluster {
         for endpoint in self.started() {
             match endpoint.answer("GET", path, REST_LIMIT) {
                 Ok((200, _, body)) => {
-                    return serde_json::from_str(&body).with_context(|| format!("{path} is not JSON: {body}"));
+                    return serde_json::from_str(&body).with_context(|| format!("the response from {path} is not JSON: {body}"));
                 }
                 Ok((status, _, body)) => last = anyhow::anyhow!("{path} answers {status}: {body}"),
                 Err(error) => last = error,
@@ -602,7 +602,7 @@ impl Drop for Cluster {
         executors.iter().copied().for_each(crate::faults::end);
         // The directory is removed next, here or by its owner. A killed executor can still finish a write to it.
         let _ = wait_for("the job processes to exit", EXIT_LIMIT, || {
-            executors.iter().all(|pid| crate::process::has_exited(*pid)).then_some(()).context("some run")
+            executors.iter().all(|pid| crate::process::has_exited(*pid)).then_some(()).context("some are still running")
         });
         if std::thread::panicking() || self.keep {
             eprintln!("the cluster's directory is kept: {}", self.dir.display());

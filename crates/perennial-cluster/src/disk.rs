@@ -29,7 +29,7 @@ impl Disk {
     /// Why disks cannot be made here.
     pub fn unavailable(root: &Path) -> Option<String> {
         if !rustix::process::geteuid().is_root() {
-            return Some("loop devices need root".to_owned());
+            return Some("simulated disks use loop devices, which need root privileges".to_owned());
         }
         let tried = Disk::create(root, "trial", 16).and_then(|disk| disk.remove());
         tried.err().map(|error| format!("cannot create a loop device from a disk image: {error:#}"))
@@ -131,7 +131,7 @@ fn run(tool: &str, args: &[&str], paths: &[&Path]) -> Result<String> {
     if !output.status.success() {
         let paths: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
         let said = String::from_utf8_lossy(&output.stderr);
-        bail!("{tool} {} {}: {}", args.join(" "), paths.join(" "), said.trim());
+        bail!("`{tool}` failed with the arguments `{}`: {}", [args.join(" "), paths.join(" ")].join(" ").trim(), said.trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -79,7 +79,7 @@ impl Process {
 
     /// Waits until it has printed all of `words`.
     pub fn wait_said(&self, words: &[&str], limit: Duration) -> Result<()> {
-        crate::wait_for(&format!("{} to say {words:?}", self.name), limit, || {
+        crate::wait_for(&format!("{} to log {words:?}", self.name), limit, || {
             let log = self.log();
             ensure!(words.iter().all(|word| log.contains(word)), "{log}");
             Ok(())
@@ -114,7 +114,7 @@ impl Process {
         let child = &mut self.child;
         crate::wait_for(&format!("{name} to end"), limit, || match child.try_wait()? {
             Some(status) => Ok(status),
-            None => bail!("it runs"),
+            None => bail!("it is still running"),
         })
     }
 

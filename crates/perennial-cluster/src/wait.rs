@@ -24,7 +24,7 @@ pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> R
         match condition() {
             Ok(value) => return Ok(value),
             Err(reason) if start.elapsed() > limit => {
-                bail!("waited {} ms for: {what}; last seen: {reason:#}", limit.as_millis())
+                bail!("stopped waiting after {} ms: expected {what} (last seen: {reason:#})", limit.as_millis())
             }
             Err(_) => std::thread::sleep((PAUSE_FACTOR * poll_start.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX)),
         }

@@ -112,7 +112,7 @@ impl StreamExecutionEnvironment {
     /// By default that is `parallelism.default`, the `-p` of `perennial run`.
     pub fn set_parallelism(&self, parallelism: u32) -> &Self {
         if parallelism == 0 {
-            self.fail(JobError::job("parallelism 0", "`set_parallelism` takes 1 or more"));
+            self.fail(JobError::job("parallelism 0 is not valid", "`set_parallelism` takes 1 or more"));
         } else {
             self.builder().parallelism = parallelism;
         }

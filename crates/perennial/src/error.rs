@@ -46,7 +46,7 @@ pub enum JobError {
         problem: String,
     },
     /// The builder's own error.
-    #[error("the job's builder failed")]
+    #[error("the job's builder function failed")]
     Builder(#[source] UserError),
     /// The job ran in this process and failed.
     #[error("the job failed")]

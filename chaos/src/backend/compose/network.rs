@@ -127,7 +127,7 @@ impl Sidecar {
                 Err(_) => messages.push(line),
             }
         }
-        bail!("the sidecar for network faults does not respond: {}", messages.join(" "))
+        bail!("the sidecar container that injects network faults does not respond: {}", messages.join(" "))
     }
 }
 

@@ -65,7 +65,7 @@ fn trace(pids: &[u32], effect: &str) -> Result<Program> {
         let status = fs::read_to_string(format!("/proc/{first}/status"))?;
         ensure!(
             !status.contains("TracerPid:\t0\n") || status.contains("State:\tZ"),
-            "strace has not attached to process {first}"
+            "strace, which injects the disk fault, has not attached to process {first}"
         );
         Ok(())
     })?;

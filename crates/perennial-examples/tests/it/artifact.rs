@@ -164,7 +164,7 @@ fn exec_refuses_another_job_than_the_planned_one() {
     assert!(stderr(&output).contains("the builder is not deterministic"), "{}", stderr(&output));
     fs::write(&spec, "{}").unwrap();
     let output = run(&["exec", "--spec", spec.to_str().unwrap()]);
-    assert!(stderr(&output).contains("is not the specification of a job's process"), "{}", stderr(&output));
+    assert!(stderr(&output).contains("is not a valid startup file for the job's process"), "{}", stderr(&output));
 }
 
 /// A job that ends finishes all its parts, with checkpoints or without, and names them after the way they were finished.

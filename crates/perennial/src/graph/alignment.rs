@@ -17,7 +17,7 @@ pub(super) fn check(graph: &StreamGraph, heads: &[usize], vertex_of: &[usize]) -
         // Any other task can only pause by leaving records in its channels, where they block barriers and other subtasks.
         if head.is_none_or(|head| head.kind != NodeKind::Source) {
             return refuse(
-                "uses watermark alignment in an operator that is not chained to a source",
+                "is set on an operator that is not chained to a source",
                 "assign watermarks directly after the source, with the same parallelism and with chaining enabled",
             );
         }

@@ -95,7 +95,7 @@ fn slot_sharing_groups(graph: &StreamGraph) -> Vec<String> {
 fn max_parallelism(node: &StreamNode, of_job: Option<u32>) -> Result<MaxParallelism, JobError> {
     let name = &node.name;
     if node.parallelism == 0 {
-        return Err(JobError::operator(name, "parallelism 0", "`set_parallelism` takes 1 or more"));
+        return Err(JobError::operator(name, "parallelism 0 is not valid", "`set_parallelism` takes 1 or more"));
     }
     if !node.parallel && node.parallelism != 1 {
         let problem = format!("parallelism {} is set for a source that only one subtask can read", node.parallelism);

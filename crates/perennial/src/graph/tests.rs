@@ -328,7 +328,7 @@ fn mistakes_name_the_operator_and_the_remedy() {
     };
     assert_eq!(
         error(&|sketch| sketch.with(1, |node| node.parallelism = 0)),
-        "operator `B`: parallelism 0; `set_parallelism` takes 1 or more"
+        "operator `B`: parallelism 0 is not valid; `set_parallelism` takes 1 or more"
     );
     assert_eq!(
         error(&|sketch| sketch.with(1, |node| node.max_parallelism = Some(1))),

@@ -30,7 +30,7 @@ pub(super) fn describe(registry: &JobRegistry) -> Result<(), RoleError> {
     };
     let output = |source| RoleError::File { path: "standard output".into(), done: "written", source };
     let mut line = serde_json::to_vec(&manifest).map_err(|source| RoleError::Malformed {
-        path: "the manifest".into(),
+        path: "the program's list of jobs".into(),
         what: "JSON",
         source,
     })?;

@@ -10,7 +10,7 @@ use crate::JobRegistry;
 /// Rebuilds the job and serves its TaskManager until it is told to stop.
 pub(super) fn exec(registry: &JobRegistry, spec: &Path) -> Result<(), RoleError> {
     let files = lay_files(spec)?;
-    let spec: ExecutorSpec = read_json(spec, "the specification of a job's process")?;
+    let spec: ExecutorSpec = read_json(spec, "a valid startup file for the job's process")?;
     log::to_output(&spec.config);
     let job = registry.build(&spec.request, Some(files))?.executable().map_err(RoleError::Job)?;
     let (built, planned) = (job.graph.structural_hash, spec.structural_hash);

@@ -44,7 +44,7 @@ pub(crate) enum RoleError {
     #[error("this program has several jobs; choose one with `--job-classname NAME`, before the job's own arguments; \
         the jobs are: {}", .names.join(", "))]
     WhichJob { names: Vec<String> },
-    #[error("no job is named `{wanted}`; there {}: {}", if .names.len() == 1 { "is" } else { "are" }, .names.join(", "))]
+    #[error("no job is named `{wanted}`; the program's {}: {}", if .names.len() == 1 { "only job is" } else { "jobs are" }, .names.join(", "))]
     NoSuchJob { wanted: String, names: Vec<String> },
     #[error("the builder of job `{job}` panicked: {message}")]
     BuilderPanicked { job: String, message: String },
@@ -52,12 +52,12 @@ pub(crate) enum RoleError {
     Job(JobError),
     #[error("{path} cannot be {done}")]
     File { path: PathBuf, done: &'static str, source: std::io::Error },
-    #[error("{path} is not {what}")]
+    #[error("internal error: {path} is not {what}")]
     Malformed { path: PathBuf, what: &'static str, source: serde_json::Error },
     #[error(
         "the job graph built on this TaskManager is not the one that was planned at submission (hash {built:016x}, \
-         planned {planned:016x}): the builder is not deterministic; it must depend on nothing but its arguments, not \
-         on time, environment, files or the order of a HashMap"
+         planned {planned:016x}), so the builder is not deterministic. The function that builds the job must depend \
+         on nothing but its arguments, not on time, environment, files or the order of a HashMap"
     )]
     OtherJob { built: u64, planned: u64 },
     #[error("the job's process failed")]

@@ -10,7 +10,7 @@ use crate::JobRegistry;
 /// Runs the builder and writes the JobGraph. No source is opened.
 pub(super) fn plan(registry: &JobRegistry, request: &Path, output: &Path) -> Result<(), RoleError> {
     let files = lay_files(request)?;
-    let request: PlanRequest = read_json(request, "a plan request")?;
+    let request: PlanRequest = read_json(request, "a valid request to build the job graph")?;
     let env = registry.build(&request, Some(files))?;
     let graph = env.job_graph().map_err(RoleError::Job)?;
     env.run_submission_checks().map_err(RoleError::Job)?;

@@ -258,8 +258,8 @@ impl<A: Record, S: KeySelector<A> + Clone + Sync> KeyedStream<A, S> {
         let both = sided(&left, &right);
         if both.timestamps().is_none() {
             let problem = "an interval join of streams without timestamps is not possible";
-            let remedy = "call `assign_timestamps_and_watermarks` on both streams, or `with_timestamps` after the call that \
-                 changed their records";
+            let remedy = "call `assign_timestamps_and_watermarks` on both streams; if an operator such as `map` has \
+                          dropped the timestamps, call `with_timestamps` after it";
             left.environment().fail(JobError::operator("Interval Join", problem, remedy));
         }
         let (of_left, of_right) = (self.selector().clone(), other.selector().clone());

@@ -73,7 +73,7 @@ impl<T: Record, S: KeySelector<T> + Clone + Sync> KeyedStream<T, S> {
     fn refuse_ttl(&self, call: &str) {
         if self.ttl.is_some() {
             let problem = format!("`with_state_ttl` cannot be used before `{call}`, whose state does not expire");
-            let remedy = "use `process` or `process_with`";
+            let remedy = "for state that expires, use `process` or `process_with`";
             self.stream.environment().fail(JobError::operator(call, problem, remedy));
         }
     }

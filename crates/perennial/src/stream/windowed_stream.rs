@@ -355,8 +355,8 @@ impl<T: Record, S: KeySelector<T> + Clone + Sync, Tr: Firing<T>> WindowedStream<
         let (is_event_time, timestamps) = (assigned.is_event_time, stream.timestamps().cloned());
         if is_event_time && timestamps.is_none() {
             let problem = "cannot use event-time windows over a stream without timestamps";
-            let remedy = "call `assign_timestamps_and_watermarks` on the stream, or `with_timestamps` after the call \
-                          that changed its records";
+            let remedy = "call `assign_timestamps_and_watermarks` on the stream; if an operator such as `map` has \
+                          dropped the timestamps, call `with_timestamps` after it";
             stream.environment().fail(JobError::operator(assigned.name, problem, remedy));
         }
         // A global window is of event time for a trigger that asks for it, if there is any.
