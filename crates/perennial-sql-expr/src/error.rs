@@ -34,7 +34,7 @@ impl TypeError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Arguments { name: "-", types, .. } if types.iter().all(crate::coercion::has_date) => {
-                Some("use `TIMESTAMPDIFF(unit, from, to)`".into())
+                Some("to subtract two times, use `TIMESTAMPDIFF(unit, from, to)`".into())
             }
             Self::Arguments { syntax, .. } => Some(format!(
                 "write `{syntax}`, and use `CAST` if an argument has the \
@@ -44,7 +44,7 @@ impl TypeError {
                 Some("use `TO_TIMESTAMP_LTZ(milliseconds, 3)` or `TO_TIMESTAMP(FROM_UNIXTIME(seconds))`".into())
             }
             Self::Cast(from, to) | Self::Assign(from, to) if from.is_timestamp() && to.is_numeric() => {
-                Some("use `UNIX_TIMESTAMP(CAST(… AS STRING))`".into())
+                Some("to get epoch seconds, use `UNIX_TIMESTAMP(CAST(… AS STRING))`".into())
             }
             Self::Assign(from, to) if crate::coercion::is_castable(from, to) => {
                 Some(format!("write `CAST(… AS {to})`"))

@@ -97,7 +97,7 @@ fn script<'a>(env: &StreamExecutionEnvironment, args: &'a Args) -> Result<(&'a s
         (Some(name), None) if name.contains('/') => Err(usage("`--file` takes a name without directories", remedy)),
         (Some(name), None) => Ok((name, read_script(name, File::open(env.cached_file(name)?))?)),
         (None, Some(text)) if has_password(text) => {
-            Err(usage("the web UI would show the password in `--script`", remedy))
+            Err(usage("`--script` must not contain a password, because the web UI would show it", remedy))
         }
         (None, Some(text)) => Ok(("--script", text.to_owned())),
         _ => Err(usage("the job needs either `--file NAME` or `--script SQL`", remedy)),

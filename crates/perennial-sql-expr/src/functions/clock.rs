@@ -20,13 +20,13 @@ pub(super) fn table() -> Vec<Function> {
         strict("PROCTIME()", "The current instant, as a processing-time attribute.", |s| instant(s.takes(&[])?), now),
         strict(
             "LOCALTIMESTAMP",
-            "The date and time in the session's zone.",
+            "The date and time in the session time zone.",
             |s| precise(s, DataType::Timestamp, 3),
             now,
         ),
-        strict("CURRENT_DATE", "The date in the session's zone.", |s| s.takes(&[])?.returns(DataType::Date), now),
-        strict("CURRENT_TIME", "The time in the session's zone.", |s| precise(s, DataType::Time, 0), now),
-        strict("LOCALTIME", "The time in the session's zone.", |s| precise(s, DataType::Time, 0), now),
+        strict("CURRENT_DATE", "The date in the session time zone.", |s| s.takes(&[])?.returns(DataType::Date), now),
+        strict("CURRENT_TIME", "The time in the session time zone.", |s| precise(s, DataType::Time, 0), now),
+        strict("LOCALTIME", "The time in the session time zone.", |s| precise(s, DataType::Time, 0), now),
         strict(
             "UNIX_TIMESTAMP()",
             "The current Unix time in seconds.",

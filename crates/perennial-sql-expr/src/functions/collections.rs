@@ -11,9 +11,9 @@ use crate::{DataType, EvalError, Expr, ExprKind, Field, TypeError, Value};
 
 pub(super) fn table() -> Vec<Function> {
     vec![
-        compiled("ARRAY[a, …]", "An array.", check_array, list),
+        compiled("ARRAY[a, …]", "Creates an array.", check_array, list),
         compiled("MAP[key, value, …]", "Creates a map. For a duplicate key, the last value wins.", check_map, map),
-        compiled("ROW(a, …)", "A row.", check_row, list),
+        compiled("ROW(a, …)", "Creates a row.", check_row, list),
         strict(
             "array[index], map[key]",
             "The array element at an index (from 1), or the map value of a key; null if there is none.",
@@ -60,8 +60,8 @@ pub(super) fn table() -> Vec<Function> {
             let mut seen = BTreeSet::from_iter(a.list(1));
             collect(a.list(0).iter().filter(|item| seen.insert(*item)))
         }),
-        compiled("ARRAY_CONCAT(array, …)", "All elements.", |s| s.takes_many(Array)?.returns_common(), concat),
-        strict("ARRAY_REVERSE(array)", "Backwards.", unary, |a| collect(a.list(0).iter().rev())),
+        compiled("ARRAY_CONCAT(array, …)", "Concatenates the arrays.", |s| s.takes_many(Array)?.returns_common(), concat),
+        strict("ARRAY_REVERSE(array)", "Reverses the array.", unary, |a| collect(a.list(0).iter().rev())),
         strict("ARRAY_MAX(array)", "The greatest element.", to_element, |a| or_null(a.list(0).iter().max())),
         strict("ARRAY_MIN(array)", "The smallest element that is not null.", to_element, |a| {
             or_null(a.list(0).iter().filter(|item| !item.is_null()).min())

@@ -33,18 +33,18 @@ pub(super) fn table() -> Vec<Function> {
         strict("UUID()", "A random UUID of version 4.", |s| s.takes(&[])?.returns(DataType::String), uuid).volatile(),
         strict(
             "BIN(integer)",
-            "In binary.",
+            "The integer as a string of binary digits.",
             |s| s.takes(&[Integer])?.returns(DataType::String),
             |a| string(format!("{:b}", a.int(0))),
         ),
-        strict("HEX(string | integer)", "In hexadecimal.", |s| string_or_integer(s, DataType::String), to_hex),
+        strict("HEX(string | integer)", "Encodes the value in hexadecimal.", |s| string_or_integer(s, DataType::String), to_hex),
         strict(
             "UNHEX(string)",
             "Decodes hexadecimal digits to bytes; null if invalid. As in Flink, an unpaired digit is 0.",
             |s| s.takes(&[Text])?.returns(DataType::Bytes),
             |a| Ok(from_hex(a.bytes(0)).map_or(Value::Null, Value::Bytes)),
         ),
-        strict("TO_BASE64(string)", "In Base64.", binary, to_base64),
+        strict("TO_BASE64(string)", "Encodes the string in Base64.", binary, to_base64),
         strict("FROM_BASE64(string)", "Decodes a Base64 string.", binary, from_base64).fallible(),
         compiled(
             "ENCODE(string, charset)",
@@ -75,12 +75,12 @@ pub(super) fn table() -> Vec<Function> {
         ),
         strict(
             "INET_NTOA(integer)",
-            "The inverse of `INET_ATON`, or null.",
+            "The inverse of `INET_ATON`; null if invalid.",
             |s| s.takes(&[Integer])?.returns(DataType::String),
             |a| u32::try_from(a.int(0)).map_or(Ok(Value::Null), |number| string(Ipv4Addr::from(number).to_string())),
         ),
         strict("URL_ENCODE(string)", "URL-encodes the string, as in HTML forms.", binary, url_encode),
-        strict("URL_DECODE(string)", "The inverse of `URL_ENCODE`, or null.", binary, |a| {
+        strict("URL_DECODE(string)", "The inverse of `URL_ENCODE`; null if invalid.", binary, |a| {
             url_decode(a.bytes(0)).map_or(Ok(Value::Null), |bytes| string(String::from_utf8_lossy(&bytes)))
         }),
     ]

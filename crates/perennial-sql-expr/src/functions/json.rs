@@ -49,14 +49,14 @@ pub(super) fn table() -> Vec<Function> {
         .fallible_if(can_fail),
         compiled(
             "JSON_OBJECT([KEY] key VALUE value, … [NULL | ABSENT ON NULL])",
-            "A JSON object.",
+            "Builds a JSON object.",
             |s| check_constructor(s, &[Text, Any]),
             object,
         )
         .fallible(),
         compiled(
             "JSON_ARRAY(value, … [NULL | ABSENT ON NULL])",
-            "A JSON array.",
+            "Builds a JSON array.",
             |s| check_constructor(s, &[Any]),
             array,
         ),

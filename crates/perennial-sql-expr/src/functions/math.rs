@@ -20,7 +20,7 @@ pub(super) fn table() -> Vec<Function> {
         rewritten("CEILING(x [TO unit])", "The same as `CEIL`.", |s| s.means("CEIL")),
         strict("ROUND(x[, digits])", "Rounds half away from zero.", check_round, |a| round(a, half_up)),
         strict("TRUNCATE(x[, digits])", "Rounds toward zero.", check_round, |a| round(a, |number, unit| number / unit)),
-        strict("SIGN(x)", "-1, 0 or 1.", |s| s.takes(&[Number])?.returns_first(), sign),
+        strict("SIGN(x)", "The sign of the number: -1, 0 or 1.", |s| s.takes(&[Number])?.returns_first(), sign),
         strict("POWER(x, y)", "`x` to the power of `y`.", binary, |a| double(a.float(0).powf(a.float(1)))),
         strict("SQRT(x)", "The square root.", unary, |a| double(a.float(0).sqrt())),
         strict("EXP(x)", "e to the power of `x`.", unary, |a| double(a.float(0).exp())),

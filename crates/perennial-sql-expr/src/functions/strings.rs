@@ -29,7 +29,7 @@ pub(super) fn table() -> Vec<Function> {
             unary,
             capitalize,
         ),
-        strict("REVERSE(string)", "Backwards.", unary, |a| string(a.str(0).chars().rev().collect::<CompactString>())),
+        strict("REVERSE(string)", "Reverses the string.", unary, |a| string(a.str(0).chars().rev().collect::<CompactString>())),
         strict(
             "TRIM([[BOTH | LEADING | TRAILING] [characters] FROM] string)",
             "Trims spaces, or the given characters.",
@@ -56,7 +56,7 @@ pub(super) fn table() -> Vec<Function> {
         strict("RIGHT(string, n)", "The last `n` characters.", counted, |a| {
             string(split_at(a.str(0), a.str(0).chars().count().saturating_sub(a.count(1))).1)
         }),
-        strict("REPEAT(string, n)", "`n` copies.", counted, repeat),
+        strict("REPEAT(string, n)", "Repeats the string `n` times.", counted, repeat),
         strict("LPAD(string, length, padding)", "Left-pads or truncates to the length.", padding, |a| {
             padded(a, |text, padding| padding + text)
         }),
@@ -65,7 +65,7 @@ pub(super) fn table() -> Vec<Function> {
         }),
         strict(
             "REPLACE(string, old, new)",
-            "Replaces every occurrence.",
+            "Replaces every occurrence of `old` with `new`.",
             |s| s.takes(&[Text; 3])?.returns_first(),
             replace,
         ),
@@ -77,7 +77,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         strict(
             "POSITION(part IN string [FROM start])",
-            "Where `part` first occurs, or 0.",
+            "The position of the first `part` in the string, or 0 if there is none.",
             |s| s.takes_optional(&[Text, Text], &[Integer])?.returns(DataType::Int),
             position,
         ),
@@ -384,7 +384,7 @@ fn position(a: &Arguments) -> Evaluated {
 
 fn occurrence(a: &Arguments) -> Evaluated {
     if a.int_or(3, 1) < 1 {
-        return Err(EvalError::argument("occurrence", &a.int(3).to_string(), "`INSTR` counts from 1"));
+        return Err(EvalError::argument("occurrence", &a.int(3).to_string(), "the fourth argument of `INSTR` must be at least 1"));
     }
     let text = a.str(0);
     let part = a.str(1);

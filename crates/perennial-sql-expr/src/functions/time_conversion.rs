@@ -47,7 +47,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         compiled(
             "FROM_UNIXTIME(seconds[, pattern])",
-            "Formats seconds since 1970 in the session's zone.",
+            "Formats seconds since 1970 in the session time zone.",
             check_from_unix,
             |c| {
                 c.with_pattern(legacy_pattern, |a, pattern| {
@@ -57,7 +57,7 @@ pub(super) fn table() -> Vec<Function> {
         ),
         compiled(
             "UNIX_TIMESTAMP(string[, pattern])",
-            "Converts a time in the session's zone to epoch seconds; returns the smallest `BIGINT` if the time is \
+            "Converts a time in the session time zone to epoch seconds; returns the smallest `BIGINT` if the time is \
              invalid.",
             check_to_unix,
             |c| {

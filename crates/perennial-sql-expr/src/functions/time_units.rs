@@ -29,7 +29,7 @@ pub(super) fn table() -> Vec<Function> {
         rewritten("HOUR(time)", "The hour, 0 to 23.", |s| field(s, "HOUR")),
         rewritten("MINUTE(time)", "The minute, 0 to 59.", |s| field(s, "MINUTE")),
         rewritten("SECOND(time)", "The second, 0 to 59.", |s| field(s, "SECOND")),
-        rewritten("TIMESTAMPADD(unit, n, time)", "Adds `n` units.", check_add),
+        rewritten("TIMESTAMPADD(unit, n, time)", "Adds `n` units to the time.", check_add),
         compiled(
             "TIMESTAMPDIFF(unit, from, to)",
             "The difference between two times, in whole units.",

@@ -191,12 +191,12 @@ impl Block<'_> {
                         })?
                         .clone_into(separator);
                 }
-                (Function::Lag(offset, _), 0) => *offset = binder.count(parameter, "the offset")?,
+                (Function::Lag(offset, _), 0) => *offset = binder.count(parameter, "the offset of LAG")?,
                 (Function::Lag(_, default), 1) => {
                     let value =
                         functions::assign(self.expr(parameter)?, ty).map_err(|error| binder.type_error(&error))?;
                     *default = binder
-                        .constant(&value, "the default")
+                        .constant(&value, "the default value of LAG")
                         .map_err(|error| error.hint("use COALESCE(LAG(…) OVER (…), default)"))?;
                 }
                 _ => return Err(binder.error("the aggregate has too many arguments").hint("remove this argument")),

@@ -119,7 +119,7 @@ impl Block<'_> {
                 ("this use of ANY or ALL", "use IN, EXISTS, or a subquery with MIN or MAX")
             }
             Syntax::In { .. } => ("IN UNNEST", "use ARRAY_CONTAINS"),
-            Syntax::IsJson { .. } => ("UNIQUE KEYS", "write only IS JSON"),
+            Syntax::IsJson { .. } => ("UNIQUE KEYS", "write IS JSON without this clause"),
             Syntax::Collate { .. } => ("COLLATE", "to ignore case, use LOWER"),
             Syntax::OuterJoin(_) => ("the operator (+)", "use LEFT JOIN"),
             _ => ("this kind of expression", "this syntax is not part of Flink's dialect"),
@@ -272,7 +272,7 @@ impl Block<'_> {
                     self.binder.call("ITEM", vec![value, self.expr(index)?])?
                 }
                 ast::AccessExpr::Subscript(_) => {
-                    return Err(self.binder.unsupported("a slice").hint("use ARRAY_SLICE"));
+                    return Err(self.binder.unsupported("an array slice in brackets").hint("use ARRAY_SLICE"));
                 }
             };
         }

@@ -111,7 +111,7 @@ impl Block<'_> {
         }
         let error = self.binder.error(format!("the aggregate {name} is not allowed in {}", self.clause.name()));
         Err(error.hint(if self.clause == Clause::Where {
-            "use HAVING, after GROUP BY"
+            "to filter by an aggregate, use HAVING, after GROUP BY"
         } else {
             "compute the value in a subquery or view"
         }))

@@ -48,7 +48,7 @@ impl Binder<'_> {
         let value = |part: &Expr| values.get(part.as_column()?);
         let result =
             super::build::try_replace(expr, &mut |part| value(part).map(|value| self.copy(value)).transpose())?;
-        self.check(expr_depth(&result), DEPTH_MAX, "nesting levels of operators and calls in one expression")?;
+        self.check(expr_depth(&result), DEPTH_MAX, "nesting levels in one expression once subqueries are inlined")?;
         Ok(result)
     }
 
@@ -63,8 +63,8 @@ impl Binder<'_> {
         self.charge(own_size(&node, &columns))?;
         super::build::make_unique(&mut columns);
         let relation = Relation { node, inputs, columns, span: self.span, ttls: [None; 2] };
-        self.check(operations(&relation), OPERATIONS_MAX, "operations")?;
-        self.check(relation_depth(&relation), DEPTH_MAX, "consecutive operations")?;
+        self.check(operations(&relation), OPERATIONS_MAX, "operations (such as joins and filters)")?;
+        self.check(relation_depth(&relation), DEPTH_MAX, "consecutive operations (such as joins and filters)")?;
         Ok(relation)
     }
 
@@ -78,7 +78,7 @@ impl Binder<'_> {
 
     fn charge(self, size: usize) -> Result<()> {
         self.budget.size.set(self.budget.size.get().saturating_add(size));
-        self.check(self.budget.size.get(), SIZE_MAX, "expression nodes and columns")
+        self.check(self.budget.size.get(), SIZE_MAX, "subexpressions and columns")
     }
 
     pub(super) fn check(self, count: usize, limit: usize, what: &str) -> Result<()> {
@@ -87,7 +87,7 @@ impl Binder<'_> {
 
     fn too_large(self, limit: usize, what: &str) -> SqlError {
         self.error(format!("the statement exceeds the limit of {limit} {what}"))
-            .hint("simplify the statement, or split it into several jobs; each use of a view counts toward the limit")
+            .hint("simplify the statement, or split it into several jobs; views are expanded, so their contents count too")
     }
 }
 

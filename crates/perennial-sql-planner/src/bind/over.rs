@@ -133,7 +133,7 @@ impl Block<'_> {
         let binder = self.binder;
         let name = function.name();
         binder.refuse(&[
-            (!call.arguments.is_empty(), &format!("an argument of {name}")),
+            (!call.arguments.is_empty(), &format!("passing an argument to {name}")),
             (call.filter.is_some() || call.null_treatment.is_some(), &format!("{name} with FILTER or IGNORE NULLS")),
             (window.frame.is_some(), &format!("{name} with ROWS or RANGE")),
         ])?;
@@ -168,7 +168,7 @@ impl Block<'_> {
                     "RANGE with an interval needs an ORDER BY with exactly one timestamp \
                 column",
                 )
-                .hint("use ROWS"));
+                .hint("order by one timestamp column, or use ROWS instead of RANGE"));
         }
         let ty = aggregate.ty.clone();
         let over = Over::Aggregate(OverWindow { partition, order, frame }, Box::new(aggregate));

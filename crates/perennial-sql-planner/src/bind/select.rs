@@ -110,7 +110,7 @@ impl Binder<'_> {
         }
         self.refuse(&[
             (matches!(distinct, Some(ast::Distinct::On(_))), "DISTINCT ON"),
-            (select_modifiers.is_some() || value_table_mode.is_some(), "a modifier"),
+            (select_modifiers.is_some() || value_table_mode.is_some(), "this modifier after SELECT"),
             (top.is_some(), "TOP"),
             (exclude.is_some(), "EXCLUDE"),
             (into.is_some(), "SELECT INTO"),

@@ -48,7 +48,7 @@ impl Catalog {
                 0 => "user-defined functions are written in Rust: create a project with `perennial new --sql`, \
                      register the function there, and run the script with that project's executable"
                     .to_owned(),
-                _ => format!("it has {}", signatures.join(", ")),
+                _ => format!("its functions are {}", signatures.join(", ")),
             })
         })?;
         if is_reserved_function_name(&name) {

@@ -158,7 +158,7 @@ fn unquoted_setting(Statement { text, span }: &Statement) -> Option<Command> {
 fn refuse_unsupported(cursor: &Cursor) -> Result<(), SqlError> {
     let alter = "ALTER TABLE, ALTER VIEW, ALTER, CREATE OR REPLACE, REPLACE TABLE";
     cursor.refuse("", alter, "use DROP, then CREATE; in the catalog `cluster`, use CREATE OR ALTER")?;
-    cursor.refuse("", "UPDATE, DELETE, MERGE, TRUNCATE, UPSERT", "use INSERT INTO a table with a PRIMARY KEY")?;
+    cursor.refuse("", "UPDATE, DELETE, MERGE, TRUNCATE, UPSERT", "to update rows by key, use INSERT INTO a table with a PRIMARY KEY")?;
     let extensions = "ADD JAR, REMOVE JAR, LOAD MODULE, UNLOAD MODULE, USE MODULES";
     cursor.refuse("", extensions, "remove the statement: connectors, formats and functions are built in")?;
     cursor.refuse("", "COMPILE PLAN, COMPILE AND EXECUTE PLAN, EXECUTE PLAN", "run the INSERT statement directly")?;
@@ -359,7 +359,7 @@ fn show(cursor: &mut Cursor) -> Result<Command, SqlError> {
 fn describe(cursor: &mut Cursor) -> Result<Command, SqlError> {
     // Alone, each of these keywords is the name of a table.
     if !matches!(cursor.parser.peek_nth_token_ref(1).token, Token::EOF | Token::Period) {
-        cursor.refuse("DESCRIBE", "CATALOG, DATABASE, FUNCTION, JOB, MODEL", "use SHOW")?;
+        cursor.refuse("DESCRIBE", "CATALOG, DATABASE, FUNCTION, JOB, MODEL", "use a SHOW statement instead; HELP lists them")?;
         if cursor.accept("CONNECTOR") {
             let span = cursor.span();
             let mut name = String::new();
@@ -447,7 +447,7 @@ fn column_list(cursor: &mut Cursor) -> Result<Vec<Ident>, SqlError> {
 }
 
 fn insert(cursor: &mut Cursor) -> Result<Insert, SqlError> {
-    cursor.refuse("", "INSERT OVERWRITE", "use INSERT INTO with an empty directory")?;
+    cursor.refuse("", "INSERT OVERWRITE", "use INSERT INTO, with a table whose directory is empty")?;
     cursor.expect("INSERT INTO")?;
     let span = cursor.span();
     let table = cursor.name()?;

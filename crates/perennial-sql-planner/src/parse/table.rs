@@ -196,7 +196,7 @@ impl Declaration {
         self.primary_key = column.map_or_else(|| cursor.list(Cursor::identifier), |column| Ok(vec![column.clone()]))?;
         cursor
             .expect("NOT ENFORCED")
-            .map_err(|error| error.hint("add NOT ENFORCED: a PRIMARY KEY is trusted, not checked"))?;
+            .map_err(|error| error.hint("add NOT ENFORCED: the uniqueness of a PRIMARY KEY is assumed, not checked"))?;
         Ok(true)
     }
 
@@ -217,7 +217,7 @@ impl Declaration {
                 let key = if cursor.accept("FROM") { cursor.string()?.0 } else { name.value.clone() };
                 metadata = Some(Metadata { key, is_virtual: cursor.accept("VIRTUAL") });
             }
-            cursor.refuse("a column", "DEFAULT", "use COALESCE in the query")?;
+            cursor.refuse("a column", "DEFAULT", "to replace nulls with a default value, use COALESCE in the query")?;
             self.constraint(cursor, Some(&name))?;
             Content::Stored { ty, type_text, metadata }
         };

@@ -56,7 +56,7 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
         "Merges the changes of each key within a batch before they go to `print`, `debezium-json` or the SQL shell. \
          Other sinks do so by default. Adds no latency",
     ),
-    (DML_SYNC, "false", "Wait for the end of each `INSERT`"),
+    (DML_SYNC, "false", "Waits for the job of each `INSERT` to finish"),
     (
         RESULT_MODE,
         "tableau",

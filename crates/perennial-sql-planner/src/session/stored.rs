@@ -254,7 +254,7 @@ impl Session {
         }
         if let Some(user) = self.catalog.stored.as_ref().and_then(|stored| stored.user_of(&subject.name)) {
             let error = subject.error(format!(
-                "the {} `{}` uses `{}`",
+                "the {} `{}` uses `{}`, which therefore cannot be dropped",
                 user.kind.keyword().to_lowercase(),
                 user.name,
                 subject.name

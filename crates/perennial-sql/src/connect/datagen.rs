@@ -205,7 +205,7 @@ impl<'a> Columns<'a> {
     fn sequence(&mut self, field: &str, ty: &DataType) -> Result<Generator, SqlError> {
         let options = self.options(field, &["start", "end"]);
         let parse = |text: &str| text.parse().ok().filter(|number| of_integer(*number, ty).is_some());
-        let expected = format!("a whole number that fits {ty}");
+        let expected = format!("a whole number in the range of {ty}");
         let bound = |key| options.parse(key, &expected, parse)?.ok_or_else(|| options.missing(key));
         let start: i64 = bound("start")?;
         let end = bound("end")?;
@@ -275,7 +275,7 @@ impl<'a> Columns<'a> {
         parse: impl Fn(&str) -> Option<T>,
     ) -> Result<RangeInclusive<T>, SqlError> {
         let options = self.options(field, &["min", "max"]);
-        let bound = |key| options.parse(key, &format!("a number that fits {ty}"), &parse);
+        let bound = |key| options.parse(key, &format!("a number in the range of {ty}"), &parse);
         let range = bound("min")?.unwrap_or(*default.start())..=bound("max")?.unwrap_or(*default.end());
         if range.is_empty() { Err(options.error("max", "must not be less than `min`")) } else { Ok(range) }
     }

@@ -49,16 +49,16 @@ const OPTIONS: &[OptionSpec] = &[
          dates",
     ),
     OptionSpec::new("document-id.key-delimiter", "_", "Separates the columns of the primary key in the document id"),
-    OptionSpec::new("username", "", "For basic authentication"),
+    OptionSpec::new("username", "", "The user name for basic authentication"),
     OptionSpec::new("password", "", "The user's password"),
     OptionSpec::new("allow-insecure", "false", "Accepts any TLS certificate"),
-    OptionSpec::new("format", "json", "Only `json`, with its options"),
+    OptionSpec::new("format", "json", "The format of documents. Only `json` is supported, and its options apply"),
     OptionSpec::new(
         "failure-handler",
         "fail",
         "`ignore` logs and skips invalid documents. `retry-rejected` is the same as `fail`",
     ),
-    OptionSpec::new("sink.delivery-guarantee", "at-least-once", "`exactly-once` is not supported"),
+    OptionSpec::new("sink.delivery-guarantee", "at-least-once", "The delivery guarantee. `exactly-once` is not supported"),
     OptionSpec::new(
         "sink.bulk-flush.max-actions",
         "1000",
@@ -137,7 +137,7 @@ fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError>
     if delivery_guarantee(&options)? == Some(DeliveryGuarantee::ExactlyOnce) {
         let error =
             options.error("sink.delivery-guarantee", "cannot be `exactly-once` for Elasticsearch or OpenSearch");
-        return Err(error.hint("remove the option, and declare a PRIMARY KEY so that repeated rows replace each other"));
+        return Err(error.hint("remove the option, and declare a PRIMARY KEY so that replayed rows cause no duplicates"));
     }
     let (index, id, documents) =
         (IndexPattern::of(table, zone)?, DocumentId::of(table)?, with_format(table, Documents::new)?);

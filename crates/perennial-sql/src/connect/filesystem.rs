@@ -25,7 +25,7 @@ const BLOCK_BYTES: u64 = 64 << 20;
 const NO_COMPACTION: &str =
     "remove the option; the checkpoint interval and 'sink.rolling-policy.*' decide the size of files";
 const NO_PARTITION_COMMIT: &str =
-    "remove the option; files appear with checkpoints, and partitions are not marked as complete";
+    "remove the option; files become visible at checkpoints, and partitions are not marked as complete";
 
 pub(super) const FILESYSTEM: ConnectorSpec = ConnectorSpec {
     name: "filesystem",
@@ -220,7 +220,7 @@ fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError>
     }
     if changes != Changes::InsertOnly {
         let error = SqlError::unsupported(table.span, "writing a changelog to a partitioned table");
-        return Err(error.hint("remove PARTITIONED BY: changes in different directories have no order"));
+        return Err(error.hint("remove PARTITIONED BY: the order of changes would be lost across partition directories"));
     }
     let partitioning = Partitioning::of(table, zone)?;
     let limits = partitioning.clone();

@@ -31,7 +31,7 @@ pub(super) const ICEBERG: ConnectorSpec = ConnectorSpec {
 };
 
 const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::new("catalog-type", "", "Required: `rest`"),
+    OptionSpec::new("catalog-type", "", "Required: the catalog type. Only `rest` is supported"),
     OptionSpec::new(
         "catalog-impl",
         "",
@@ -72,7 +72,7 @@ const CATALOG_PROPERTIES: &[OptionSpec] = &[
     OptionSpec::new("client.region", "", "Overrides `s3.region`"),
 ];
 
-const PROPERTY: &str = "Properties of a new table";
+const PROPERTY: &str = "Iceberg table properties, used if the sink creates the table";
 
 const TABLE_PROPERTIES: &[OptionSpec] = &[
     OptionSpec::new("write.*", "", PROPERTY),
@@ -110,7 +110,7 @@ fn locate(table: &Table) -> Result<IcebergTable, SqlError> {
 /// Asks the catalog.
 pub(super) fn columns(table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
     let error = |message: String| {
-        SqlError::new(table.span, message).hint("to plan without the catalog, declare the columns with CREATE TABLE")
+        SqlError::new(table.span, message).hint("to plan the statement without contacting the Iceberg catalog, declare the columns with CREATE TABLE")
     };
     let Some(schema) = locate(table)?.load_schema().map_err(|cause| error(cause.to_string()))? else { return Ok(None) };
     types::sql_fields(&schema)

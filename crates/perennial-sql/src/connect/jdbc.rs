@@ -54,7 +54,7 @@ const OPTIONS: &[OptionSpec] = &[
         "",
         "Required: the table's name in the database, such as `visits` or `shop.\"Visits\"`",
     ),
-    OptionSpec::new("username", "", "The user"),
+    OptionSpec::new("username", "", "The database user"),
     OptionSpec::new("password", "", "The user's password"),
     OptionSpec::new(
         "sink.delivery-guarantee",
@@ -95,7 +95,7 @@ const OPTIONS: &[OptionSpec] = &[
         "",
         "Legacy option that enables the lookup cache when set together with `lookup.cache.ttl`",
     ),
-    OptionSpec::new("lookup.cache.ttl", "", "See `lookup.cache.max-rows`"),
+    OptionSpec::new("lookup.cache.ttl", "", "Legacy option: how long a key is cached. Requires `lookup.cache.max-rows`"),
     OptionSpec::new("driver", "", "No effect"),
     OptionSpec::new("scan.fetch-size", "", "No effect"),
     OptionSpec::new("scan.auto-commit", "", "No effect"),
@@ -211,7 +211,7 @@ fn sink(&Target { table, zone, needs_transactions }: &Target<'_>) -> Result<Tabl
         Server::MySql(_) if guarantee == Some(DeliveryGuarantee::ExactlyOnce) => {
             let error = options.error("sink.delivery-guarantee", "cannot be `exactly-once` for MySQL");
             return Err(
-                error.hint("remove the option, and declare a PRIMARY KEY so that repeated rows replace each other")
+                error.hint("remove the option, and declare a PRIMARY KEY so that replayed rows cause no duplicates")
             );
         }
         Server::MySql(target) => {

@@ -59,7 +59,7 @@ const COMMON_OPTIONS: &[OptionSpec] = &[
         "",
         "Required: the brokers, as a comma-separated list of `host:port`",
     ),
-    OptionSpec::new("properties.group.id", "", "The consumer group to which checkpoints commit their offsets"),
+    OptionSpec::new("properties.group.id", "", "The consumer group for which offsets are committed at each checkpoint"),
     OptionSpec::new("properties.*", "", "Any other [Kafka client property](kafka.md#connections-and-security)"),
     OptionSpec::new("key.format", "", "The format of record keys. Its options begin with `key.`"),
     OptionSpec::new(
@@ -106,7 +106,7 @@ const COMMON_OPTIONS: &[OptionSpec] = &[
 
 const KAFKA_OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("format", "", "The format of record values. Either this option or `value.format` is required"),
-    OptionSpec::new("key.fields", "", "The columns of the key, separated by semicolons"),
+    OptionSpec::new("key.fields", "", "The columns that form the Kafka record's key, separated by semicolons"),
     OptionSpec::new(
         "scan.startup.mode",
         "group-offsets",
@@ -141,7 +141,7 @@ const UPSERT_OPTIONS: &[OptionSpec] = &[
         "Together with `sink.buffer-flush.interval`, buffers up to this many keys and writes only the last change of \
          each",
     ),
-    OptionSpec::new("sink.buffer-flush.interval", "", "How long a change is buffered"),
+    OptionSpec::new("sink.buffer-flush.interval", "", "How long the sink buffers a change before writing it"),
 ];
 
 /// The key or the value of a record.
@@ -195,7 +195,7 @@ impl<'a> Topics<'a> {
             _ if is_upsert => {
                 return Err(options
                     .error(format_key, "must not be a changelog format")
-                    .hint("use 'connector' = 'kafka'"));
+                    .hint("for a changelog format, use 'connector' = 'kafka'"));
             }
             Changes::InsertOnly if !table.primary_key.is_empty() => {
                 let message =
@@ -213,7 +213,7 @@ impl<'a> Topics<'a> {
         if self.options.text("topic-pattern").is_some() {
             return Err(self.options.error(
                 "topic-pattern",
-                "is only for a source without `topic`: a sink cannot use it, and a source sets only one of the two",
+                "is only for a source without `topic`; for a sink, or if both options are set, use only `topic`",
             ));
         }
         let is_legal = |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);

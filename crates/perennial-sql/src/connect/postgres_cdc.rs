@@ -62,7 +62,7 @@ const OPTIONS: &[OptionSpec] = &[
         "The TLS mode: `prefer`, `disable`, `require`, `verify-ca` or `verify-full`. TLS always verifies the server",
     ),
     OptionSpec::new("decoding.plugin.name", "pgoutput", "Only `pgoutput` is supported"),
-    OptionSpec::new("changelog-mode", "all", "The only value"),
+    OptionSpec::new("changelog-mode", "all", "Only `all` is supported"),
     OptionSpec::new(
         "heartbeat.interval.ms",
         "",

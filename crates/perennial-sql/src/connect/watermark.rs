@@ -39,7 +39,7 @@ pub(super) const ALIGNMENT_OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "scan.watermark.alignment.update-interval",
         "1 s",
-        "How often TaskManagers exchange the group's watermark",
+        "How often TaskManagers exchange the watermark of the alignment group",
     ),
 ];
 

@@ -41,14 +41,14 @@ pub(super) const DEBEZIUM_SPEC: FormatSpec = FormatSpec {
     ..CONFLUENT_SPEC
 };
 
-const CODEC: OptionSpec = OptionSpec::new("codec", "deflate", "The compression of written files. Only `deflate`.");
-const ENCODING: OptionSpec = OptionSpec::new("encoding", "binary", "Only `binary`.");
+const CODEC: OptionSpec = OptionSpec::new("codec", "deflate", "The compression of written files. Only `deflate` is supported.");
+const ENCODING: OptionSpec = OptionSpec::new("encoding", "binary", "The Avro encoding. Only `binary` is supported.");
 const LEGACY_TIMESTAMPS: OptionSpec = OptionSpec::new(
     "timestamp_mapping.legacy",
     "true",
-    "Maps `TIMESTAMP` to `timestamp-*` rather than `local-timestamp-*`.",
+    "Maps `TIMESTAMP` to the Avro type `timestamp-*` rather than `local-timestamp-*`.",
 );
-const URL: OptionSpec = OptionSpec::new("url", "", "The address of the registry. Required.");
+const URL: OptionSpec = OptionSpec::new("url", "", "The address of the schema registry. Required.");
 const SUBJECT: OptionSpec = OptionSpec::new(
     "subject",
     "",
@@ -59,8 +59,8 @@ const SCHEMA: OptionSpec = OptionSpec::new(
     "",
     "The Avro schema that a source reads with and a sink registers, instead of the one derived from the table.",
 );
-const CREDENTIALS: OptionSpec = OptionSpec::new("basic-auth.credentials-source", "USER_INFO", "Only `USER_INFO`.");
-const USER_INFO: OptionSpec = OptionSpec::new("basic-auth.user-info", "", "`user:password` for the registry.");
+const CREDENTIALS: OptionSpec = OptionSpec::new("basic-auth.credentials-source", "USER_INFO", "The source of the schema registry credentials. Only `USER_INFO` is supported.");
+const USER_INFO: OptionSpec = OptionSpec::new("basic-auth.user-info", "", "`user:password` for the schema registry.");
 const OLD_URL: OptionSpec = OptionSpec::new("schema-registry.url", "", "The former name of `url`.");
 const OLD_SUBJECT: OptionSpec = OptionSpec::new("schema-registry.subject", "", "The former name of `subject`.");
 

@@ -58,7 +58,7 @@ const NULL: OptionSpec = OptionSpec::new(
      and `ARRAY`.",
 );
 const SCIENTIFIC: OptionSpec =
-    OptionSpec::new("write-bigdecimal-in-scientific-notation", "true", "Writes `1E+2` instead of `100.00`.");
+    OptionSpec::new("write-bigdecimal-in-scientific-notation", "true", "Writes decimals in scientific notation: `1E+2` instead of `100.00`.");
 
 /// What reading and writing have in common.
 #[derive(Clone)]

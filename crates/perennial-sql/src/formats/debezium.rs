@@ -164,8 +164,8 @@ fn missing_row(kind: RowKind) -> RowError {
         return Problem::Incomplete("after").into();
     }
     let hint = format!(
-        "a PostgreSQL table needs REPLICA IDENTITY FULL; alternatively, declare a PRIMARY KEY on the SQL table and set \
-         '{REPEATED_CHANGES}' = 'true'"
+        "a PostgreSQL table needs REPLICA IDENTITY FULL to send it; alternatively, declare a PRIMARY KEY on the SQL \
+         table and set '{REPEATED_CHANGES}' = 'true'"
     );
     RowError::from(Problem::Incomplete("before")).hint(hint)
 }
@@ -208,7 +208,7 @@ impl Decoder {
 #[cold]
 pub(super) fn with_hint(error: RowError, node: &Node) -> RowError {
     match node {
-        Node::Scalar(DataType::Decimal(..)) => error.hint("set Debezium's `decimal.handling.mode` to `string`"),
+        Node::Scalar(DataType::Decimal(..)) => error.hint("Debezium writes decimals in binary by default: set Debezium's `decimal.handling.mode` to `string`"),
         Node::Scalar(DataType::Date | DataType::Time(_)) => error.hint(
             "Debezium writes days since 1970, or time since midnight: declare a BIGINT and convert it, or set \
              Debezium's `time.precision.mode` to `isostring`",

@@ -139,7 +139,7 @@ fn require_bounded(step: &Step, settings: &Settings) -> Result<(), SqlError> {
     }
     let hint = match table.option("connector").map(|option| option.value.as_str()) {
         Some("filesystem") => "remove 'source.monitor-interval'",
-        Some("datagen") => "set 'number-of-rows', or use a sequence",
+        Some("datagen") => "set 'number-of-rows', or generate a column with the kind 'sequence'",
         _ if table.is_captured() => "set 'scan.startup.mode' to 'snapshot'",
         _ => "set 'scan.bounded.mode', for example to 'latest-offset'",
     };

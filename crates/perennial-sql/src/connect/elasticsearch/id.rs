@@ -19,7 +19,7 @@ impl DocumentId {
     /// `None` without a primary key.
     pub(super) fn of(table: &Table) -> Result<Option<Self>, SqlError> {
         let separates = |text: &&str| text.starts_with(|c: char| c != ESCAPE && !c.is_ascii_digit());
-        let expected = "a text that begins with neither a digit nor a backslash";
+        let expected = "a string that begins with neither a digit nor a backslash";
         let delimiter = Options::new(table, "")
             .parse("document-id.key-delimiter", expected, |text| Some(text).filter(separates))?;
         let mut columns = Vec::new();

@@ -131,7 +131,7 @@ impl Database {
         for key in &lookup.keys {
             let column = self.columns.iter().cloned().enumerate().find(|(_, column)| column.index == key.right);
             let (position, column) =
-                column.ok_or_else(|| SqlError::unsupported(lookup.table.span, "a lookup by a computed column"))?;
+                column.ok_or_else(|| SqlError::unsupported(lookup.table.span, "a lookup join on a computed column"))?;
             keys.push(Key { left: key.left, column, position, nulls_match: key.nulls_match });
         }
         let condition = lookup.condition.as_ref().map(|condition| Evaluator::new(condition, &self.zone));

@@ -75,7 +75,7 @@ fn a_wrong_option_is_reported_at_its_line() {
         (INDEX, "'format' = 'csv'", WRITE, "json"),
         (INDEX, "'sink.delivery-guarantee' = 'exactly-once'", WRITE, "PRIMARY KEY"),
         (DATAGEN, "'fields.m.max' = '1'", READ, "`fields.n.max`"),
-        (DATAGEN, "'fields.n.max' = '3000000000'", READ, "fits INT"),
+        (DATAGEN, "'fields.n.max' = '3000000000'", READ, "in the range of INT"),
         (DATAGEN, "'fields.n.min' = '2', 'fields.n.max' = '1'", READ, "less than `min`"),
         (DATAGEN, "'fields.n.null-rate' = 'NaN'", READ, "from 0 to 1"),
         (DATAGEN, "'rows-per-second' = '0'", READ, "above 0"),
