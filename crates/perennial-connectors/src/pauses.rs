@@ -30,7 +30,7 @@ pub(crate) fn wait(
     task: Option<&RuntimeContext>,
 ) -> bool {
     let text = error_chain(problem);
-    tracing::warn!("retrying {server} in {} ms: {text}", pause.as_millis());
+    tracing::warn!("retrying {server} in {} ms after this error: {text}", pause.as_millis());
     let has_ended = || task.is_some_and(RuntimeContext::has_ended);
     let mut left = pause;
     while !left.is_zero() && !has_ended() {

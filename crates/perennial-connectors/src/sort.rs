@@ -72,7 +72,7 @@ impl<T: Record, B: Bad> Sort for Records<T, B> {
         self.skipped += 1;
         // The log has room for the first of them and for how many there are.
         if self.skipped.is_power_of_two() {
-            tracing::warn!("invalid records skipped so far: {}; the last: {bad}", self.skipped);
+            tracing::warn!("invalid records skipped so far: {}; most recently, {bad}", self.skipped);
         }
         Ok(None)
     }

@@ -238,7 +238,7 @@ pub(crate) fn read_welcome(from: &mut impl Read) -> io::Result<()> {
     from.read_exact(&mut answer)?;
     match answer {
         [0] => Ok(()),
-        [1] => Err(invalid(format!("it refused: {}", take_text(from)?))),
+        [1] => Err(invalid(format!("the peer refused the connection: {}", take_text(from)?))),
         _ => Err(invalid("the peer does not speak Perennial's data exchange protocol")),
     }
 }

@@ -215,7 +215,7 @@ mod tests {
             error(b"{\"id\":1,\"product\":\"caf\xe9\"}"),
             "the text is not UTF-8: byte 22 is 0xe9; is the text Latin-1 or UTF-16?"
         );
-        assert_eq!(error(b"{\"id\":1,\"product\":\"\"}{\"id\":2}"), "value 2: missing field `product`");
+        assert_eq!(error(b"{\"id\":1,\"product\":\"\"}{\"id\":2}"), "JSON value 2: missing field `product`");
         assert_eq!(error(b"{\"id\":1,\"pro"), "EOF while parsing a string at line 1 column 12");
     }
 

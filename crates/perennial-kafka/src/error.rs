@@ -45,7 +45,7 @@ pub enum Failure {
         source: io::Error,
     },
     /// The broker answered with an error.
-    #[error("the Kafka broker {broker} answered {request:?} with {code}{}{}", detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default(), hint(*code))]
+    #[error("the Kafka broker {broker} answered the {request:?} request with {code}{}{}", detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default(), hint(*code))]
     Refused {
         /// Its address.
         broker: String,
@@ -58,7 +58,8 @@ pub enum Failure {
     },
     /// Broker and client have no version of this request in common.
     #[error(
-        "the Kafka broker {broker} does not support {request:?} in a version that this client uses; Kafka 2.1 or later is required"
+        "the Kafka broker {broker} does not support {request:?} requests in a version that this client uses; Kafka \
+         2.1 or later is required"
     )]
     Unsupported {
         /// Its address.
@@ -120,7 +121,7 @@ pub enum Failure {
         waited: Duration,
     },
     /// Committed offsets belong to a group.
-    #[error("group.id is not set")]
+    #[error("group.id is not set, but committed offsets need a consumer group")]
     NoGroup,
     /// Broker and client could not prove to each other who they are.
     #[error("cannot log in to the Kafka broker {broker}: {reason}")]
@@ -145,7 +146,7 @@ pub enum Failure {
     /// The brokers allow no transactions that may be open for so long.
     #[error(
         "`transaction.timeout.ms` is {}, and the brokers allow no more than their `transaction.max.timeout.ms`{}",
-        timeout.as_millis(), allowed.map(|allowed| format!(", {}", allowed.as_millis())).unwrap_or_default()
+        timeout.as_millis(), allowed.map(|allowed| format!(" of {} ms", allowed.as_millis())).unwrap_or_default()
     )]
     LongTransactions {
         /// `transaction.timeout.ms`.
@@ -156,7 +157,7 @@ pub enum Failure {
     /// A record is larger than its topic allows.
     #[error(
         "a record with {bytes} bytes is larger than the topic {topic} allows by `max.message.bytes`{}; {record}",
-        allowed.map(|allowed| format!(", {allowed}")).unwrap_or_default()
+        allowed.map(|allowed| format!(" ({allowed} bytes)")).unwrap_or_default()
     )]
     LargeRecord {
         /// The topic.
@@ -184,7 +185,7 @@ fn hint(code: ResponseError) -> &'static str {
     match code {
         ResponseError::TransactionalIdAuthorizationFailed => {
             "; if ACLs grant transactional ids by prefix, set the sink's `with_transactional_id_prefix` or the property \
-             `sink.transactional-id-prefix`"
+             `sink.transactional-id-prefix` to a granted prefix"
         }
         _ => "",
     }

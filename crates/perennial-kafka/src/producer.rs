@@ -58,7 +58,7 @@ pub enum SendError {
     #[error("the Kafka producer's buffer is full")]
     Full,
     /// The record is larger than `max.request.size`.
-    #[error("a record of {bytes} bytes is larger than max.request.size, {bytes_max}")]
+    #[error("a record of {bytes} bytes is larger than max.request.size ({bytes_max} bytes)")]
     TooLarge {
         /// Its size.
         bytes: usize,

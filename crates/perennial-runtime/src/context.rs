@@ -141,7 +141,7 @@ impl RuntimeContext {
             tracing::error!("{problem}. The job continues anyway: {option} is set");
             return Ok(());
         }
-        let refused = format!("{problem}. With {option}=true the job continues anyway");
+        let refused = format!("{problem}. To continue anyway, set {option}=true");
         Err(SuppressRestarts::new(refused).into())
     }
 

@@ -68,7 +68,7 @@ pub enum ExecutorError {
     #[error("the job's options are invalid")]
     Config(#[source] SetError),
     /// The control socket cannot be made.
-    #[error("cannot listen on {path}")]
+    #[error("cannot listen on {path}, the socket through which the TaskManager controls the job's process")]
     Socket {
         /// Its path.
         path: String,
@@ -77,7 +77,8 @@ pub enum ExecutorError {
     },
     /// The data port cannot be had.
     #[error(
-        "cannot listen on {address} for the job's other processes (`taskmanager.bind-host`, `taskmanager.data.port`)"
+        "cannot listen on {address} for data from other TaskManagers (check `taskmanager.bind-host`, \
+         `taskmanager.data.port`)"
     )]
     DataPort {
         /// Address and first port.
@@ -86,7 +87,7 @@ pub enum ExecutorError {
         source: std::io::Error,
     },
     /// Executors are to speak TLS, and there is no certificate for it.
-    #[error("cannot set up TLS with the job's other processes")]
+    #[error("cannot set up TLS for the data exchange with other TaskManagers")]
     Security(#[source] SecurityError),
     /// The system gave no thread.
     #[error("cannot start a thread")]
@@ -316,7 +317,7 @@ impl Executor<'_> {
     fn on_connected(&mut self, connection: u64, stream: UnixStream) {
         self.last_contact = Instant::now();
         if let Err(error) = stream.set_write_timeout(Some(self.write_timeout)) {
-            tracing::warn!("a connection was refused: {error}");
+            tracing::warn!("the job's process cannot set up a connection from its TaskManager: {error}");
             return;
         }
         if let Some((_, old)) = self.peer.replace((connection, stream)) {
@@ -368,7 +369,7 @@ impl Executor<'_> {
         for message in self.tasks.take_said() {
             match &message {
                 FromExecutor::Execution(ExecutionReport { attempt, failure: Some(failure), .. }) => {
-                    tracing::error!("execution {attempt} failed: {failure}");
+                    tracing::error!("task attempt {attempt} failed: {failure}");
                 }
                 FromExecutor::Checkpoint(CheckpointReport { attempt, checkpoint, result: Err(reason), .. }) => {
                     tracing::warn!("cannot take checkpoint {checkpoint} of task attempt {attempt}: {reason}");

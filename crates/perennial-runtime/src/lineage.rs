@@ -204,7 +204,8 @@ impl Link {
         if is_base || files.last + 1 == self.number {
             return Ok(());
         }
-        let reason = "its base snapshot was not written; the next checkpoint is a full one";
+        let reason = "this incremental checkpoint builds on an earlier one that was not written; the next checkpoint \
+            is a full one";
         Err(Declined::BaseGone(reason.to_owned()))
     }
 

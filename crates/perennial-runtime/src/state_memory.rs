@@ -81,12 +81,12 @@ impl StateMemory {
             format!("the job uses {} of memory, and the limit for its slots is {}", size(resident), size(limit));
         if state < resident / BLAMED_PART {
             let warning =
-                format!("{short}: only {} of it is keyed state, so spilling to disk cannot help", size(state));
+                format!("{short}; only {} of the used memory is keyed state, so spilling to disk cannot help", size(state));
             return (!std::mem::replace(&mut self.has_warned, true)).then_some(warning);
         }
         self.lowered = Some(now);
         let budget = size(self.budgets.values().map(|budget| budget.halve()).sum());
-        Some(format!("{short}: from now on {budget} of its state stay in memory, and the rest is spilled to disk"))
+        Some(format!("{short}; from now on {budget} of its state stay in memory, and the rest is spilled to disk"))
     }
 }
 

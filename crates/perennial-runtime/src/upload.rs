@@ -146,8 +146,8 @@ impl Uploads {
         if waiting.try_send(Work::End(checkpoint, savepoint)).is_err() {
             given_up.lock().unwrap_or_else(PoisonError::into_inner).remove(&checkpoint);
             tracing::warn!(
-                "checkpoint {checkpoint} was aborted, but its files are still written, because the upload queue is too \
-                 full to take the cancellation"
+                "checkpoint {checkpoint} was aborted, but its files are still written, because the upload queue is \
+                 full and their upload cannot be cancelled"
             );
         }
     }
@@ -217,9 +217,9 @@ fn find_mark(places: &Places, directory: &str) -> io::Result<()> {
 /// Checkpoints would lie where only this machine finds them.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the checkpoint directory {directory} is not the same directory on this machine as on the JobManager's: the \
-     JobManager's marker file `{CLUSTER_MARK}…` is missing here; execution.checkpointing.dir has to be one that all \
-     machines share, such as a network file system or a bucket"
+    "the checkpoint directory {directory} is not the same directory on this machine as on the JobManager's (the \
+     marker file `{CLUSTER_MARK}…` is missing here); set execution.checkpointing.dir to a location that all machines \
+     share, such as a network file system or a bucket"
 )]
 struct NotShared {
     directory: String,

@@ -154,7 +154,7 @@ pub enum StateFileError {
     #[error(transparent)]
     Write(io::Error),
     /// Written by a newer build.
-    #[error("{path} is a state file of version {version}; this build reads version {STATE_FILE_VERSION}")]
+    #[error("{path} is a state file of version {version}; this release of Perennial reads version {STATE_FILE_VERSION}")]
     Version {
         /// The file.
         path: String,
@@ -204,7 +204,7 @@ impl StateFileError {
     /// An entry of a run is not of these types.
     pub(crate) fn in_run<K, V>(source: DecodeError) -> Self {
         let (key_type, value_type) = (std::any::type_name::<K>(), std::any::type_name::<V>());
-        Self::Entry { path: "a run".to_owned(), offset: 0, key_type, value_type, source }
+        Self::Entry { path: "a block of a state file".to_owned(), offset: 0, key_type, value_type, source }
     }
 }
 

@@ -220,7 +220,7 @@ impl Storage for LocalDirectory {
         let range = range.unwrap_or(0..length);
         // Looked at before memory is taken for it.
         if range.start > range.end || range.end > length {
-            let text = format!("bytes {}..{} of {length}", range.start, range.end);
+            let text = format!("bytes {}..{} were requested, but the file has {length} bytes", range.start, range.end);
             return Err(failed("read", &path)(io::Error::new(io::ErrorKind::UnexpectedEof, text)));
         }
         let mut bytes = Vec::new();

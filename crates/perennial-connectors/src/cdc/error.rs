@@ -18,8 +18,8 @@ pub(crate) enum CdcError {
     Gap(String),
     /// Rows were removed without a change for each. The job fails permanently.
     #[error(
-        "{0}, and the database's log does not have the removed rows; empty the job's sinks and start it without state, or keep those rows \
-         in the results with 'debezium.skipped.operations' = 't' (in Rust, `skip_truncates`)"
+        "{0}, and the database's log does not say which rows were removed; empty the job's sinks and start it without \
+         state, or keep those rows in the results with 'debezium.skipped.operations' = 't' (in Rust, `skip_truncates`)"
     )]
     Truncated(String),
 }

@@ -45,7 +45,7 @@ pub(super) fn sanitize(bucket: String, parts: &PartNames) -> String {
     }
     path += &escape(rest, parts);
     WARNING.call_once(|| {
-        tracing::warn!("buckets with an invalid or hidden path are renamed; the first such path is {path}")
+        tracing::warn!("the file sink renames buckets whose path would be invalid or hidden; the first one is written to {path}")
     });
     path
 }
@@ -89,7 +89,7 @@ pub(super) fn shorten(name: &str) -> Cow<'_, str> {
     // Half an escape sequence could not be decoded.
     let start = start.rsplit_once('%').filter(|(_, digits)| digits.len() < 2).map_or(start, |(start, _)| start);
     WARNING.call_once(|| {
-        tracing::warn!("bucket names that are too long are shortened; the first such name is {start}{hash}")
+        tracing::warn!("bucket names that are too long are shortened; the first one is shortened to {start}{hash}")
     });
     format!("{start}{hash}").into()
 }

@@ -85,8 +85,9 @@ pub enum FileError {
     /// A part in S3 that a checkpoint counts on.
     #[cfg(feature = "s3")]
     #[error(
-        "the checkpoint refers to {}, which does not exist, and its upload is gone: the S3 bucket removes uploads \
-         that stay incomplete for too long; resume from a later checkpoint or savepoint", path.display()
+        "the checkpoint refers to {}, which does not exist, and its upload is gone (S3 lifecycle rules remove \
+         multipart uploads that stay incomplete for too long); resume from a later checkpoint or \
+         savepoint", path.display()
     )]
     UploadLost {
         /// Where it would be by now.
@@ -95,7 +96,7 @@ pub enum FileError {
     /// A part that a checkpoint counts on.
     #[error(
         "the checkpoint refers to a part file that exists neither as {} nor as {}. Every TaskManager must see the \
-         directory as the job left it",
+         same output directory, with the files that the job left in it",
         pending.display(), finished.display()
     )]
     PartLost {
@@ -179,7 +180,8 @@ fn hint(path: &Path) -> String {
     match std::env::current_dir() {
         Ok(directory) if path.is_relative() && !is_in_s3(path) => {
             format!(
-                " (resolved from {}, where the task runs; use an absolute path to avoid depending on that directory)",
+                " (resolved from {}, the task's working directory; use an absolute path to avoid depending on that \
+                 directory)",
                 directory.display()
             )
         }

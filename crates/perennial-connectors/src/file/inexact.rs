@@ -23,7 +23,7 @@ impl Start {
         if since.is_end {
             return self.refuse(&format!(
                 "records between the checkpoints {} and {checkpoint}{of_job} may be missing in {}: another job has \
-                 resumed from the earlier of these checkpoints, and has discarded an unknown number of them. Write \
+                 resumed from the earlier of these checkpoints, and has discarded an unknown number of records. Write \
                  into another directory, or {}",
                 since.checkpoint,
                 directory.display(),

@@ -14,7 +14,7 @@ pub enum HttpError {
         source: UserError,
     },
     /// The server refuses the request.
-    #[error("{server} refuses a request with {status}: {answer}")]
+    #[error("{server} refuses a request with HTTP status {status}: {answer}")]
     Refused {
         /// The address without what may be secret in it.
         server: String,

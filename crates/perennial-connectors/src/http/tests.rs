@@ -104,7 +104,7 @@ fn a_refusal_fails_the_job_and_shows_no_secret() {
         let sink = HttpSink::new(&address, "text/plain", lines).with_header("x-token", "secret");
         let error = send(2, sink).unwrap_err();
         let status = answer[0].split(' ').next().unwrap();
-        assert!(error.contains(&format!("/records refuses a request with {status}: why")), "{error}");
+        assert!(error.contains(&format!("/records refuses a request with HTTP status {status}: why")), "{error}");
         assert!(!error.contains("secret"), "{error}");
         assert_eq!(seen.recv().unwrap().body, "0\n1\n");
     }

@@ -208,7 +208,7 @@ impl Catalog {
             .cloned()
             .unwrap_or_else(|| format!("{}/v1/oauth/tokens", self.uri));
         let response = self.agent.post(url).send_form(form.into_iter().filter(|(_, value)| !value.is_empty()));
-        let action = "issue a token for `credential`";
+        let action = "issue a token for the catalog property `credential`";
         self.token = Some(parse::<Issued>(action, &self.read(action, response)?)?.access_token);
         Ok(true)
     }

@@ -121,8 +121,8 @@ impl Client {
         match state.relation(pending, &applied) {
             Relation::Consistent => {}
             Relation::Ahead => self.context.on_inexact_output(&format!(
-                "the Iceberg table `{name}` has rows from after the restored state, which this job would write again. Write into \
-                 another table, or {}",
+                "the Iceberg table `{name}` has rows from after the restored checkpoint or savepoint, which this job \
+                 would write again. Write into another table, or {}",
                 self.context.where_to_start()
             ))?,
             Relation::Behind => self.report_gap(name, state, &applied)?,
@@ -146,7 +146,8 @@ impl Client {
         let table = retry(&self.context, &mut || self.catalog.load(name))?;
         let Some(table) = table.filter(|table| table.table_uuid == state.table_uuid) else {
             return self.context.on_inexact_output(&format!(
-                "the Iceberg table `{name}` was dropped, renamed or replaced, so the rows from before the restored state would be missing"
+                "the Iceberg table `{name}` was dropped, renamed or replaced, so the rows written before the restored \
+                 checkpoint or savepoint would be missing"
             ));
         };
         let applied = state.applied(&table)?;

@@ -83,7 +83,7 @@ pub enum KafkaError {
     /// Records of a completed checkpoint are lost: the broker has aborted their transaction.
     #[error(
         "records for the topic {topic} are LOST: they belong to a checkpoint that is complete, and Kafka has aborted \
-         their transaction. A longer `transaction.timeout.ms` allows a longer downtime of the job"
+         their transaction. To prevent this, set `transaction.timeout.ms` higher than the job's longest downtime"
     )]
     Lost {
         /// The topic.

@@ -276,7 +276,7 @@ impl<S> ExactlyOnceSink<S> {
             return self.refuse_doubled(records.unwrap_or_default().max(least), since.turn.job());
         }
         if is_start && records.is_none() {
-            let why = unread.as_deref().unwrap_or("Kafka no longer has the commit history of that job");
+            let why = unread.as_deref().unwrap_or("Kafka no longer has the commit history of the job that took the checkpoint");
             tracing::warn!("{}", self.output().maybe_doubled(why));
         }
         Ok(())
@@ -349,7 +349,7 @@ impl<S> ExactlyOnceSink<S> {
                 tracing::warn!(
                     "the sink does not note in Kafka how many records it writes to the topic {}, so a start from an \
                      older savepoint may write duplicates without a warning; the sink needs the READ permission on \
-                     the topic and on groups that begin with {}: {}",
+                     the topic and on consumer groups that begin with `{}`. Cause: {}",
                     self.plan.topic,
                     place.group,
                     error_chain(&error)
@@ -382,7 +382,7 @@ impl<S> ExactlyOnceSink<S> {
             Verdict::Doubtful => self.output().maybe_lost(records, &answer),
         };
         if self.plan.accepts_loss {
-            tracing::error!("{problem}. The job continues anyway: its sink accepts lost transactions");
+            tracing::error!("{problem}. The job continues anyway: its sink is configured to accept lost transactions");
             return Ok(());
         }
         self.start.refuse(&problem)

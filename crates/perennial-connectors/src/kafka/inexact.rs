@@ -29,7 +29,7 @@ impl Output<'_> {
     pub(super) fn doubled(&self, records: u64, writer: &str, way_out: &str) -> String {
         let (least, others) = match writer == self.job {
             true => ("", String::new()),
-            false => ("at least ", format!(", some of them of job {writer}")),
+            false => ("at least ", format!(", some of them written by job {writer}")),
         };
         let (count, uncounted) = match records {
             0 => (String::new(), "; the number of records is unknown"),
@@ -44,8 +44,8 @@ impl Output<'_> {
     /// Nobody knows whether the topic has such records.
     pub(super) fn maybe_doubled(&self, why: &str) -> String {
         format!(
-            "the topic {} may already have records from after {self}; this job writes them again, and their number is \
-             unknown: {why}",
+            "the topic {} may already have records from after {self}; if so, this job writes them again, and their \
+             number is unknown: {why}",
             self.topic
         )
     }

@@ -313,7 +313,7 @@ fn a_released_snapshot_is_refused_only_if_records_were_written_since() {
     commit_all(&mut second, &prepared);
     drop(second);
     let text = refused(start(3, &newest));
-    assert!(text.contains("some of them of job 0202"), "{text}");
+    assert!(text.contains("some of them written by job 0202"), "{text}");
     assert_eq!(committed(broker, topic), lines(10..60));
 }
 

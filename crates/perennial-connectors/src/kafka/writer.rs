@@ -164,7 +164,7 @@ impl<S> Writer<S> {
         match source {
             SendError::TooLarge { .. } => {
                 let number = self.written + taken as u64 + 1;
-                let record = name_record(key, || format!("record {number} of the task since its start"));
+                let record = name_record(key, || format!("record {number} since the task started"));
                 KafkaError::LargeRecord { topic, record, source }
             }
             _ => KafkaError::Send { topic, source },

@@ -331,7 +331,7 @@ impl<T> ExactlyOnceSink<T> {
             0 => format!("{} batches", prepared.parts),
             rows => rows.to_string(),
         };
-        self.start.refuse(&format!("{lost}: {count} for {}. {cause}", self.settings.name))
+        self.start.refuse(&format!("{lost}: {count} for {} are missing. {cause}", self.settings.name))
     }
 
     /// Removes what is staged for a transaction that nobody will commit.
@@ -392,8 +392,8 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
         {
             let table = &self.settings.name;
             tracing::warn!(
-                "{table} is written at least once, so a restart may leave stale rows; exactly-once is not \
-                possible: {obstacle}"
+                "{table} is written with at-least-once delivery, so a restart may leave stale rows; exactly-once is \
+                 not possible: {obstacle}"
             );
             self.is_direct = true;
             if !has_staged_rows {

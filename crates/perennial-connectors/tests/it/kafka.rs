@@ -149,8 +149,8 @@ fn what_no_restart_cures_fails_the_job_with_the_option_to_change() {
     let exactly_once = || sink().with_delivery_guarantee(DeliveryGuarantee::ExactlyOnce);
     let large = "x".repeat(30_000);
     for (sink, line, parts) in [
-        (sink(), &large, ["small-records", "`max.message.bytes`, 20000", "the large one"]),
-        (exactly_once(), &large, ["small-records", "`max.message.bytes`, 20000", "the large one"]),
+        (sink(), &large, ["small-records", "`max.message.bytes` (20000 bytes)", "the large one"]),
+        (exactly_once(), &large, ["small-records", "`max.message.bytes` (20000 bytes)", "the large one"]),
         (
             sink().with_property("max.request.size", "1000"),
             &large,
@@ -159,7 +159,7 @@ fn what_no_restart_cures_fails_the_job_with_the_option_to_change() {
         (
             exactly_once().with_property("transaction.timeout.ms", "3600000"),
             &"small".to_owned(),
-            ["small-records", "`transaction.timeout.ms` is 3600000", "`transaction.max.timeout.ms`, 900000"],
+            ["small-records", "`transaction.timeout.ms` is 3600000", "`transaction.max.timeout.ms` of 900000 ms"],
         ),
     ] {
         let env = restarting();

@@ -212,7 +212,7 @@ impl Connection {
                 let refusal = endpoint.refusal(&greeting);
                 self.link.send_handshake(&frame::encode_welcome(refusal.as_deref()));
                 if let Some(refusal) = refusal {
-                    return Err(invalid(format!("from `{}`: {refusal}", greeting.from)));
+                    return Err(invalid(format!("TaskManager `{}` tried to connect, but {refusal}", greeting.from)));
                 }
                 let peer = format!("{} at {address}", greeting.from);
                 let decoder = Decoder::new(endpoint.pool.clone());

@@ -42,7 +42,7 @@ pub(crate) struct Handle {
 
 impl Handle {
     pub(super) fn send(&self, command: Command) -> io::Result<()> {
-        self.commands.send(command).map_err(|_| io::Error::other("the network thread has ended"))?;
+        self.commands.send(command).map_err(|_| io::Error::other("internal error: the network thread has ended"))?;
         self.waker.wake()
     }
 

@@ -11,7 +11,7 @@ use super::scalar::{self, stored_as, write_long};
 use super::types::Types;
 use crate::value::{Misfit, Scalar};
 
-const VARIANT_ORDER: &str = "the variants of an enum must have the order of the union's branches";
+const VARIANT_ORDER: &str = "the variants of an enum must be in the same order as the branches of its Avro union";
 
 /// Writes one value.
 pub(super) struct Encoder<'a> {

@@ -46,8 +46,8 @@ struct NeedsQuotes;
 /// A record of which no header can be made.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "a header needs a struct with one value in each field as the CSV record type: use such a struct, or write without \
-     `with_header()`"
+    "a header needs a struct as the CSV record type, with one value in each field: use such a struct, or write \
+     without `with_header()`"
 )]
 struct NoNames;
 

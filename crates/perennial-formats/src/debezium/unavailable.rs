@@ -16,7 +16,7 @@ pub(crate) fn look_for_unavailable<T>(message: &[u8]) {
     if !IS_TOLD.load(Ordering::Relaxed) && has_unavailable::<T>(message) && !IS_TOLD.swap(true, Ordering::Relaxed) {
         tracing::warn!(
             "a changed row has `__debezium_unavailable_value` in place of a long value that the update did not \
-             change; PostgreSQL includes these values with `ALTER TABLE … REPLICA IDENTITY FULL`"
+             change; to make PostgreSQL include such values, run `ALTER TABLE … REPLICA IDENTITY FULL`"
         );
     }
 }

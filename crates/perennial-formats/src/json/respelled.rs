@@ -26,7 +26,7 @@ pub(super) fn read<T: DeserializeOwned>(
     for json in serde_json::Deserializer::from_str(&json).into_iter::<&RawValue>() {
         let record = record(json?, partition).map_err(|error| match records.len() {
             0 => error,
-            before => Misfit::custom(format_args!("value {}: {error}", before + 1)).into(),
+            before => Misfit::custom(format_args!("JSON value {}: {error}", before + 1)).into(),
         });
         records.push(record?);
     }

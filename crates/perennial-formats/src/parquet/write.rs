@@ -113,7 +113,7 @@ impl<'a> Field<'a> {
     }
 
     fn unfit<V>(&self, what: &str) -> Result<V, Misfit> {
-        Err(Misfit::custom(format_args!("`{}` cannot be {what}", self.of.name)))
+        Err(Misfit::custom(format_args!("the Parquet field `{}` cannot be {what}", self.of.name)))
     }
 
     fn parts(self) -> Parts<'a> {

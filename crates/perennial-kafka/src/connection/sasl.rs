@@ -78,7 +78,7 @@ impl Connection {
         let known = answer.mechanisms.iter().map(StrBytes::as_str).collect::<Vec<_>>().join(", ");
         self.refused::<SaslHandshakeRequest>(
             answer.error_code,
-            format!("the broker supports the SASL mechanisms {known}"),
+            format!("the broker supports the SASL mechanisms {known}; sasl.mechanism must be one of them"),
         )?;
         match sasl {
             Sasl::Plain { username, password } => {

@@ -46,7 +46,7 @@ impl Gap {
             (_, Cause::Rewritten(None)) => {
                 format!("up to {} records are read a second time", self.offset.min(end) - start)
             }
-            _ => "each record of the partition is read once".to_owned(),
+            _ => "each record that is now in the partition is read once".to_owned(),
         }
     }
 

@@ -41,7 +41,7 @@ fn only_record(batch: &Batch) -> Option<String> {
     let record = whole.records(&mut unpacked).ok()?.next()?.ok()?;
     let number = i64::from(whole.base_sequence) + 1;
     let (partition, since) =
-        (batch.place.partition, if whole.is_transactional() { "the last checkpoint" } else { "its start" });
+        (batch.place.partition, if whole.is_transactional() { "the last checkpoint" } else { "the task started" });
     Some(name_record(record.key, || {
         format!(
             "record {number} of those that the task has sent to partition {partition} \

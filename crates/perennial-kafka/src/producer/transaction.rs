@@ -30,7 +30,7 @@ pub struct PreparedTransaction {
 pub enum EndError {
     /// The transaction has ended otherwise. If it was to be committed, its records are lost.
     #[error(
-        "transaction {} of producer {} in producer epoch {} has ended with a different outcome than the sink \
+        "transaction {} (producer id {}, producer epoch {}) has ended with a different outcome than the sink \
          requested: it timed out, or its transactional id was used again",
         transaction.transactional_id, transaction.producer_id, transaction.producer_epoch
     )]

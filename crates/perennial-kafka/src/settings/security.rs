@@ -117,9 +117,9 @@ impl Security {
     }
 
     fn token(&mut self) -> Result<Token, SettingsError> {
-        let key = "sasl.oauthbearer.token.endpoint.url, or token=\"…\" in sasl.jaas.config,";
+        let key = "sasl.oauthbearer.token.endpoint.url (or token=\"…\" in sasl.jaas.config)";
         let token = self.login.remove("token").map(Token::Text).or(self.token_file.take().map(Token::File));
-        token.ok_or(SettingsError::Missing { key, because: "OAUTHBEARER" })
+        token.ok_or(SettingsError::Missing { key, because: "sasl.mechanism=OAUTHBEARER" })
     }
 
     /// The login's options `extension_NAME`.

@@ -136,7 +136,7 @@ fn a_topic_gets_batches_as_small_as_it_wants() {
     let FlushError::Failed(error) = producer.flush().wait(PATIENCE).unwrap_err() else { panic!("another failure") };
     assert!(error.is_lasting());
     let text = error.to_string();
-    for part in ["30", "small-batches", "`max.message.bytes`, 20000", "the large one"] {
+    for part in ["30", "small-batches", "`max.message.bytes` (20000 bytes)", "the large one"] {
         assert!(text.contains(part), "{part}: {text}");
     }
 }

@@ -166,7 +166,7 @@ impl TaskExecutor {
         }
         execution.unrecoverable = error.as_ref().is_some_and(TaskError::is_unrecoverable);
         execution.failure = error.as_ref().map(|error| match panics::take_elsewhere() {
-            Some(panic) => format!("{}; before that {panic}", error_chain(error)),
+            Some(panic) => format!("{}; before that, {panic}", error_chain(error)),
             None => error_chain(error),
         });
         if state.is_terminal() {

@@ -198,7 +198,7 @@ impl JobMaster {
             Some(stored) => format!("checkpoint {}", stored.checkpoint()),
             None => "its beginning".to_owned(),
         };
-        eprintln!("job `{}` restarts from {from}: {newest}", self.job.graph().name);
+        eprintln!("job `{}` restarts from {from} after this failure: {newest}", self.job.graph().name);
     }
 
     /// The task's own error says more than the text that the core has of it.

@@ -99,7 +99,8 @@ impl SideOutputs {
             Some(buffered) => buffered.records.push(record),
             None => {
                 self.wrong_type = Some(format!(
-                    "side output `{}` is read as a different type than it is written with ({tag:?})",
+                    "side output `{}` is written with {tag:?}, but read as a different type; use the same `OutputTag` \
+                     for both",
                     tag.name
                 ))
             }

@@ -48,7 +48,7 @@ pub trait SourceReader<T>: Send {
     /// A source without positions begins anew, and says so.
     fn restore(&mut self, splits: Vec<Vec<u8>>) -> Result<(), UserError> {
         if !splits.is_empty() {
-            return Err("the source does not store positions, but the checkpoint has positions for it".into());
+            return Err("the source does not store read positions, but the checkpoint has read positions for it".into());
         }
         tracing::warn!(
             "a source cannot replay its input, so after this restore it restarts without its position; \

@@ -224,7 +224,7 @@ enum CannotWrite {
         it serializes"
     )]
     Key(#[from] DecodeError),
-    #[error("operator {uid} has state of key group {group}, which belongs to another subtask")]
+    #[error("operator `{uid}` has state of key group {group}, which belongs to another subtask")]
     NotOurs { uid: String, group: u16 },
     #[error("a state entry of operator `{uid}` has {bytes} bytes, but an entry must be smaller than 4 GiB")]
     TooLarge { uid: String, bytes: usize },

@@ -142,7 +142,7 @@ impl Storage for Inline {
     fn put(&self, path: &str, _pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()> {
         Err(io::Error::new(
             io::ErrorKind::Unsupported,
-            format!("cannot write {path}: it is stored inline in the metadata of a checkpoint"),
+            format!("internal error: cannot write {path}: it is stored inline in the metadata of a checkpoint"),
         ))
     }
 

@@ -40,8 +40,8 @@ impl Catalog {
         let table = &source.table;
         let [_, definition] = match connection.first(&format!("SHOW CREATE TABLE {}", table.name)).await {
             Err(Failure::Refused { code: 1049 | 1146, .. }) => {
-                let remedy = "name one table, not a pattern; if the table was dropped, empty the job's sinks and \
-                    start it without state";
+                let remedy = "check the name, which must be that of one table, not a pattern; if the table was \
+                    dropped, empty the job's sinks and start it without state";
                 return Err(CdcError::setup("the table does not exist", remedy));
             }
             row => row?,
@@ -105,7 +105,7 @@ async fn check_settings(connection: &mut Connection, watched: &Watched) -> Resul
     if if included.is_empty() { is_in(&excluded) } else { !is_in(&included) } {
         return Err(CdcError::setup(
             "the binary log omits this database",
-            "change `binlog-do-db` or `binlog-ignore-db`",
+            "change `binlog-do-db` or `binlog-ignore-db` on the MySQL server to include it",
         ));
     }
     Ok(())
@@ -120,7 +120,7 @@ fn check_definition(definition: &str, columns: &[Column]) -> Result<(), CdcError
         ));
     }
     if let Some(constraint) = definition.lines().find(|line| statement::has_cascade(line)) {
-        let problem = format!("MySQL does not log the changes made by {}", constraint.trim_matches([' ', ',']));
+        let problem = format!("MySQL does not log the changes made by the cascading foreign key {}", constraint.trim_matches([' ', ',']));
         return Err(CdcError::setup(problem, "change the foreign key to RESTRICT"));
     }
     match columns.iter().find(|it| matches!(it.kind, Kind::Text | Kind::Enum) && Charset::of(&it.collation).is_none()) {

@@ -73,7 +73,8 @@ async fn second_connection(source: &CdcSource, catalog: &Catalog) -> Result<Conn
     let mut connection = source.connect().await?;
     if connection.first("SELECT @@server_uuid").await? != [catalog.uuid.as_str()] {
         return Err(CdcError::unavailable(
-            "the source's two connections have reached different servers, but a snapshot needs both on the same one",
+            "the source's two connections have reached different servers, but a snapshot needs both on the same one; \
+             connect to one server directly",
         ));
     }
     Ok(connection)

@@ -57,7 +57,7 @@ impl Table {
             }
             None => {
                 let names = Vec::from_iter(columns.iter().map(|column| column.name.as_str())).join(", ");
-                Err(CdcError::setup(format!("there is no column `{name}`"), format!("the table has {names}")))
+                Err(CdcError::setup(format!("there is no column `{name}`"), format!("the table has the columns {names}")))
             }
         };
         *columns = settings.columns.iter().chain(key.iter().map(|it| &it.name)).map(find).collect::<Result<_, _>>()?;
@@ -71,14 +71,14 @@ impl Table {
         if key.is_empty() {
             // Under a deferrable key, two rows can share a key in the middle of a transaction.
             return Err(CdcError::setup(
-                "the table has no primary key, or a deferrable one",
+                "the table has no primary key, or its primary key is deferrable",
                 "add a primary key that is NOT DEFERRABLE",
             ));
         }
         if !expected.is_empty() && key != BTreeSet::from_iter(expected) {
             return Err(CdcError::setup(
                 format!("the table's primary key is ({}), which differs from the declared key", self.key_list()),
-                "declare the same PRIMARY KEY",
+                "declare the same PRIMARY KEY as the PostgreSQL table has",
             ));
         }
         Ok(())
@@ -87,7 +87,7 @@ impl Table {
     /// Checks that the log has the columns that are read, and that publishing the table breaks no `UPDATE`.
     pub(super) fn check_logged(&self) -> Result<(), CdcError> {
         if let Some(name) = self.unlogged.first() {
-            return Err(CdcError::setup(format!("{name} is unlogged"), format!("run ALTER TABLE {name} SET LOGGED")));
+            return Err(CdcError::setup(format!("{name} is unlogged, so its changes are not in the write-ahead log"), format!("run ALTER TABLE {name} SET LOGGED")));
         }
         if let Some(name) = self.virtual_generated.first() {
             let problem = format!("PostgreSQL rejects updates of a published table with the virtual column `{name}`");

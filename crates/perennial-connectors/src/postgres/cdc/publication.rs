@@ -55,11 +55,11 @@ pub(super) async fn check(
     let problem = if found.tablename.is_none() {
         "does not include the table, or lacks publish_via_partition_root"
     } else if !found.has_row_operations || !(found.pubtruncate || settings.skips_truncates) {
-        "omits operations"
+        "omits operations that the source needs (see its `publish` parameter)"
     } else if found.rowfilter.is_some() {
         "filters rows"
     } else if found.attnames.is_some_and(|names| table.identity.columns.iter().any(|it| !names.contains(&it.name))) {
-        "omits columns"
+        "omits columns that the source reads"
     } else {
         return Ok(None);
     };

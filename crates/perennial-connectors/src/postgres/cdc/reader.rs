@@ -102,7 +102,7 @@ impl PostgresReader {
             table.check_logged()?;
             table.check_replica_identity()?;
             if self.settings.is_failover_slot && table.server_version < 17 {
-                return Err(CdcError::setup("failover slots need PostgreSQL 17", "remove that option"));
+                return Err(CdcError::setup("failover slots need PostgreSQL 17 or later", "turn off the source's failover slot option"));
             }
         }
         Ok(table)
@@ -258,7 +258,7 @@ impl Reader for PostgresReader {
                 if let (CdcError::Gap(problem) | CdcError::Truncated(problem), StartupMode::LatestOffset) =
                     (&mut error, settings.mode)
                 {
-                    *problem += &format!(" (before a start without state, run {})", slot::drop_statement(&name));
+                    *problem += &format!(" (before you start the job without state, run {})", slot::drop_statement(&name));
                 }
                 error
             })

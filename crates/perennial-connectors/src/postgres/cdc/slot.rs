@@ -44,7 +44,7 @@ pub(super) async fn check_capacity(connection: &mut Connection, needed: u8) -> R
     if connection.is_true(&format!("{used} + {needed} <= current_setting('max_replication_slots')::int")).await? {
         return Ok(());
     }
-    Err(CdcError::setup(format!("the source needs {needed} free replication slots"), "raise max_replication_slots"))
+    Err(CdcError::setup(format!("the server has too few free replication slots (the source needs {needed})"), "raise max_replication_slots"))
 }
 
 /// A shared advisory lock that shows which job uses a slot, also during its snapshot. It ends with its connection.
@@ -106,8 +106,9 @@ impl Retention {
         self.gauge.set(bytes);
         if bytes > self.warning_bytes {
             tracing::warn!(
-                "the replication slot `{}` retains {:.1} GB of write-ahead log on the database's disk; look for back \
-                 pressure, restarts, failing checkpoints and long transactions, and set max_slot_wal_keep_size",
+                "the replication slot `{}` retains {:.1} GB of write-ahead log on the database's disk; possible \
+                 causes are back pressure, restarts, failing checkpoints and long transactions; to limit the size, \
+                 set max_slot_wal_keep_size",
                 slot.slot_name,
                 bytes / 1e9
             );
@@ -138,7 +139,8 @@ impl Slot {
         let Some(slot) = connection.query::<Self>(&sql).await? else { return Ok(None) };
         if slot.is_suitable != Some(true) {
             let problem =
-                format!("the replication slot `{name}` is for another database, another plugin or two-phase decoding");
+                format!("the replication slot `{name}` is for another database, uses a plugin other than pgoutput, or \
+                    uses two-phase decoding");
             return Err(CdcError::setup(problem, "choose another replication slot name"));
         }
         if slot.wal_status.as_deref() == Some("lost") || slot.invalidation_reason.is_some() {
@@ -156,8 +158,8 @@ impl Slot {
         let slot = slot.ok_or_else(|| CdcError::Gap(format!("the replication slot `{name}` no longer exists")))?;
         match slot.confirmed()? {
             confirmed if confirmed > position => Err(CdcError::Gap(format!(
-                "the replication slot `{name}` is at {confirmed}, ahead of the job's position {position}: another reader has used it, or \
-                 the job needs a newer checkpoint"
+                "the replication slot `{name}` is at {confirmed}, ahead of the job's position {position}: another \
+                 reader has used it, or the job was not restored from its newest checkpoint"
             ))),
             _ => Ok(slot),
         }
@@ -175,7 +177,8 @@ impl Slot {
         let Some(pid) = self.active_pid else { return Ok(()) };
         let name = &self.slot_name;
         Err(CdcError::unavailable(format!(
-            "the replication slot `{name}` is in use by process {pid}; each source needs its own slot"
+            "the replication slot `{name}` is in use by process {pid} of the PostgreSQL server; each source needs its \
+             own slot"
         )))
     }
 }

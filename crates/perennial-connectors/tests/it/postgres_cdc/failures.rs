@@ -9,7 +9,7 @@ fn an_unsuitable_table_is_refused_before_anything_is_created() {
     server.sql("CREATE ROLE reader LOGIN REPLICATION; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO reader");
     let cases = [
         (PLAIN, "DROP TABLE @", "no such table"),
-        (PLAIN, "ALTER TABLE @ RENAME v TO \"V\"", "no column `v`; the table has k, V"),
+        (PLAIN, "ALTER TABLE @ RENAME v TO \"V\"", "no column `v`; the table has the columns k, V"),
         (PLAIN, "ALTER TABLE @ DROP CONSTRAINT @_pkey", "no primary key"),
         (PLAIN, "ALTER TABLE @ DROP CONSTRAINT @_pkey, ADD PRIMARY KEY (k) DEFERRABLE", "NOT DEFERRABLE"),
         (PLAIN, "ALTER TABLE @ REPLICA IDENTITY NOTHING", "run ALTER TABLE @ REPLICA IDENTITY FULL"),

@@ -61,7 +61,7 @@ impl Fetcher {
             let gap = Gap::new(partition.clone(), refusal.position.offset, refusal.common, log);
             let (warning, price) = (gap.to_string(), gap.price(self.options.reset));
             let start = gap.bridge(self.options.reset)?;
-            tracing::warn!(%partition, "{warning}; reading continues according to `auto.offset.reset`: {price}");
+            tracing::warn!(%partition, "{warning}; reading continues according to `auto.offset.reset`, so {price}");
             self.assignment.reset(&partition, start);
         }
         Ok(())
