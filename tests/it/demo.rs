@@ -51,7 +51,7 @@ fn the_demonstration_ends_well_by_itself() -> Result<()> {
     ensure!(status.success(), "{status}\n{output}");
     for line in [
         "killing the leader jm-",
-        "first write accepted",
+        "first metadata write accepted",
         "What the job noticed: nothing",
         "0 task restarts, 0 attempts changed, 0 job processes restarted, 0 records lost, 0 duplicated",
         "every count is right; 0 lost, 0 duplicated",
@@ -72,7 +72,7 @@ fn failover_shows_what_every_kill_cost() -> Result<()> {
     ensure!(status.success(), "{status}\n{output}");
     assert_eq!(output.matches("no task affected").count(), 2, "{output}");
     let table = output.split_once("MIN").with_context(|| output.clone())?.1;
-    assert!(table.contains("P50") && table.contains("first write accepted"), "{output}");
+    assert!(table.contains("P50") && table.contains("first metadata write accepted"), "{output}");
     Ok(())
 }
 

@@ -106,7 +106,7 @@ fn apply_restore_flags(arguments: &Sql, config: &mut Configuration) -> Result<()
         (options::STATE_RECOVERY_CLAIM_MODE.key, restore.claim.to_string()),
     ];
     for (key, value) in values {
-        config.set(key, &value, Origin::Flag("--fromSavepoint".to_owned())).context("cannot restore")?;
+        config.set(key, &value, Origin::Flag("--fromSavepoint".to_owned())).context("cannot apply --fromSavepoint")?;
     }
     Ok(())
 }

@@ -94,7 +94,7 @@ impl Stage<'_> {
         let job = self.client.submit(&prepared?, None).await?;
         output::line(format_args!("Job has been submitted with JobID {job}\n"))?;
         output::line(format_args!("  job     {ui}/ui/jobs/{job}"))?;
-        output::line(format_args!("  look    perennial status --endpoints {}", self.cluster.endpoints().join(",")))?;
+        output::line(format_args!("  status  perennial status --endpoints {}", self.cluster.endpoints().join(",")))?;
         if !ends {
             output::line("  stop    Ctrl-C")?;
         }

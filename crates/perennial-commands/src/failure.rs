@@ -196,9 +196,10 @@ impl From<DeploymentError> for Failure {
                  deployment abort"
             }
             DeploymentError::CannotRestore { .. } => {
-                "nothing was changed; --from-savepoint restores a savepoint that `perennial savepoint list` shows. \
-                 To discard state instead, `allow-non-restored-state: true` in the job file drops the state of \
-                 removed operators, and `upgrade-mode: stateless` drops all state; remove either line afterwards"
+                "nothing was changed; to start from another savepoint, pass --from-savepoint (see `perennial \
+                 savepoint list`). To discard state instead, add one of these lines to the job file, for this upgrade \
+                 only: `allow-non-restored-state: true` (drops the state of removed operators) or `upgrade-mode: \
+                 stateless` (drops all state)"
             }
             _ => "nothing was changed",
         };
@@ -208,7 +209,8 @@ impl From<DeploymentError> for Failure {
 
 impl From<SecurityError> for Failure {
     fn from(error: SecurityError) -> Self {
-        let hint = "perennial tls init creates ca.crt, tls.crt and tls.key; security.ssl.dir names their directory";
+        let hint = "if you have no certificates yet, create them with perennial tls init and set security.ssl.dir to \
+         their directory";
         Self::new(Exit::Denied, error).hint(hint)
     }
 }
@@ -246,10 +248,12 @@ impl From<PrepareError> for Failure {
                 "a job artifact is a program whose main calls perennial::JobRegistry::run".to_owned()
             }
             PrepareError::Role(RoleError::TimedOut { .. }) => {
-                "the job's main function should only build the job graph; allow it more time with -D jobmanager.plan-timeout=30s".to_owned()
+                "the job's main function should only build the job graph; if that needs more time, pass -D \
+                 jobmanager.plan-timeout=30s".to_owned()
             }
             PrepareError::Role(_) => {
-                "check the job's arguments, which follow the artifact; run the artifact directly for more details".to_owned()
+                "check the job's arguments (after the executable's path); for more details, run the executable \
+                 directly".to_owned()
             }
             PrepareError::Protocol { .. } => {
                 format!("rebuild the artifact with version {} of the Rust library \
@@ -289,8 +293,7 @@ impl From<SubmitError> for Failure {
             ),
             SubmitError::Submit(SubmitJobError::CannotCheckpoint { .. }) => (
                 Exit::Refused,
-                "nothing was changed; check the job's checkpoint storage options (perennial status \
-                    shows the id of this cluster)",
+                "nothing was changed; correct the job's checkpoint storage options and submit it again",
             ),
             SubmitError::Submit(_) => (Exit::Refused, "run the command again"),
         };

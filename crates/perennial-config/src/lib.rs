@@ -202,15 +202,15 @@ impl Loader {
                     }
                     let majority = hosts.len() / 2 + 1;
                     format!(
-                        "{place} asks for several JobManagers: the {} listed in {path} form one Raft group, without \
-                         ZooKeeper. The group has a leader while at least {majority} of them run",
+                        "{place} enables high availability: the {} JobManagers listed in {path} form one Raft group, \
+                         without ZooKeeper. The group has a leader while at least {majority} of them run",
                         hosts.len()
                     )
                 }
                 None => format!(
-                    "{place} asks for several JobManagers, which need no ZooKeeper here: name them all in \
-                     `jobmanager.raft.peers`, as name=host:port,…, in the configuration of each process. Without that \
-                     option, each JobManager is a cluster by itself"
+                    "{place} asks for high availability, which needs several JobManagers but no ZooKeeper: \
+                     name them all in `jobmanager.raft.peers`, as name=host:port,…, in the configuration of each \
+                     process. Without that option, each JobManager is a cluster by itself"
                 ),
             });
         }

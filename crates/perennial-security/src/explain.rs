@@ -38,8 +38,8 @@ fn meaning(error: &Error) -> Option<String> {
             format!("the peer's certificate has expired; {renew}")
         }
         Error::InvalidCertificate(error @ CertificateError::NotValidForNameContext { .. }) => format!(
-            "{error}; connect to one of these names, or create a certificate for the name you used: perennial tls \
-             renew --hosts NAME,…"
+            "{error}; connect with a name that the certificate is valid for, or create a certificate for the name you \
+             used: perennial tls renew --hosts NAME,…"
         ),
         Error::NoCertificatesPresented => {
             "the peer presented no certificate; processes of the cluster need one, see security.ssl.internal.enabled"

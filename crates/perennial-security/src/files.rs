@@ -28,7 +28,7 @@ pub enum SecurityError {
         reason: String,
     },
     /// TLS is switched on, and an option is missing.
-    #[error("{switch} is on, but neither {option} nor security.ssl.dir says where {what} is")]
+    #[error("{switch} is on, but {what} is not configured; set {option} or security.ssl.dir")]
     Missing {
         /// What was switched on.
         switch: &'static str,

@@ -31,7 +31,7 @@ impl fmt::Display for CertificateEnd {
         let (year, month, day) = civil((self.at_ms / DAY_MS) as i64);
         let minutes = self.at_ms % DAY_MS / 60_000;
         let (hour, minute) = (minutes / 60, minutes % 60);
-        write!(f, "{} ends on {year}-{month:02}-{day:02} at {hour:02}:{minute:02} UTC", self.file)
+        write!(f, "{} expires on {year}-{month:02}-{day:02} at {hour:02}:{minute:02} UTC", self.file)
     }
 }
 
@@ -42,7 +42,7 @@ mod tests {
     #[test]
     fn an_end_is_told_two_weeks_before() {
         let end = CertificateEnd { file: "/tls.crt".to_owned(), at_ms: 20 * DAY_MS + 3_720_000 };
-        assert_eq!(end.to_string(), "/tls.crt ends on 1970-01-21 at 01:02 UTC");
+        assert_eq!(end.to_string(), "/tls.crt expires on 1970-01-21 at 01:02 UTC");
         assert_eq!([6, 7, 30].map(|day| end.is_soon(day * DAY_MS)), [false, true, true]);
     }
 }

@@ -263,7 +263,7 @@ integer! {
     u16, "a port, 0 to 65535";
     u32, "a whole number";
     u64, "a whole number";
-    i32, "a whole number, -1 for none";
+    i32, "a whole number, or -1 for unset";
 }
 
 impl ConfigValue for f64 {

@@ -123,7 +123,7 @@ async fn restore(location: &str, on_damage: OnDamage, config: &Configuration) ->
         with_progress("restoring", |transfer| backup::restore(repository, manifest, target, on_damage, transfer))
             .await?;
     let members: Vec<String> = restored.members.iter().map(member).collect();
-    output::line(format_args!("restored {what}\nnew cluster {}, members {}", restored.cluster, members.join(", ")))
+    output::line(format_args!("restored {what}\nthe new cluster has the id {} and the JobManagers {}", restored.cluster, members.join(", ")))
 }
 
 /// Shows a progress bar on a terminal. A signal cancels the work, which then releases its lock and lease.
@@ -156,14 +156,14 @@ fn bar(verb: &str, (done, total): (u64, u64)) -> String {
 
 fn describe(manifest: &Manifest) -> String {
     let job = |JobSummary { id, name, checkpoint, .. }: &JobSummary| match checkpoint {
-        Some(location) if Home::of(location) == Home::Cluster => format!("\njob {id} ({name}): includes {location}"),
+        Some(location) if Home::of(location) == Home::Cluster => format!("\njob {id} ({name}): the backup includes {location}"),
         Some(location) => format!("\njob {id} ({name}): its checkpoints are external and not included: {location}"),
         None => format!("\njob {id} ({name}) has no checkpoint"),
     };
     let missing = manifest.missing.iter().map(|what| format!("\nincomplete: the backup lacks files of {what}"));
     let jobs: String = manifest.jobs.iter().map(job).chain(missing).collect();
     format!(
-        "cluster {} as of {} UTC, {}{jobs}",
+        "backup of cluster {} as of {} UTC, total size {}{jobs}",
         manifest.cluster,
         output::date(manifest.created_ms),
         size(manifest.bytes())

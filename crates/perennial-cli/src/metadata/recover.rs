@@ -12,7 +12,8 @@ pub(crate) async fn run(command: RecoverCommand) -> Result<Exit, Failure> {
     let found = perennial_meta::recover_quorum(&data_dir, mode).await.map_err(offline)?;
     let members: Vec<String> = found.members.iter().map(member).collect();
     output::line(format_args!(
-        "this member  {}\ncluster      {}\nterm         {}\nlast entry   {}\ncommitted    {} (as known to this member)\nmembers      {}\n",
+        "this JobManager  {}\ncluster          {}\nRaft term        {}\nlast log entry   {}\ncommitted up to  {} (as \
+         known to this JobManager)\nRaft members     {}\n",
         member(&found.this),
         found.cluster.map_or_else(|| "not bootstrapped".to_owned(), |cluster| cluster.to_string()),
         found.term,
@@ -23,8 +24,8 @@ pub(crate) async fn run(command: RecoverCommand) -> Result<Exit, Failure> {
     let others = found.members.iter().filter(|other| other.id != found.this.id);
     let others: Vec<&str> = others.map(|other| other.name.as_str()).collect();
     let mut plan = format!(
-        "{} {} the only member, in term {}; the cluster keeps its id, so running jobs are adopted without a \
-         restart\nlost: any changes that the other members committed after Raft log entry {}",
+        "{} {} the only member of the JobManager Raft group (Raft term {}); the cluster keeps its id, so running jobs \
+         continue without a restart\ndata loss: any changes that the other members committed after Raft log entry {}",
         found.this.name,
         if i_accept_data_loss { "is now" } else { "would become" },
         found.new_term,

@@ -163,9 +163,10 @@ async fn restore(
         start += &format!(" -D jobmanager.raft.peers={peers}");
     }
     output::line(format_args!(
-        "restored log index {} of cluster {} to {}\nnew cluster {}, members {}\nartifact files are not restored: copy \
-         the directory `artifacts` (the jobs' executables) of an old data directory to {}\ncheckpoint files and \
-         savepoints are not restored either: perennial backup restore does that, from a backup{}\nstart it: {start}",
+        "restored the metadata (Raft log index {}) of cluster {} to {}\nthe new cluster has the id {} and the \
+         JobManagers {}\nartifact files are not restored: copy the directory `artifacts` (the jobs' executables) of \
+         an old data directory to {}\ncheckpoint files and savepoints are not restored either: perennial backup \
+         restore does that, from a backup{}\nstart the JobManager: {start}",
         restored.snapshot.index,
         restored.snapshot.cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string()),
         data_dir.display(),

@@ -27,8 +27,8 @@ pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
     let service = Service::of_this_process()?;
     let taskmanager = TaskManager::start(config).await.map_err(|error| {
         Failure::new(Exit::Failed, error).hint(
-            "a TaskManager's working directory is a subdirectory of process.working-dir, named after its \
-                taskmanager.resource-id",
+            "if the TaskManager's working directory is the problem, change process.working-dir (its parent directory) \
+             or taskmanager.resource-id (its name)",
         )
     })?;
     let (tasks, metrics) = (TaskGroup::new(), taskmanager.metrics());
@@ -53,7 +53,7 @@ pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
         let told = async {
             if let Some((_, epoch)) = registered.await {
                 output::line(format_args!(
-                    "TaskManager {} ready: {slots}, registered at the leader (epoch {epoch})",
+                    "TaskManager {} ready: {slots}, registered at the leader (leader epoch {epoch})",
                     taskmanager.id()
                 ))?;
             }

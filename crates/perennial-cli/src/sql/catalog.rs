@@ -58,7 +58,8 @@ pub(super) async fn report(
         (RevisionOutcome::RolledBack, _) => return Err(refused(format!("{subject} was rolled back: {reason}"))),
         _ if is_first => {
             let hint =
-                format!("no table was created; correct the statement, or run `perennial deployment delete {name}`");
+                format!("no table was created; correct the statement, or remove the failed attempt with `perennial \
+                 deployment delete {name}`");
             return Err(refused(format!("{subject} failed: {reason}\nhint: {hint}")));
         }
         _ => return Err(refused(format!("{subject} failed: {reason}"))),

@@ -224,8 +224,8 @@ fn with_restore_hint(failure: Failure) -> Failure {
         return failure;
     }
     failure.hint(
-        "SQL sets uids itself, and this query no longer fits the operator uids in the savepoint: undo the change to \
-         the query, or start without the savepoint and with empty sinks",
+        "SQL sets uids itself, so you cannot change them. This query no longer matches the savepoint: undo the change \
+         to the query, or empty the sink tables and start without the savepoint",
     )
 }
 

@@ -99,7 +99,7 @@ fn explain(config: &Configuration, key: &str) -> Result<(), Failure> {
         return Err(Failure::new(Exit::NotFound, anyhow::anyhow!("there is no option {key}")).hint(hint));
     };
     output::line(format_args!("{}\n  {}\n", option.key, option.doc))?;
-    output::line(format_args!("Form:     {}\nDefault:  {}", option.expected, written(option.default)))?;
+    output::line(format_args!("Accepts:  {}\nDefault:  {}", option.expected, written(option.default)))?;
     output::line(format_args!("Value:    {}  # {origin}", written(&shown(option.key, value))))
 }
 

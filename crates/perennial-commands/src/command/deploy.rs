@@ -68,8 +68,9 @@ pub(super) async fn roll_back(client: &Client, options: Rollback) -> Result<Exit
     request.dry_run = options.change.dry_run;
     let plan = client.roll_back_deployment(request).await.map_err(|error| match error {
         DeploymentError::CannotRestore { .. } => Failure::new(Exit::Refused, error).hint(
-            "nothing was changed; --from-savepoint restores a savepoint that `perennial savepoint list` shows, and \
-             --allow-non-restored-state drops the state of operators that the new version of the job does not have",
+            "nothing was changed; to start from another savepoint, pass --from-savepoint (see `perennial savepoint \
+             list`). To drop the state of operators that the target revision does not have, pass \
+             --allow-non-restored-state",
         ),
         error => error.into(),
     })?;
@@ -258,7 +259,7 @@ impl Answer {
             ("Outcome", Some(outcome)),
             ("Job", self.job.map(|job| job.to_string())),
             ("Savepoint", self.savepoint.clone()),
-            ("Checked against", self.plan.checked_against.clone()),
+            ("State checked against", self.plan.checked_against.clone()),
         ];
         let fields = output::fields(fields.into_iter().filter_map(|(name, value)| Some((name, value?))));
         if self.plan.operators.is_empty() {

@@ -98,7 +98,7 @@ fn overview(all: &[DeploymentStatus]) -> String {
         });
         let state = if status.is_deleting { "deleting".to_owned() } else { status.state.to_string() };
         let parallelism = match status.parallelism.zip(status.desired_parallelism) {
-            Some((actual, desired)) if actual != desired => format!("{actual} (file: {desired})"),
+            Some((actual, desired)) if actual != desired => format!("{actual} (job file: {desired})"),
             _ => cell(status.parallelism),
         };
         [
@@ -111,7 +111,7 @@ fn overview(all: &[DeploymentStatus]) -> String {
             parallelism,
         ]
     });
-    output::table(["NAME", "REVISION", "DESIRED", "JOB", "STATUS", "LAST CHANGE", "PARALLELISM"], rows)
+    output::table(["NAME", "REVISION", "DESIRED STATE", "JOB", "JOB STATUS", "LAST CHANGE", "PARALLELISM"], rows)
 }
 
 fn history(status: &DeploymentStatus) -> String {

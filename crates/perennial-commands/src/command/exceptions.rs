@@ -35,7 +35,7 @@ fn lines(entries: &[ExceptionEntry]) -> Vec<String> {
         lines.push(format!("{} {}", output::date(entry.root.at_ms), headline(&entry.root)));
         lines.extend(entry.root.text.lines().map(|line| format!("    {line}")));
         for more in &entry.concurrent {
-            lines.push(format!("    concurrent: {}", headline(more)));
+            lines.push(format!("    concurrent failure: {}", headline(more)));
             if more.text != entry.root.text {
                 lines.extend(more.text.lines().map(|line| format!("        {line}")));
             }
@@ -82,8 +82,8 @@ mod tests {
                 "2020-11-30 16:02:29 TaskFailed: map (1/3) - execution #0 on tm-1",
                 "    oops",
                 "    at src/main.rs:7",
-                "    concurrent: TaskFailed: map (2/3) - execution #0 on tm-1",
-                "    concurrent: TaskFailed: map (3/3) - execution #0 on tm-1",
+                "    concurrent failure: TaskFailed: map (2/3) - execution #0 on tm-1",
+                "    concurrent failure: TaskFailed: map (3/3) - execution #0 on tm-1",
                 "        other",
             ]
         );

@@ -22,8 +22,8 @@ pub(crate) async fn run(format: Format, global: &Global, config: &Configuration)
 fn table(leaderships: &[LeadershipSummary], name_of: impl Fn(JobManagerId) -> String) -> Vec<String> {
     let width = leaderships.iter().map(|one| name_of(one.leader).len()).fold("LEADER".len(), usize::max);
     let mut lines = vec![format!(
-        "{:>7} {:<width$} {:<19} {:<12} {:>10} {:>10} {:>10} {:>10} {:>10}  {}",
-        "EPOCH", "LEADER", "SINCE", "CAUSE", "ELECTED", "COMMIT", "ATTACHED", "ADOPTED", "CHECKPOINT", "JOBS"
+        "{:>12} {:<width$} {:<19} {:<12} {:>13} {:>12} {:>14} {:>16} {:>17}  {}",
+        "LEADER EPOCH", "LEADER", "SINCE", "CAUSE", "ELECTED AFTER", "FIRST WRITE", "TMS CONNECTED", "JOBS TAKEN OVER", "FIRST CHECKPOINT", "JOBS"
     )];
     for LeadershipSummary { epoch, leader, at_ms, take_over } in leaderships {
         let phases = match take_over {
@@ -39,7 +39,8 @@ fn table(leaderships: &[LeadershipSummary], name_of: impl Fn(JobManagerId) -> St
             None => ("-", "-".to_owned()),
         };
         lines.push(format!(
-            "{:>7} {:<width$} {:<19} {cause:<12} {elected:>10} {commit:>10} {attached:>10} {adopted:>10} {checkpoint:>10}  {jobs}",
+            "{:>12} {:<width$} {:<19} {cause:<12} {elected:>13} {commit:>12} {attached:>14} {adopted:>16} \
+             {checkpoint:>17}  {jobs}",
             epoch.0,
             name_of(*leader),
             output::date(*at_ms)

@@ -38,7 +38,7 @@ pub(crate) async fn run(info: Info, global: &Global, config: &Configuration) -> 
 
 fn about(manifest: &ArtifactManifest) -> String {
     format!(
-        "Library:   perennial {}\nTarget:    {}\nProtocols: {} to {}\nJobs:      {}",
+        "Library:   perennial {}\nTarget:    {}\nProtocols: versions {} to {}\nJobs:      {}",
         manifest.library_version,
         manifest.target,
         manifest.protocol.min,
@@ -50,7 +50,7 @@ fn about(manifest: &ArtifactManifest) -> String {
 /// The graph as text: each vertex with its operators and where its input comes from.
 fn tree(graph: &JobGraph) -> String {
     let mut text = format!(
-        "{}: {} in {} {}, {}, hash {:016x}",
+        "{}: {} in {} {}, needs {}, job graph hash {:016x}",
         graph.name,
         output::counted(graph.task_count().into(), "task"),
         graph.vertices.len(),
@@ -103,7 +103,7 @@ mod tests {
         };
         assert_eq!(
             tree(&graph),
-            "words: 4 tasks in 2 vertices, 2 slots, hash 00000000000000ab\n\
+            "words: 4 tasks in 2 vertices, needs 2 slots, job graph hash 00000000000000ab\n\
              [0] Source: text (parallelism 2)\n\
              [1] count -> Sink: print (parallelism 2)\n\
             \x20   <- HASH from [0]\n\

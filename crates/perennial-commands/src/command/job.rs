@@ -48,7 +48,7 @@ fn causes(Explanation { name, status, is_measured, causes, .. }: &Explanation) -
     if causes.is_empty() {
         return match status {
             status if status.is_globally_terminal() => format!("Job {name} has ended: it is {status}."),
-            _ if *is_measured => format!("Nothing holds job {name} up."),
+            _ if *is_measured => format!("Nothing holds up job {name}: no bottleneck was found."),
             _ => format!("Job {name} is {status}, and has no task metrics yet: try again in a few seconds."),
         };
     }

@@ -57,7 +57,7 @@ pub(crate) async fn run(command: MemberCommand, global: &Global, config: &Config
         MemberCommand::Replace { member } => {
             let new = client.change_member(MemberChange::Replace(member)).await?;
             output::line(format_args!(
-                "{} replaces the lost JobManager: start it as before, with an empty data directory",
+                "{} replaces the lost JobManager: start it with the same configuration and an empty data directory",
                 who(&new.member)
             ))?;
         }
@@ -73,7 +73,7 @@ pub(crate) async fn run(command: MemberCommand, global: &Global, config: &Config
 pub(crate) async fn transfer(to: Option<String>, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     let done = settings::client(global, config)?.transfer_leader(to).await?;
     output::line(format_args!(
-        "{} -> {}, leader epoch {} -> {}, {} ms without a leader",
+        "leadership transferred: {} -> {}, leader epoch {} -> {}, {} ms without a leader",
         who(&done.from),
         who(&done.to),
         done.old_epoch,

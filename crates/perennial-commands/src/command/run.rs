@@ -103,8 +103,8 @@ pub(super) async fn with_older_plan(
 ) -> Result<Option<Prepared>, Failure> {
     let Some(request) = prepared.request_for_older_plan(refusal) else { return Ok(None) };
     eprintln!(
-        "note: the job keeps the plan that wrote its state, so that the state can be restored; the newer, optimized \
-         execution plan is used only when the job starts without state"
+        "note: the job keeps its earlier execution plan, so that its state can be restored; the newer, optimized plan \
+         is used only when the job starts without state"
     );
     let limit = config.get(&options::JOBMANAGER_PLAN_TIMEOUT);
     Ok(Some(Prepared::new(prepared.artifact.path(), request, limit).await?))

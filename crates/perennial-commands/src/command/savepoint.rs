@@ -192,7 +192,7 @@ fn inspect(places: &Places, path: &str, format: Format) -> Result<Exit, Failure>
             state.types.clone(),
         ]
     });
-    let header = ["UID", "PARALLELISM", "MAX", "STATE", "VERSION", "ENTRIES", "BYTES", "TYPES"];
+    let header = ["UID", "PARALLELISM", "MAX PARALLELISM", "STATE", "VERSION", "ENTRIES", "BYTES", "TYPES"];
     output::show(format, [&place], &answer, || {
         format!(
             "Location:   {place}\nKind:       {kind}\nJob:        {}\nCheckpoint: {}\nTaken:      {} UTC\n\n{}",

@@ -59,8 +59,8 @@ pub async fn submit(
         let listed = savepoint::warn_of_differences(path, &prepared, global, config).await;
         listed.unwrap_or_else(|_| {
             eprintln!(
-                "warning: {path} cannot be read on this machine, so the query is not compared with the one that \
-                 wrote the savepoint"
+                "warning: {path} cannot be read on this machine, so changes to the query since that savepoint cannot \
+                 be listed"
             )
         });
     }

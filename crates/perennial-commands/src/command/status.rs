@@ -135,7 +135,7 @@ impl Seen {
     /// The first line. An endpoint that only this client cannot reach does not change the verdict.
     fn summary(&self) -> String {
         let summary = verdict::summary(&self.health);
-        if self.missing.is_empty() { summary } else { format!("{summary}; not reached: {}", self.missing.join(", ")) }
+        if self.missing.is_empty() { summary } else { format!("{summary}; endpoints not reached: {}", self.missing.join(", ")) }
     }
 
     fn render(&self, format: Format) -> Result<String, Failure> {
@@ -234,7 +234,7 @@ fn tables(seen: &Seen) -> String {
                 format!("{} ms", taskmanager.heartbeat_age_ms),
             ]
         });
-        let table = output::table(["TASKMANAGER", "HOST", "PID", "FREE/SLOTS", "HEARTBEAT"], rows);
+        let table = output::table(["TASKMANAGER", "HOST", "PID", "FREE/TOTAL SLOTS", "HEARTBEAT AGE"], rows);
         parts.push(format!("\n{table}"));
     }
     if !health.setpoints.is_empty() {
@@ -246,14 +246,14 @@ fn tables(seen: &Seen) -> String {
         parts.push(format!("\n{}", output::table(["TARGET", "DEPLOYMENT", "DESIRED", "ACTUAL"], rows)));
     }
     let refused = taskmanagers.iter().filter(|taskmanager| taskmanager.stale_commands > 0);
-    let refused: Vec<String> = refused.map(|one| format!("{} by {}", one.stale_commands, one.id)).collect();
+    let refused: Vec<String> = refused.map(|one| format!("{} rejected by {}", one.stale_commands, one.id)).collect();
     if !refused.is_empty() {
-        parts.push(format!("\nrejected commands from former leaders: {}", refused.join(", ")));
+        parts.push(format!("\noutdated commands from former leaders: {}", refused.join(", ")));
     }
     if let Some(stored) = seen.stored.as_ref().filter(|stored| stored.needed > 0) {
         let at = stored.members.iter().map(|at| format!("{} on {}", rounded(at.bytes), cluster.name_of(at.id)));
         let files = output::counted(stored.needed, "file");
-        parts.push(format!("\ncheckpoints: {files}, {}", at.collect::<Vec<_>>().join(", ")));
+        parts.push(format!("\ncheckpoints: {files}; stored size: {}", at.collect::<Vec<_>>().join(", ")));
     }
     let counts: Vec<String> = counts(jobs).iter().map(|(status, count)| format!("{count} {status}")).collect();
     if !counts.is_empty() {

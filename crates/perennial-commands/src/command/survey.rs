@@ -102,8 +102,8 @@ fn explanation(answers: &[Answer]) -> Option<Failure> {
     );
     let start = match missing.as_slice() {
         [] => "all JobManagers are reachable: wait for the election, or check their logs".to_owned(),
-        [one] => format!("start {one}, or name its endpoint with --endpoints"),
-        many => format!("start one of {}, or name its endpoint with --endpoints", many.join(", ")),
+        [one] => format!("start {one}, or add its address to --endpoints if it is running"),
+        many => format!("start one of {}, or add its address to --endpoints if it is running", many.join(", ")),
     };
     let hint = format!(
         "{start}; to read possibly outdated data without a leader: perennial list --stale, perennial \
@@ -154,7 +154,7 @@ mod tests {
              JOBMANAGER  ENDPOINT  STATE\n  \
              jm-1        h1:8081   up, leader epoch 41, applied log index 33, last heard from a leader 4.2 s ago\n  \
              -           h2:8081   connection refused\n\
-             hint: start one of jm-2, jm-3, or name its endpoint with --endpoints; \
+             hint: start one of jm-2, jm-3, or add its address to --endpoints if it is running; \
              to read possibly outdated data without a leader: perennial list --stale, perennial status --stale"
         );
         let led = [("h1:8081".to_owned(), Ok(status(1, None))), ("h3:8081".to_owned(), Ok(status(3, Some(3))))];

@@ -120,7 +120,7 @@ fn renew(files: &Files, mut hosts: Vec<String>) -> Result<Exit, Failure> {
         let names = before.lines().next().and_then(|line| line.split_once(FOR)).map(|(_, names)| names);
         let Some(names) = names else {
             let error = anyhow::anyhow!("the certificate file {} does not list its hosts", files.certificate.display());
-            return Err(Failure::new(Exit::Usage, error).hint("name them: --hosts NAME,…"));
+            return Err(Failure::new(Exit::Usage, error).hint("specify the hosts with --hosts NAME,…"));
         };
         hosts = names.split(',').map(str::to_owned).collect();
     } else {

@@ -45,7 +45,7 @@ pub(super) async fn assess_now(
 pub(super) fn summary(health: &ClusterHealth) -> String {
     let leader = health.leader.and_then(|leader| health.member(leader));
     let mut parts: Vec<String> =
-        leader.iter().map(|leader| format!("{} leads in epoch {}", leader.name, health.epoch)).collect();
+        leader.iter().map(|leader| format!("{} leads (leader epoch {})", leader.name, health.epoch)).collect();
     parts.extend(health.reasons.iter().take(SUMMARY_REASONS_MAX).map(Reason::to_string));
     if let more @ 1.. = health.reasons.len().saturating_sub(SUMMARY_REASONS_MAX) {
         parts.push(format!("and {more} more"));
@@ -79,7 +79,7 @@ mod tests {
         let mut leader = MemberHealth::default();
         (leader.id, leader.name) = (4, "east".to_owned());
         let health = |reasons| ClusterHealth::new(Some(JobManagerId(4)), LeaderEpoch(7), vec![leader.clone()], reasons);
-        assert_eq!(summary(&health(Vec::new())), "healthy: east leads in epoch 7");
+        assert_eq!(summary(&health(Vec::new())), "healthy: east leads (leader epoch 7)");
 
         let dead = Reason::new(ReasonKind::MemberUnreachable, "west", "is unreachable");
         let dead = dead.detail("connection refused").next_step("Start it.");
@@ -87,7 +87,7 @@ mod tests {
 
         let mut reasons = vec![Reason::new(ReasonKind::Maintenance, "a", "b"); 5];
         reasons.push(dead);
-        let expected = "degraded: east leads in epoch 7; west is unreachable; a b; a b; a b; and 2 more";
+        let expected = "degraded: east leads (leader epoch 7); west is unreachable; a b; a b; a b; and 2 more";
         assert_eq!(summary(&health(reasons)), expected);
     }
 }

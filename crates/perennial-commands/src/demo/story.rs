@@ -82,7 +82,8 @@ pub(super) async fn repeat(stage: &mut Stage<'_>, times: u32) -> Result<Exit, Fa
         noticed_in += usize::from(!verdict.is_clean());
         let said = if verdict.is_clean() { "no task affected".to_owned() } else { sentence(&verdict) };
         output::line(format_args!(
-            "{number:4}  {} -> {}  leader {}  write {}  attached {}  RUNNING {}  pause {} (before {})  {said}",
+            "{number:4}  leader {} -> {} after {}, first metadata write after {}, TaskManagers connected after {}, \
+             job RUNNING after {}\n      longest task pause {} ({} before the kill); {said}",
             before.leader.name,
             phases.next.name,
             ms(phases.known),
@@ -138,13 +139,13 @@ async fn act(stage: &mut Stage<'_>, job: JobId, live: &mut Live) -> Result<Verdi
     let (pid, phases) = before.kill(stage, job).await?;
     let attached =
         output::counted(stage.cluster.taskmanager_count() as u64, "TaskManager") + " connected to the new leader";
-    let next = format!("{} leads in epoch {}", phases.next.name, phases.next.epoch);
+    let next = format!("{} is the new leader (leader epoch {})", phases.next.name, phases.next.epoch);
     let lines = [
         (format!("process {pid} is dead"), Duration::ZERO),
         (next, phases.known),
-        ("first write accepted".to_owned(), phases.written),
+        ("first metadata write accepted".to_owned(), phases.written),
         (attached, phases.attached),
-        ("job RUNNING under the new leader, all tasks adopted".to_owned(), phases.running),
+        ("job RUNNING under the new leader, which took over all running tasks".to_owned(), phases.running),
     ];
     for (what, after) in lines {
         output::line(format_args!("         {:>7} ms  {what}", after.as_millis()))?;
@@ -154,7 +155,8 @@ async fn act(stage: &mut Stage<'_>, job: JobId, live: &mut Live) -> Result<Verdi
     stage.cluster.start_again(&old)?;
     let verdict = before.judge(stage, job).await?;
     output::line(format_args!(
-        "{}  {old} has caught up. What the job noticed: {}\n         {}\n         longest pause of any task {}, before the kill {}",
+        "{}  {old} has caught up. What the job noticed: {}\n         {}\n         longest pause of any task: {} ({} \
+         before the kill)",
         live.clock(),
         if verdict.is_clean() { "nothing" } else { "this" },
         sentence(&verdict),
@@ -269,12 +271,12 @@ struct Columns {
 
 /// What is measured, in this order.
 const MEASURED: [&str; 6] = [
-    "next leader known",
-    "first write accepted",
-    "TaskManagers attached",
+    "new leader elected",
+    "first metadata write accepted",
+    "TaskManagers connected",
     "job RUNNING",
-    "longest pause of a task",
-    "longest pause before kill",
+    "longest task pause after the kill",
+    "longest task pause before the kill",
 ];
 
 impl Columns {
@@ -312,10 +314,10 @@ mod tests {
             column.extend((1..=200).map(Duration::from_millis));
         }
         let table = columns.table();
-        let line = table.lines().find(|line| line.starts_with("first write")).unwrap();
+        let line = table.lines().find(|line| line.starts_with("first metadata write")).unwrap();
         assert_eq!(
             line.split_whitespace().collect::<Vec<_>>().join(" "),
-            "first write accepted 1.0 ms 100 ms 198 ms 200 ms"
+            "first metadata write accepted 1.0 ms 100 ms 198 ms 200 ms"
         );
     }
 }

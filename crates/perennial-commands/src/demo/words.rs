@@ -109,7 +109,7 @@ impl Shown {
             .map(|(word, count)| format!("{word} {}", output::thousands(**count)))
             .collect();
         Some(format!(
-            "{:5.1} s  {} words{rate}, {} different: {}",
+            "{:5.1} s  {} words{rate}, {} distinct; most frequent: {}",
             started.elapsed().as_secs_f64(),
             output::thousands(words),
             output::thousands(counts.len() as u64),

@@ -33,7 +33,8 @@ options! {
     JOBMANAGER_BIND_HOST: String = "jobmanager.bind-host", "0.0.0.0",
         "Address that the JobManager's RPC port listens on.";
     JOBMANAGER_RESOURCE_ID: Option<String> = "jobmanager.resource-id", "",
-        "Name of this JobManager in its Raft group. By default, the name of the peer that has this process's address.";
+        "Name of this JobManager in its Raft group. By default, the name of the `jobmanager.raft.peers` entry with \
+         this process's address.";
     JOBMANAGER_RAFT_PEERS: Vec<String> = "jobmanager.raft.peers", "",
         "JobManagers that bootstrap the Raft group, each as name=host:port or host:port. Leave it empty for a single \
          JobManager. A JobManager that joins later contacts these addresses.";
@@ -59,8 +60,9 @@ options! {
     JOBMANAGER_BACKUP_RETAINED: NonZeroU32 = "jobmanager.backup.num-retained", "3",
         "Number of backups to retain. Older ones are deleted after each successful backup.";
     JOBMANAGER_BACKUP_RESTORE_FROM: Option<String> = "jobmanager.backup.restore-from", "",
-        "Backup that a JobManager restores at startup if its data directory has no metadata: a backup directory for \
-         its newest backup, or a `backup-N.manifest` in it. Remove the option once the cluster runs.";
+        "Backup that a JobManager restores at startup if its data directory has no metadata: either a backup \
+         directory (its newest backup is used) or a `backup-N.manifest` file in it. Remove the option once the \
+         cluster runs.";
     JOBMANAGER_BACKUP_DRILL: bool = "jobmanager.backup.drill", "false",
         "If true, the JobManager only checks that the jobs of a restored backup could resume. It runs no jobs, starts \
          no TaskManagers, and writes no backups or archives.";
@@ -217,8 +219,9 @@ options! {
     AUTO_WATERMARK_INTERVAL: Duration = "pipeline.auto-watermark-interval", "200 ms",
         "How often watermarks are emitted. With 0, none are emitted before the end of the input.";
     ALLOW_UNALIGNED_SOURCE_SPLITS: bool = "pipeline.watermark-alignment.allow-unaligned-source-splits", "false",
-        "Whether watermark alignment accepts a source that cannot pause single splits, and pauses only its whole subtasks. \
-         Otherwise the job fails when such a split has to pause. The Kafka source can pause single partitions.";
+        "Applies to watermark alignment of a source that cannot pause single splits. If true, whole subtasks are \
+         paused instead. If false, the job fails when a split has to pause. The Kafka source can pause single \
+         partitions.";
 
     // --- checkpoints
     CHECKPOINTING_INTERVAL: Option<Duration> = "execution.checkpointing.interval", "",
@@ -253,8 +256,8 @@ options! {
         "Directory or URI for the checkpoints of all jobs, accessible to all JobManagers and TaskManagers. By \
          default, checkpoints are stored in the cluster, on a majority of the JobManagers.";
     SAVEPOINT_DIR: Option<String> = "execution.checkpointing.savepoint-dir", "",
-        "Default directory or URI for savepoints, accessible to all JobManagers and TaskManagers. If unset, \
-         savepoints are stored in the cluster, provided that the job's checkpoints are.";
+        "Default directory or URI for savepoints, accessible to all JobManagers and TaskManagers. If unset, a job \
+         that stores its checkpoints in the cluster stores its savepoints there too.";
 
     // --- S3
     S3_ENDPOINT: Option<String> = "s3.endpoint", "",
@@ -263,10 +266,10 @@ options! {
     S3_REGION: Option<String> = "s3.region", "",
         "Region of the buckets. By default, the environment variable `AWS_REGION`, else us-east-1.";
     S3_ACCESS_KEY: Option<String> = "s3.access-key", "",
-        "Id of the key that signs requests. By default, the environment variables `AWS_…`, else the role of the \
+        "Access key id for S3. By default, the environment variables `AWS_…`, else the role of the \
          machine or container.";
     S3_SECRET_KEY: Option<String> = "s3.secret-key", "",
-        "Secret that belongs to `s3.access-key`.";
+        "Secret access key for `s3.access-key`.";
     S3_PATH_STYLE_ACCESS: bool = "s3.path.style.access", "false",
         "If true, requests name the bucket in the path instead of the host. Most servers other than Amazon's need it.";
 
@@ -280,7 +283,7 @@ options! {
     STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT: bool = "execution.state-recovery.accept-inexact-output", "false",
         "Applies when a job is restored from a savepoint or checkpoint and the data in its sinks' target systems has \
          changed since. If true, the job continues although its output will have missing records or duplicates, and \
-         logs which. If false, the job fails before it writes anything.";
+         logs what is affected. If false, the job fails before it writes anything.";
     STATE_RECOVERY_CLAIM_MODE: ClaimMode = "execution.state-recovery.claim-mode", "NO_CLAIM",
         "Owner of the files that a job starts from, as with `--claimMode`. `NO_CLAIM`: the user. `CLAIM`: the job, \
          which deletes the files when it no longer needs them.";
@@ -345,7 +348,7 @@ options! {
     RESTART_BACKOFF_RESET: Duration = "restart-strategy.exponential-delay.reset-backoff-threshold", "1 h",
         "Time without a failure after which `exponential-delay` starts again with its initial delay.";
     RESTART_BACKOFF_JITTER: f64 = "restart-strategy.exponential-delay.jitter-factor", "0.1",
-        "Fraction by which each delay of `exponential-delay` is longer or shorter, so that jobs do not all restart at \
+        "Fraction by which each delay of `exponential-delay` varies at random, so that jobs do not all restart at \
          the same time.";
     RESTART_BACKOFF_ATTEMPTS: u32 = "restart-strategy.exponential-delay.attempts-before-reset-backoff", "2147483647",
         "Consecutive failures allowed with `exponential-delay`; one more fails the job.";

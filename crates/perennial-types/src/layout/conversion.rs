@@ -280,7 +280,7 @@ impl Pairing<'_> {
                 for variant in written {
                     let found = (0u32..).zip(now).find(|(_, one)| is_variant(one, &variant.name, now));
                     let (index, now) =
-                        found.ok_or_else(|| Mismatch::new(format!("there is no variant `{}`", variant.name)))?;
+                        found.ok_or_else(|| Mismatch::new(format!("the new enum has no variant `{}`", variant.name)))?;
                     let fields = self.fields(&variant.fields, &now.fields);
                     steps.push((index, fields.map_err(|mismatch| mismatch.within(&variant.name))?));
                 }

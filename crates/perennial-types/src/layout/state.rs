@@ -84,14 +84,14 @@ impl fmt::Display for Why {
         match self {
             Self::Key { written, now } => write!(
                 f,
-                "its key was `{written}` and is `{now}` now, but the key type cannot change; give the operator \
-                 another uid to start without the state"
+                "the key type cannot change; undo the change, or give the operator another uid to start without the \
+                 state (its key was `{written}` and is now `{now}`)"
             ),
             Self::Value { written, now, mismatch, version } => write!(
                 f,
-                "it was written as `{written}` and is `{now}` now; {mismatch}. Define a migration with \
-                 `state_version({})` and `migrate_state_from({version}, |old| …)`, or give the operator another uid \
-                 to start without the state",
+                "its type has changed ({mismatch}). Define a migration with `state_version({})` and \
+                 `migrate_state_from({version}, |old| …)`, or give the operator another uid to start without the \
+                 state. The old type is `{written}`, and the new type is `{now}`",
                 version.saturating_add(1)
             ),
             Self::Version { written, now } => write!(
@@ -102,8 +102,8 @@ impl fmt::Display for Why {
             ),
             Self::NotKept { written } => write!(
                 f,
-                "it was written as `{written}`, and the operator no longer has state of this name; give the operator \
-                 another uid to start without the state"
+                "the operator no longer has state of this name; give the operator another uid to start without the \
+                 state (its type was `{written}`)"
             ),
         }
     }

@@ -52,7 +52,7 @@ async fn a_certificate_that_ends_soon_is_on_the_first_page() {
         let end = CertificateEnd { file: "/tls.crt".to_owned(), at_ms: perennial_base::unix_ms() + left_ms };
         fake.certificate.set(end).unwrap();
         let (_, html) = get(&app(&fake), "/").await;
-        assert_eq!(html.contains("needs a new certificate") && html.contains("/tls.crt ends on"), is_told, "{html}");
+        assert_eq!(html.contains("needs a new certificate") && html.contains("/tls.crt expires on"), is_told, "{html}");
     }
 }
 
