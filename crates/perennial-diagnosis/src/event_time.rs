@@ -101,7 +101,8 @@ fn wait(vertices: &[Vertex<'_>]) -> Option<Cause> {
 fn why(vertices: &[Vertex<'_>], waiting: &Waiting<'_>) -> Option<Cause> {
     let watermark = waiting.operator.input_watermark;
     let window = vertices.get(waiting.vertex)?.name_of(waiting.operator);
-    let idleness = "Add `.with_idleness(d)` to the watermark strategy: event time then advances without idle inputs.";
+    let idleness =
+        "Add `.with_idleness(timeout)` to the watermark strategy: event time then advances without idle inputs.";
     let (at, behind) = last(vertices, waiting.vertex, watermark);
     let input = vertices.get(at)?;
     let name = input.name();

@@ -97,7 +97,7 @@ pub fn with_provisioning(health: ClusterHealth, failure: Option<&str>) -> Cluste
     let ClusterHealth { leader, epoch, members, mut reasons, .. } = health;
     let without_taskmanager = reasons.extract_if(.., |reason| reason.kind == ReasonKind::NoTaskmanager).next();
     if let Some(failure) = failure {
-        reasons.extend(without_taskmanager.map(|reason| reason.next_step("Fix provisioning.")));
+        reasons.extend(without_taskmanager.map(|reason| reason.next_step("Fix the error that prevents the provisioning of TaskManagers.")));
         let reason = Reason::new(ReasonKind::Provisioning, "", "provisioning of TaskManagers fails").detail(failure);
         reasons.push(reason.next_step(
             "Fix the cause. The leading JobManager retries provisioning every few \
@@ -144,8 +144,8 @@ pub fn with_artifacts(health: ClusterHealth, replicas: &[usize]) -> ClusterHealt
     ClusterHealth::new(leader, epoch, members, reasons)
 }
 
-const AWAIT_REPLICATION: &str = "Do not stop another JobManager until the leader has replicated the files. Wait for \
-    that with `perennial status --wait-healthy 10min`.";
+const AWAIT_REPLICATION: &str = "Do not stop another JobManager until the leader has replicated the files. \
+    `perennial status --wait-healthy 10min` waits until they are replicated.";
 
 /// Files are counted only once a checkpoint refers to them, so an upload in progress is never under-replicated.
 fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
@@ -204,7 +204,7 @@ fn taskmanagers(known: &LeaderFacts<'_>) -> Vec<Reason> {
         let is_late = Duration::from_millis(*heartbeat_age_ms) > known.heartbeat_timeout / 2;
         is_late.then(|| {
             Reason::new(ReasonKind::TaskmanagerSilent, &id.0, "has missed heartbeats")
-                .detail(format!("none for {}", span(*heartbeat_age_ms)))
+                .detail(format!("the last one arrived {} ago", span(*heartbeat_age_ms)))
                 .next_step("Check the TaskManager's machine and network. After `heartbeat.timeout`, its tasks restart elsewhere.")
         })
     };

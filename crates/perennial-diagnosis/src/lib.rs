@@ -120,7 +120,7 @@ impl Symptoms<'_> {
         let text = newest.map_or(failure.as_str(), |root| root.text.as_str());
         let task = newest.and_then(|root| root.task.as_ref()?.name.split(" - execution").next());
         let place = task.map(|task| format!("{}: ", quoted(task))).unwrap_or_default();
-        let next = format!("`perennial exceptions {}` shows the full error and its TaskManager.", self.short_id());
+        let next = format!("`perennial exceptions {}` shows the full error and where it occurred.", self.short_id());
         Some(new_cause("failure", format!("{what}: {place}{}", first_line(text)), next))
     }
 

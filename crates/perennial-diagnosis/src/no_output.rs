@@ -37,8 +37,8 @@ fn of(vertex: &Vertex<'_>, operator: &OperatorInfo) -> Option<Cause> {
     let (name, age) = (quoted(&operator.name), span(age_ms));
     let cause = format!("The operator {name} has received {records} records in {age} and emitted none.");
     let next = if is_stateful {
-        "Check when the operator emits: `emit_at_end` waits for the end of the input, `GlobalWindows` need a trigger, and a \
-         join needs matching keys."
+        "Common causes: the operator uses `emit_at_end` and the input has not ended, it uses `GlobalWindows` without \
+         a trigger, or it is a join whose keys never match."
     } else {
         "Check the operator's function: it drops every record."
     };

@@ -82,7 +82,9 @@ fn lookup(vertex: &Vertex<'_>, task: &Task<'_>, rescale: &str) -> Option<Cause> 
     let names: Vec<String> = vertex.chain().iter().filter(is_async).map(|one| quoted(&one.name)).collect();
     let names = if names.is_empty() { vertex.name() } else { names.join(" or ") };
     let cause = format!("{names} is the bottleneck: its task waits {waits} % of the time for async lookups.");
-    let next = format!("Allow more requests at a time with `with_capacity`, or cache results. {rescale}");
+    let next = format!(
+        "Allow more concurrent requests with the async operator's `with_capacity`, or cache results. {rescale}"
+    );
     Some(new_cause("slow-lookup", cause, next))
 }
 
@@ -103,9 +105,9 @@ fn function(vertex: &Vertex<'_>, task: &Task<'_>, is_waited_for: bool, rescale: 
     };
     let next = if main_share(task, SLOT_BLOCKED_TIME).is_some() {
         format!(
-            "The code mostly sleeps or waits for I/O. Use async I/O (`unordered_wait`) for external calls, return \
-             true from `is_blocking` in a sink that blocks, or give the operator its own thread with \
-             `slot_sharing_group`. {rescale}"
+            "The job's code mostly sleeps or waits for I/O, which blocks the slot's thread. For external calls, use \
+             async I/O (`unordered_wait`). In a sink that blocks, make `is_blocking` return true. Otherwise, give the \
+             operator its own thread with `slot_sharing_group`. {rescale}"
         )
     } else if shared.is_some() {
         format!("{rescale} To give an operator its own thread, put it in its own `slot_sharing_group`.")
@@ -129,8 +131,8 @@ fn disk(vertex: &Vertex<'_>) -> Option<Cause> {
         vertex.name_of(operator),
         reads(operator) * 100.0
     );
-    let next = "Raise taskmanager.memory.managed.size, or add slots and raise the job's parallelism with `perennial \
-        rescale`.";
+    let next = "To keep more state in memory, raise taskmanager.memory.managed.size, or add slots and raise the job's \
+                parallelism with `perennial rescale`.";
     Some(new_cause("state-on-disk", cause, next))
 }
 

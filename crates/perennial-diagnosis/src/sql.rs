@@ -20,7 +20,8 @@ pub(super) fn next_step(cause: &Cause, job: &str) -> Option<String> {
             "Check how the WATERMARK column is computed: `TO_TIMESTAMP_LTZ(n, 0)` takes seconds, `TO_TIMESTAMP_LTZ(n, 3)` milliseconds."
         }
         "future" => {
-            "Correct these timestamps in the input. If event time is ahead by whole hours, check `table.local-time-zone`."
+            "Correct the future timestamps in the input. If event time is ahead by whole hours, check \
+             `table.local-time-zone`."
         }
         "idle-input" => {
             "Add `SET 'table.exec.source.idle-timeout' = '1 min'`, so that event time advances without idle inputs."
@@ -33,8 +34,8 @@ pub(super) fn next_step(cause: &Cause, job: &str) -> Option<String> {
         }
         "no-output" => "Check the query's conditions: a WHERE clause may match no row, and a join needs matching keys.",
         "hung-function" => {
-            "Check the systems that the query's tables connect to, and any expensive expression. `perennial log tail \
-             NAME` shows whether the thread computes or waits."
+            "Check the systems that the query's tables connect to, and any expensive expression. The TaskManager's \
+             log (`perennial log tail NAME`) shows whether the task is computing or waiting."
         }
         "skewed-key" => {
             "More subtasks do not help a hot key. Aggregate in two steps: first GROUP BY the key and another column, then by the key."

@@ -189,8 +189,8 @@ pub(super) fn hung(vertices: &[Vertex<'_>], min_ms: u64) -> Option<Cause> {
         let time = span(hung.iter().map(in_call).min()?);
         let (who, verb) = (subtasks(&hung, &vertex.name()), if hung.len() == 1 { "has" } else { "have" });
         let cause = format!("{who} {verb} not returned from the job's code for {time}: a function hangs.");
-        let next = "Look for an endless loop or a call without a timeout. `perennial log tail NAME` shows whether \
-            the thread computes or waits.";
+        let next = "Look for an endless loop or a call without a timeout. The TaskManager's log (`perennial log tail \
+        NAME`) shows whether the function is computing or waiting.";
         Some(new_cause("hung-function", cause, next))
     })
 }

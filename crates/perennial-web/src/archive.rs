@@ -50,7 +50,7 @@ struct Answered {
 #[derive(Debug, thiserror::Error)]
 pub enum NotAnswered {
     /// REST refuses.
-    #[error("{path} returned {status}")]
+    #[error("the REST endpoint {path} returned {status}")]
     Refused {
         /// The question.
         path: String,

@@ -132,7 +132,7 @@ pub(crate) async fn upload(
     }
     Err(Refusal::new(
         StatusCode::SERVICE_UNAVAILABLE,
-        "the job's executable was removed from the cluster while it was uploaded; try again",
+        "the job's executable was removed from the cluster during its upload; try again",
     ))
 }
 
@@ -224,7 +224,7 @@ impl Jars {
         let prepared = Prepared::by_server(&path, request, self.plan_timeout()).await;
         let prepared = prepared.map_err(|error| unusable(&error, &path))?;
         if prepared.artifact.digest() != upload.artifact {
-            let text = format!("{} was damaged in transit; try again", upload.name);
+            let text = format!("the uploaded file {} was damaged in transit; try again", upload.name);
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
         Ok(prepared)

@@ -80,7 +80,7 @@ async fn ask(web: &Web, whom: Whom, inquiry: Inquiry) -> Result<Finding, Refusal
 }
 
 fn failed(what: &str) -> Refusal {
-    Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("unexpected response: {what}"))
+    Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("internal error: the response of the process contains {what}"))
 }
 
 /// Flink's `LogListInfo`.
@@ -98,7 +98,7 @@ struct Log {
 
 pub(crate) async fn list(State(web): Shared, Path(parts): Parts) -> Result<Json<Logs>, Refusal> {
     let Finding::LogFiles(files) = ask(&web, of(&parts), Inquiry::LogFiles).await? else {
-        return Err(failed("no files"));
+        return Err(failed("no list of log files"));
     };
     let log = |LogFile { name, size, modified_ms: mtime }| Log { name, size, mtime };
     Ok(Json(Logs { logs: files.into_iter().map(log).collect() }))
@@ -120,7 +120,7 @@ struct Thread {
 
 pub(crate) async fn threads(State(web): Shared, Path(parts): Parts) -> Result<Json<ThreadDump>, Refusal> {
     let Finding::Threads(threads) = ask(&web, of(&parts), Inquiry::Threads).await? else {
-        return Err(failed("no threads"));
+        return Err(failed("no thread dump"));
     };
     let thread = |ThreadState { name, text }| Thread { thread_name: name, stringified_thread_info: text };
     Ok(Json(ThreadDump { thread_infos: threads.into_iter().map(thread).collect() }))
@@ -136,7 +136,7 @@ async fn text(web: Arc<Web>, whom: Whom, file: LogName) -> Result<Response, Refu
     .await?
     {
         Finding::Chunk { bytes, .. } => Ok(bytes),
-        _ => Err(failed("no bytes")),
+        _ => Err(failed("no log data")),
     };
     // What is wrong with the request is answered before anything is sent.
     let first = piece(&web, whom.clone(), file.clone(), 0).await?;

@@ -11,8 +11,8 @@ const REFUSALS: [(&str, &str); 6] = [
     ("404", "the resource does not exist"),
     ("409", "the request conflicts with the current state"),
     ("413", "the body is too large"),
-    ("429", "a limit is reached"),
-    ("503", "there is no leader now; retry"),
+    ("429", "too many operations or SQL sessions are open"),
+    ("503", "no JobManager is the leader now; retry"),
 ];
 
 pub(crate) async fn serve() -> Json<Value> {
@@ -35,7 +35,7 @@ fn document() -> Value {
         "openapi": "3.0.3",
         "info": {
             "title": "Perennial",
-            "description": "Flink's REST API, with extensions for the JobManager group.",
+            "description": "Flink's REST API, with extensions for Perennial's replicated JobManagers.",
             "version": perennial_base::version::NUMBER,
             "license": { "name": "Apache 2.0", "url": "https://www.apache.org/licenses/LICENSE-2.0.html" },
         },

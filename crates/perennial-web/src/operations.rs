@@ -250,13 +250,14 @@ pub static OPERATIONS: &[Operation] = &[
              leader",
     )),
     read("/cluster/members", || get(cluster::members)).of(Of::Ours(
-        "the members of the Raft group, as seen by the JobManager that answers; works even without a leader",
+        "the cluster's JobManagers (Raft members), as seen by the one that answers; works even without a leader",
     )),
     read("/cluster/leaderships", || get(cluster::leaderships))
         .of(Of::Ours("recent leader elections and the duration of each failover phase")),
     read("/cluster/deployments", || get(deployments::list))
-        .of(Of::Ours("the deployments of `perennial deploy`, each with its job and the outcomes of its revisions")),
-    read("/cluster/deployments/{name}", || get(deployments::one)).of(Of::Ours("one deployment")),
+        .of(Of::Ours("the deployments (named jobs managed by `perennial deploy`), each with its current job and \
+        revision history")),
+    read("/cluster/deployments/{name}", || get(deployments::one)).of(Of::Ours("one deployment (a named job managed by `perennial deploy`)")),
     of_jobs("/cluster/jobs", || get(ours::jobs)).of(Of::Ours(
         "like `/jobs/overview`, but also shows each job's slots, restarts, failure and reason for waiting",
     )),
@@ -360,7 +361,7 @@ pub const UNLIKE_THE_DOCUMENT: &[(&str, &[&str], &str)] = &[
         &["backpressure-level"],
         "an alias of `backpressureLevel`; Flink's dashboard reads `backpressure-level`",
     ),
-    ("SubtaskBackPressureInfo", &["backpressure-level"], "the same"),
+    ("SubtaskBackPressureInfo", &["backpressure-level"], "an alias of `backpressureLevel`, for Flink's dashboard"),
     (
         "SubtaskExecutionAttemptDetailsInfo",
         &["start_time"],
@@ -372,9 +373,9 @@ pub const UNLIKE_THE_DOCUMENT: &[(&str, &[&str], &str)] = &[
         "Flink's `SlotSharingGroupIDSerializer` writes 32 hexadecimal digits, although its OpenAPI document specifies \
          an object",
     ),
-    ("ProcessingMode", &[], "written by `CheckpointConfigInfo.ProcessingModeSerializer` in lower case"),
-    ("MetricCollectionResponseBody", &[], "written by `MetricCollectionResponseBody.Serializer` as a list"),
-    ("AggregatedMetricsResponseBody", &[], "written by `AggregatedMetricsResponseBody.Serializer` as a list"),
+    ("ProcessingMode", &[], "Flink's `CheckpointConfigInfo.ProcessingModeSerializer` writes this value in lower case"),
+    ("MetricCollectionResponseBody", &[], "Flink's `MetricCollectionResponseBody.Serializer` writes this response as a list"),
+    ("AggregatedMetricsResponseBody", &[], "Flink's `AggregatedMetricsResponseBody.Serializer` writes this response as a list"),
     (
         "ResourceID",
         &[],

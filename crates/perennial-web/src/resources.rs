@@ -66,8 +66,8 @@ pub(crate) async fn want(State(web): Shared, Path(id): Path<String>, body: Bytes
     let bad = |text: String| Refusal::new(StatusCode::BAD_REQUEST, text);
     let wanted: Requirements = serde_json::from_slice(&body).map_err(|error| {
         bad(format!(
-            "the body is not {{vertex: {{parallelism: {{lowerBound, upperBound}}}}}} with counts of at least 1: \
-             {error}"
+            "the body is not a map from vertex id to {{parallelism: {{lowerBound, upperBound}}}}, with bounds of at \
+             least 1: {error}"
         ))
     })?;
     let graph = web.gateway.ask(query::Job(job)).await?.ok_or_else(|| Refusal::no_such_job(job))?.graph;
@@ -85,7 +85,7 @@ fn upper_bounds(graph: &JobGraph, wanted: Requirements) -> Result<BTreeMap<Verte
         if lower_bound == 0 || lower_bound > upper_bound {
             let text = format!(
                 "vertex {id}: the lower bound {lower_bound} and the upper bound {upper_bound} are not a valid range \
-                 of parallelism"
+                 of parallelism; expected 1 <= lowerBound <= upperBound"
             );
             return Err(text);
         }

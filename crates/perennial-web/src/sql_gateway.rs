@@ -99,7 +99,7 @@ impl Call {
         let body: Body = parse(body, r#"{"statement": "…"}"#)?;
         if body.execution_timeout > Some(0) {
             return Err(Refusal::bad_request(
-                "executionTimeout is not supported, as in Flink; cancel the operation instead",
+                "executionTimeout is not supported (nor is it in Flink); cancel an operation that runs too long",
             ));
         }
         let options = body.execution_config.unwrap_or_default();

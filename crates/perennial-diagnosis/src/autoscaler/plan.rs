@@ -230,7 +230,7 @@ impl<'a> Planner<'a> {
             }
         }
         if to == current {
-            return Err(blocked("no-slots", "too few slots are available"));
+            return Err(blocked("no-slots", "too few slots are available to scale it up"));
         }
         Ok(Change { record: self.record(busiest, busiest.peak(), to), parallelism: raised(to) })
     }

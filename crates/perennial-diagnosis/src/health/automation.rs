@@ -78,7 +78,7 @@ pub fn with_drill(health: ClusterHealth, problems: &[(JobId, &str, String)]) -> 
         )
     }));
     let drill = Reason::new(ReasonKind::Drill, "", "this is a test restore (jobmanager.backup.drill), so no job runs");
-    reasons.push(drill.next_step("`perennial list` shows what each job would resume from."));
+    reasons.push(drill.next_step("`perennial list` shows the checkpoint that each job would resume from."));
     ClusterHealth::new(leader, epoch, members, reasons)
 }
 
@@ -128,7 +128,7 @@ fn failing_backups(backups: &Backups<'_>) -> Option<Reason> {
         return None;
     };
     let reason = Reason::new(ReasonKind::Backup, "", "scheduled backups fail").detail(detail);
-    Some(reason.next_step("Check `jobmanager.backup.dir`. The leader keeps retrying."))
+    Some(reason.next_step("Check that `jobmanager.backup.dir` is writable. The leader keeps retrying."))
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ impl Holder {
             let percent = (busy * 100.0).round().min(100.0);
             format!("subtask {subtask} of {vertex} holds the barrier and is busy {percent} % of the time")
         } else {
-            format!("subtask {subtask} of {vertex} has not acknowledged")
+            format!("subtask {subtask} of {vertex} has not acknowledged the checkpoint")
         }
     }
 

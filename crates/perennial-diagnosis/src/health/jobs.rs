@@ -119,7 +119,8 @@ pub(super) fn not_replaced(deployment: &str, job: &JobSummary, now_ms: u64) -> O
         let mut reason = Reason::new(ReasonKind::JobDown, &job.name, format!("has been down for {}", span(down_ms)));
         reason.job = Some(job.job);
         reason.detail(format!("deployment {deployment} has not started the next version of the job")).next_step(
-            "The job's checkpoint may be slow or impossible to read. See the leader's log: `perennial log tail NAME`.",
+            "The next version needs the job's checkpoint, which may be unreadable or slow to read. See the leader's \
+             log: `perennial log tail NAME`.",
         )
     })
 }
@@ -150,7 +151,7 @@ fn checkpoints(job: &Symptoms<'_>) -> Option<Reason> {
             format!("the last {} checkpoints have failed: {why}", failed.len())
         }
         _ if storing_ms >= WAIT_MAX_MS.max(usual_ms.saturating_mul(3)) => {
-            format!("the leader has waited {} for the checkpoint storage or its own disk", span(storing_ms))
+            format!("the leader has waited {} for a write to the checkpoint storage or its own disk", span(storing_ms))
         }
         _ if spent_ms >= STUCK_MS.max(usual_ms.saturating_mul(3)) => {
             let holder = pending.and_then(|pending| Holder::of(job, pending));

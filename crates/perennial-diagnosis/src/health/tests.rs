@@ -396,9 +396,9 @@ fn a_checkpoint_that_takes_much_longer_than_usual_degrades_the_cluster() {
 fn a_slow_checkpoint_names_the_subtask_that_holds_the_barrier() {
     const BUSY: &str = "subtask 1 of `Count` holds the barrier and is busy 98 % of the time";
     let rows: &[Row] = &[
-        (|_| {}, "subtask 1 of `Source: orders` has not acknowledged"),
+        (|_| {}, "subtask 1 of `Source: orders` has not acknowledged the checkpoint"),
         // This one has acknowledged.
-        (|it| it.busy(0), "subtask 1 of `Source: orders` has not acknowledged"),
+        (|it| it.busy(0), "subtask 1 of `Source: orders` has not acknowledged the checkpoint"),
         (|it| it.busy(3), BUSY),
         (
             |it| {

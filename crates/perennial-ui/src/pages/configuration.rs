@@ -59,7 +59,7 @@ fn form(context: &Context<'_>, view: &View, search: &str, is_all: bool) -> Marku
         form.filters method="get" action=(link::below(&view.path)) {
             input type="search" name="q" value=(search) placeholder=(context.text("Key or description", "鍵或說明")) aria-label=(context.text("Search options", "搜尋選項"));
             button { (context.text("Search", "搜尋")) }
-            (choice(context.text("Changed", "已變更"), link::to(&view.path, []), !is_all && !is_searched))
+            (choice(context.text("Explicitly set", "已變更"), link::to(&view.path, []), !is_all && !is_searched))
             (choice(context.text("All", "全部"), link::with(&without_search, "all", "1"), is_all && !is_searched))
         }
     }

@@ -73,7 +73,7 @@ fn current_job(deployment: &DeploymentStatus) -> Markup {
 fn parallelism(context: &Context<'_>, deployment: &DeploymentStatus) -> String {
     match (deployment.parallelism, deployment.desired_parallelism) {
         (Some(actual), Some(desired)) if actual != desired => {
-            format!("{actual} ({} {desired})", context.text("file:", "檔案："))
+            format!("{actual} ({} {desired})", context.text("YAML file:", "YAML 檔："))
         }
         (Some(actual), _) => actual.to_string(),
         (None, _) => "–".to_owned(),

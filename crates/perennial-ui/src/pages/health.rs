@@ -33,7 +33,7 @@ pub(super) fn badge(context: &Context<'_>, health: &ClusterHealth) -> Markup {
         _ if health.leader.is_none() => (
             Tone::Bad,
             context.text(
-                "The cluster is unavailable: jobs keep running, changes are blocked.",
+                "The cluster is unavailable: jobs keep running, but none can be submitted or changed.",
                 "叢集無法使用：作業繼續執行，變更須等待。",
             ),
         ),

@@ -87,7 +87,7 @@ fn numbers(
             @match (slots, free) { (Some(slots), Some(free)) => { (slots.saturating_sub(free)) " / " (slots) }, _ => "–" }
         }, slots_card))
         (card("/ui/taskmanagers", "TaskManagers", html! { @match taskmanagers { Some(all) => (all.len()), None => "–" } }, html! {
-            @if taskmanagers.is_none() { (context.text("unknown without a leader", "只有 leader 知道")) }
+            @if taskmanagers.is_none() { (context.text("unknown: no leading JobManager", "只有 leader 知道")) }
         }))
         (card("/ui/cluster", "JobManagers", html! { (reached) " / " (voters) }, html! {
             (context.text("failures tolerated: ", "可容忍故障數：")) (tolerated)
@@ -154,7 +154,7 @@ fn newest(context: &Context<'_>, cluster: &ClusterStatus, leaderships: &[Leaders
         @if leaderships.is_empty() { p.empty { (context.text("None yet", "尚無紀錄")) } }
         ul.plain { @for one in leaderships.iter().take(LEADERSHIPS_MAX) { li {
             span.muted { (parts::time(one.at_ms)) } " "
-            strong { (parts::member(context, cluster, one.leader)) } " · epoch " (one.epoch)
+            strong { (parts::member(context, cluster, one.leader)) } " · leader epoch " (one.epoch)
             @if let Some(how) = &one.take_over {
                 " · " (cause(context, how.cause)) " · "
                 (context.text("no leader for ", "無 leader 時間 ")) (units::duration(how.first_commit_us / 1000))

@@ -93,7 +93,7 @@ fn upload(context: &Context<'_>) -> Markup {
     let lost = context.text("The connection was lost.", "連線已中斷。");
     html! {
         form.card.row method="post" enctype="multipart/form-data" action={ (link::below(ADDRESS)) "/upload" } data-upload data-lost=(lost) {
-            label { (context.text("Job artifact", "作業程式")) " " input type="file" name="jarfile" required; }
+            label { (context.text("Job artifact (executable)", "作業程式")) " " input type="file" name="jarfile" required; }
             button.primary { (context.text("Upload", "上傳")) }
             progress hidden aria-label=(context.text("Upload", "上傳")) {}
             span.bad role="status" {}

@@ -103,9 +103,9 @@ fn table(
                 (head(Order::Name, "TaskManager"))
                 th scope="col" { (context.text("State", "狀態")) }
                 (head(Order::Free, context.text("Slots", "Slot")))
-                (head(Order::Processor, context.text("CPUs", "處理器")))
+                (head(Order::Processor, context.text("CPUs in use", "使用中的處理器")))
                 (head(Order::Memory, context.text("Memory", "記憶體")))
-                (head(Order::Heartbeat, context.text("Heartbeat", "心跳")))
+                (head(Order::Heartbeat, context.text("Last heartbeat", "上次心跳")))
             } }
             tbody { @for at in taskmanagers { tr {
                 td { a href={ "ui/taskmanagers/" (link::escape(&at.id.0)) } { (at.id) } div.muted { (at.host) } }

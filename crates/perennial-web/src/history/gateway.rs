@@ -16,7 +16,7 @@ use crate::archive::JobRecord;
 
 fn refused() -> Unavailable {
     Unavailable::NoLeader {
-        reason: "a history server serves only archives of ended jobs, and has no cluster".to_owned(),
+        reason: "this request needs a running cluster, but a history server serves only archives of ended jobs".to_owned(),
     }
 }
 

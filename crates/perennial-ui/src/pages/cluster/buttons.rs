@@ -22,7 +22,7 @@ pub(super) fn buttons(context: &Context<'_>, survey: &Survey) -> Markup {
                 td { (maintenance(context, survey, asked)) }
             } } }
         }
-        div.row.buttons { (action("/ui/cluster/snapshot", context.text("Download metadata snapshot", "下載中繼資料快照"), html! {})) }
+        div.row.buttons { (action("/ui/cluster/snapshot", context.text("Download cluster metadata snapshot", "下載中繼資料快照"), html! {})) }
     }
 }
 
@@ -33,7 +33,7 @@ fn leadership(context: &Context<'_>, survey: &Survey, Asked { member, said }: &A
         button: context.text("Make leader", "設為 leader"),
         action: &format!("{} {}", context.text("Transfer leadership to", "將 leader 移交給"), member.name),
         effect: context
-            .text("Jobs keep running; requests pause for a few milliseconds.", "作業繼續執行，請求須等待數毫秒。"),
+            .text("Jobs keep running; requests to the cluster pause for a few milliseconds.", "作業繼續執行，請求須等待數毫秒。"),
         fields: hidden("member", &member.name),
         is_disruptive: false,
     };

@@ -9,7 +9,7 @@ use crate::parts::{self, Tone};
 use crate::units;
 
 pub(super) fn table(context: &Context<'_>, survey: &Survey, stored: &StoredFiles) -> Markup {
-    let label = context.text("Checkpoints on the JobManagers", "JobManager 上的 checkpoint");
+    let label = context.text("Checkpoint files stored on the JobManagers", "JobManager 上的 checkpoint");
     html! {
         h2 { (label) }
         p {
@@ -21,7 +21,7 @@ pub(super) fn table(context: &Context<'_>, survey: &Survey, stored: &StoredFiles
         }
         @if !stored.short.is_empty() { ul.plain {
             @for (copies, files) in &stored.short { li {
-                (context.text("Replicas:", "副本數：")) " " (copies) ", " (context.text("files:", "檔案數：")) " " (units::count(*files))
+                (context.text("Replicas left:", "副本數：")) " " (copies) ", " (context.text("files affected:", "檔案數：")) " " (units::count(*files))
             } }
         } }
         (parts::wide(label, html! { table.named {

@@ -79,7 +79,7 @@ pub(super) fn strip(context: &Context<'_>, view: &View, survey: &Survey, newest_
             tone: "good",
             label: format!("epoch {}", reign.epoch),
             title: format!(
-                "{} · epoch {} · {} UTC",
+                "{} · leader epoch {} · since {} UTC",
                 parts::member(context, &survey.best, leader),
                 reign.epoch,
                 units::utc(reign.from_ms)
@@ -118,8 +118,8 @@ pub(super) fn strip(context: &Context<'_>, view: &View, survey: &Survey, newest_
         }
         p.muted.marks {
             span.mark.good {} (context.text("leader", "領導中")) " "
-            span.mark.bad {} (context.text("no leader (not to scale)", "沒有 leader（畫得比實際寬）"))
-            @if !faults.is_empty() { " " span.mark.warn {} (context.text("injected by perennial chaos", "由 perennial chaos 注入")) }
+            span.mark.bad {} (context.text("no leader (short gaps are drawn wider)", "沒有 leader（畫得比實際寬）"))
+            @if !faults.is_empty() { " " span.mark.warn {} (context.text("fault injected by the perennial chaos command", "由 perennial chaos 注入")) }
         }
         @if !faults.is_empty() { ul.plain { @for fault in faults.iter().rev().take(FAULTS_LISTED) { li { (fault.title) } } } }
     }

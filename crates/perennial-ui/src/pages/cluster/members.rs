@@ -20,11 +20,11 @@ pub(super) fn verdict(context: &Context<'_>, survey: &Survey, health: &ClusterHe
             (health::badge(context, health))
             div.figures {
                 (figure(context.text("Leader", "leader"), leader.map_or_else(|| "–".to_owned(), |leader| parts::member(context, &survey.best, leader))))
-                (figure(context.text("Epoch", "epoch"), survey.best.epoch.to_string()))
-                (figure(context.text("Reachable Raft voters", "已連上的投票成員"), format!("{reached} / {voters}")))
-                (figure(context.text("Quorum", "法定多數"), quorum.to_string()))
-                (figure(context.text("Failures tolerated", "可容忍故障數"), tolerated.to_string()))
-                (figure(context.text("Last quorum acknowledgement", "上次多數確認"), ago(context, quorum_ack_ms)))
+                (figure(context.text("Leader epoch", "leader epoch"), survey.best.epoch.to_string()))
+                (figure(context.text("Voting JobManagers reachable", "已連上的投票成員"), format!("{reached} / {voters}")))
+                (figure(context.text("Needed for a quorum", "法定多數"), quorum.to_string()))
+                (figure(context.text("JobManager failures tolerated", "可容忍故障數"), tolerated.to_string()))
+                (figure(context.text("Leader last confirmed by a quorum", "上次多數確認"), ago(context, quorum_ack_ms)))
             }
             @if !health.reasons.is_empty() { (health::reasons(context, &health.reasons)) }
         }
@@ -61,11 +61,11 @@ fn card(context: &Context<'_>, survey: &Survey, Asked { member, said }: &Asked, 
         // The answers were given at once, so what the best of them has applied is the mark for all.
         let lag = member.lag.unwrap_or_else(|| survey.best.applied.saturating_sub(said.applied));
         html! { dl.facts {
-            dt { (context.text("Applied Raft index", "已套用")) } dd { (units::count(said.applied)) }
+            dt { (context.text("Raft entries applied", "已套用")) } dd { (units::count(said.applied)) }
             dt { (context.text("Raft entries behind", "落後")) } dd { (units::count(lag)) }
             dt { (context.text("Last leader contact", "上次收到 leader 訊息")) } dd { (ago(context, said.age_ms)) }
             @if let Some(us) = round_trip_us {
-                dt { (context.text("Round trip", "往返時間")) } dd { (us.div_ceil(1000)) " ms" }
+                dt { (context.text("Round trip to leader", "往返時間")) } dd { (us.div_ceil(1000)) " ms" }
             }
             dt { (context.text("Raft snapshot index", "快照")) } dd { (units::count(own.snapshot)) }
             dt { (context.text("Version", "版本")) } dd { (own.version) }
@@ -103,9 +103,9 @@ pub(super) fn views(context: &Context<'_>, survey: &Survey) -> Markup {
         h2 { (label) }
         (parts::wide(label, html! { table.named {
             thead { tr {
-                th scope="col" { (context.text("Member", "詢問對象")) }
+                th scope="col" { (context.text("Seen by", "詢問對象")) }
                 @for Asked { member, .. } in &survey.members { th scope="col" { (member.name) } }
-                th.num scope="col" { (context.text("Epoch", "epoch")) }
+                th.num scope="col" { (context.text("Leader epoch", "leader epoch")) }
             } }
             tbody { @for Asked { member, said } in &survey.members { tr {
                 th scope="row" { (member.name) }

@@ -48,19 +48,19 @@ fn sort(jobs: Vec<JobSummary>, at_ms: u64) -> (usize, Vec<JobSummary>) {
 
 pub(super) fn show(context: &Context<'_>, how: &TakeOver, noticed: Option<&Noticed>) -> Markup {
     html! {
-        h2 { (context.text("Impact on running jobs", "執行中作業受到的影響")) }
+        h2 { (context.text("Impact of the leader change on running jobs", "執行中作業受到的影響")) }
         p { @match (how.jobs_adopted, how.jobs_restarted) {
             (0, 0) => (parts::badge(Tone::Plain, context.text("No job was running", "當時沒有執行中的作業"))),
             (_, 0) => (parts::badge(Tone::Good, context.text("No impact: all tasks kept running", "毫無影響：所有任務持續執行"))),
             _ => (parts::badge(Tone::Warn, context.text("Some jobs were restarted", "部分作業已重啟"))),
         } }
         dl.facts {
-            dt { (context.text("Jobs kept running", "原樣接手的作業")) } dd { (how.jobs_adopted) }
+            dt { (context.text("Jobs taken over without restart", "原樣接手的作業")) } dd { (how.jobs_adopted) }
             dt { (context.text("Jobs restarted after losing tasks", "失去任務而重啟的作業")) } dd { (how.jobs_restarted) }
             dt { (context.text("TaskManagers expected to reconnect", "等待的 TaskManager")) } dd { (how.taskmanagers) }
             @if let Some(Noticed { ran, restarted, unknown }) = noticed {
-                dt { (context.text("Jobs running since before the failover", "此前已執行至今的作業")) } dd { (ran) }
-                dt { (context.text("Jobs restarted since, for any reason", "此後曾重啟的作業（不論原因）")) }
+                dt { (context.text("Jobs running since before the change", "此前已執行至今的作業")) } dd { (ran) }
+                dt { (context.text("Jobs restarted since then, for any reason", "此後曾重啟的作業（不論原因）")) }
                 dd { (restarted.len()) @if *unknown > 0 { " (+" (unknown) "?)" } }
             }
         }

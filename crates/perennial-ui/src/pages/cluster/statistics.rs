@@ -51,13 +51,13 @@ pub(super) fn table(context: &Context<'_>, newest_first: &[LeadershipSummary]) -
         }
     };
     html! {
-        h2 { (context.text("Failover times", "需時統計")) }
-        (parts::wide(context.text("Failover duration", "接手需時"), html! { table.named {
+        h2 { (context.text("Duration of leader changes", "需時統計")) }
+        (parts::wide(context.text("Duration of leader changes", "接手需時"), html! { table.named {
             thead {
                 tr {
-                    th scope="col" rowspan="2" { (context.text("Time until", "距失聯")) }
+                    th scope="col" rowspan="2" { (context.text("Time to reach phase", "距失聯")) }
                     th.num scope="colgroup" colspan="2" { (context.text("Failovers", "容錯移轉")) ": " (failovers.len()) }
-                    th.num scope="colgroup" colspan="2" { (context.text("Transfers", "主動移交")) ": " (handed.len()) }
+                    th.num scope="colgroup" colspan="2" { (context.text("Planned transfers", "主動移交")) ": " (handed.len()) }
                 }
                 tr { @for name in ["p50", "p99", "p50", "p99"] { th.num scope="col" { (name) } } }
             }
@@ -77,12 +77,12 @@ pub(super) fn list(context: &Context<'_>, view: &View, survey: &Survey, newest_f
         h2 { (context.text("Leader history", "歷任 leader")) }
         (parts::wide(context.text("Leader history", "歷任 leader"), html! { table.named {
             thead { tr {
-                th scope="col" { (context.text("Epoch", "epoch")) }
+                th scope="col" { (context.text("Leader epoch", "leader epoch")) }
                 th scope="col" { (context.text("Leader", "leader")) }
                 th scope="col" { (context.text("Since", "開始時間")) }
                 th scope="col" { (context.text("Cause", "原因")) }
                 th.num scope="col" { (context.text("Time without leader", "恢復服務")) }
-                th.num scope="col" { (context.text("Jobs kept running", "接手作業")) }
+                th.num scope="col" { (context.text("Jobs taken over without restart", "接手作業")) }
                 th.num scope="col" { (context.text("Jobs restarted", "重啟作業")) }
             } }
             tbody { @for one in &paged.items { tr {

@@ -68,7 +68,7 @@ pub(super) fn precise(us: u64) -> String {
 
 pub(in crate::pages) fn cause(context: &Context<'_>, cause: ElectionCause) -> &'static str {
     match cause {
-        ElectionCause::FirstStart => context.text("first start", "首次啟動"),
+        ElectionCause::FirstStart => context.text("first start of the cluster", "首次啟動"),
         ElectionCause::ProcessGone => context.text("the leader's process ended", "leader 行程結束"),
         ElectionCause::Silence => context.text("leader heartbeat timeout", "leader 失去回應"),
         ElectionCause::HandedOver => context.text("leadership transfer", "主動移交"),
@@ -79,10 +79,10 @@ pub(in crate::pages) fn cause(context: &Context<'_>, cause: ElectionCause) -> &'
 pub(super) fn names(context: &Context<'_>) -> [&'static str; 5] {
     [
         context.text("New leader elected", "選出新 leader"),
-        context.text("First Raft commit", "首次提交"),
+        context.text("New leader accepts changes", "首次提交"),
         context.text("TaskManagers reconnected", "TaskManager 已連上"),
-        context.text("Jobs kept running", "作業已接手"),
-        context.text("First checkpoint", "首個檢查點"),
+        context.text("Running jobs taken over", "作業已接手"),
+        context.text("First checkpoint completed", "首個檢查點"),
     ]
 }
 
@@ -102,7 +102,7 @@ pub(super) fn to_scale(
     };
     let title = match how.cause {
         ElectionCause::HandedOver => context.text("Leadership transfer timeline", "移交（依比例）"),
-        ElectionCause::FirstStart => context.text("First start timeline", "首次啟動（依比例）"),
+        ElectionCause::FirstStart => context.text("Timeline of the cluster's first start", "首次啟動（依比例）"),
         _ => context.text("Failover timeline", "容錯移轉（依比例）"),
     };
     html! {
@@ -120,7 +120,7 @@ pub(super) fn to_scale(
                 th.num scope="col" { (context.text("Elapsed", "距失聯")) }
             } }
             tbody {
-                tr { th scope="row" { (context.text("Contact lost", "失去聯繫")) } td {} td.num {} td.num { "0" } }
+                tr { th scope="row" { (context.text("Contact with the leader lost", "失去聯繫")) } td {} td.num {} td.num { "0" } }
                 @for ((name, (_, at)), step) in names(context).into_iter().zip(how.phases()).zip(scale(&how)) {
                     tr {
                         th scope="row" { (name) }

@@ -46,7 +46,7 @@ pub(super) fn phase(context: &Context<'_>, phase: RolloutPhase) -> String {
         RolloutPhase::Checkpoint => {
             context.text("Taking the old job's final checkpoint.", "正在為舊作業建立最後的檢查點。")
         }
-        RolloutPhase::Switching => context.text("Replacing the old job.", "正在替換舊作業。"),
+        RolloutPhase::Switching => context.text("Replacing the old job with the new version.", "正在替換舊作業。"),
         RolloutPhase::Verifying => {
             context.text("Waiting for the new job's first checkpoint.", "正在等待新作業的首個檢查點。")
         }

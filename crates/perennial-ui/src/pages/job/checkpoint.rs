@@ -54,9 +54,9 @@ pub(super) fn card(context: &Context<'_>, view: &View, job: &JobOverview, stats:
         thead { tr {
             th scope="col" { (context.text("Subtask", "子任務")) }
             th.gantt scope="col" { "0 – " (units::duration(longest)) }
-            th.num scope="col" { (context.text("Alignment", "對齊")) }
-            th.num scope="col" { (context.text("Sync", "同步")) }
-            th.num scope="col" { (context.text("Async", "非同步")) }
+            th.num scope="col" { (context.text("Alignment duration", "對齊")) }
+            th.num scope="col" { (context.text("Sync duration", "同步")) }
+            th.num scope="col" { (context.text("Async duration", "非同步")) }
             th.num scope="col" { (context.text("State size", "狀態大小")) }
         } }
         tbody { @for share in &paged.items { (line(context, stats, share, longest)) } }

@@ -28,7 +28,7 @@ pub(super) async fn sections(context: &Context<'_>, view: &View, job: &JobOvervi
         html! { div.card {
             (counts(context, &all))
             @if !job.checkpoint_directory.is_empty() {
-                p { (context.text("Stored in", "存放於")) " " code { (job.checkpoint_directory) } }
+                p { (context.text("Checkpoints are stored in", "存放於")) " " code { (job.checkpoint_directory) } }
             }
             @if all.history.is_empty() {
                 p.empty { (context.text("No checkpoints yet.", "尚無檢查點。")) }
@@ -115,7 +115,7 @@ fn strip(context: &Context<'_>, view: &View, history: &[CheckpointStats]) -> Mar
                 }
             }
         }
-        p.legend.muted { (context.text("Duration by checkpoint ID. ✕ failed, ◆ savepoint.", "高度為耗時。✕ 失敗，◆ savepoint。最新的在右側。")) }
+        p.legend.muted { (context.text("Each bar shows the duration of one checkpoint. ✕ failed, ◆ savepoint.", "高度為耗時。✕ 失敗，◆ savepoint。最新的在右側。")) }
     }
 }
 
@@ -128,13 +128,13 @@ fn percentiles(context: &Context<'_>, window: &[(u64, u64, u64)]) -> Markup {
             @for percent in [50, 90, 99, 100] { td.num { (text(units::percentile(&all, percent).unwrap_or(0))) } }
         } }
     };
-    let title = context.text("Recently completed", "最近完成的檢查點");
+    let title = context.text("Recently completed checkpoints", "最近完成的檢查點");
     let table = html! { table.percentiles {
         thead { tr { td {} @for name in ["p50", "p90", "p99"] { th.num scope="col" { (name) } } th.num scope="col" { (context.text("max", "最大")) } } }
         tbody {
             (line(context.text("Duration", "耗時"), |(duration, ..)| *duration, units::duration))
             (line(context.text("State size", "狀態大小"), |(_, state, _)| *state, units::bytes))
-            (line(context.text("Written", "寫入量"), |(.., written)| *written, units::bytes))
+            (line(context.text("Data written", "寫入量"), |(.., written)| *written, units::bytes))
         }
     } };
     html! { div.card { h2 { (title) " (" (window.len()) ")" } (parts::wide(title, table)) } }
@@ -149,7 +149,7 @@ fn history(context: &Context<'_>, view: &View, history: &[CheckpointStats], byte
             th scope="col" { (context.text("Triggered", "觸發時間")) }
             th.num scope="col" { (context.text("Duration", "耗時")) }
             th.num scope="col" { (context.text("State size", "狀態大小")) }
-            th.num scope="col" { (context.text("Written", "寫入量")) }
+            th.num scope="col" { (context.text("Data written", "寫入量")) }
             th scope="col" { (context.text("Location or failure cause", "位置或原因")) }
         } }
         tbody { @for (stats, (state, written)) in &paged.items {

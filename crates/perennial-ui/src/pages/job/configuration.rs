@@ -17,7 +17,7 @@ pub(super) fn sections(context: &Context<'_>, job: &JobOverview) -> Vec<Section>
     let facts = html! { div.card {
         h2 { (context.text("Job", "程式")) }
         dl.facts.left {
-            dt { (context.text("Artifact", "Artifact")) } dd.mono { (job.artifact) }
+            dt { (context.text("Artifact (executable)", "Artifact")) } dd.mono { (job.artifact) }
             dt { (context.text("Entry point", "Artifact 中的作業")) } dd { (job.plan.job.as_deref().unwrap_or(&graph.name)) }
             dt { (context.text("Arguments", "參數")) } dd { @if job.plan.args.is_empty() { "–" } @else { code { (arguments(&job.plan.args)) } } }
             dt { (context.text("Highest parallelism", "最大平行度")) } dd { (parallelism) }

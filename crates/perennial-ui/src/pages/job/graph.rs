@@ -29,7 +29,7 @@ pub(super) fn sections(context: &Context<'_>, view: &View, job: &JobOverview) ->
             ("busy", context.text("busy", "忙碌")),
             ("backpressured", context.text("backpressured", "背壓")),
             ("idle", context.text("idle", "閒置")),
-            ("", context.text("of the busiest subtask", "（最忙的子任務）")),
+            ("", context.text("(share of time, for the busiest subtask of each vertex)", "（最忙的子任務）")),
         ])) (drawing(context, view, job, slowest)) } };
         let hour = Section::new("hour", hour::card(context, job.summary.job));
         return [Section::new("graph", graph), hour].into_iter().chain(subtasks).collect();

@@ -61,7 +61,7 @@ pub(super) fn actions(context: &Context<'_>, job: &JobOverview, has_deployment: 
         action: context.text("Stop job", "停止作業"),
         effect: context.text("The job takes a savepoint and then stops.", "savepoint 完成後作業就會結束。"),
         fields: html! { (directory) label {
-            input type="checkbox" name="drain" value="true"; " " (context.text("End the input first (drain)", "先結束輸入（drain）"))
+            input type="checkbox" name="drain" value="true"; " " (context.text("Drain: fire all event-time windows and timers first", "先結束輸入（drain）"))
         } },
         is_disruptive: true,
     };
@@ -110,8 +110,7 @@ fn cancel_effect(context: &Context<'_>, job: &JobOverview, has_deployment: bool)
     }
     let state = if has_deployment {
         context.text(
-            "The job belongs to a deployment, so the next run of perennial deploy starts \
-            it again.",
+            "The job is managed by the perennial deploy command, whose next run starts it again.",
             "此作業屬於某個部署，下次執行 perennial deploy 會再次啟動它。",
         )
     } else if config.get(retention).keeps(JobStatus::Canceled) {

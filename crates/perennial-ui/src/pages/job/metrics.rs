@@ -64,7 +64,7 @@ pub(super) async fn sections(context: &Context<'_>, view: &View, job: &JobOvervi
         }
         Err(_) => (
             html! {},
-            html! { p.note.warn { (context.text("Metrics need a leading JobManager.", "需要 leader 才能顯示指標。")) } },
+            html! { p.note.warn { (context.text("Metrics cannot be shown: no leading JobManager is reachable.", "需要 leader 才能顯示指標。")) } },
         ),
     };
     vec![

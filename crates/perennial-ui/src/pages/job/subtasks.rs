@@ -41,7 +41,7 @@ pub(super) fn card(context: &Context<'_>, view: &View, job: &JobOverview, vertex
         }
         @for (operator, size) in keyed(job, vertex) {
             p.muted {
-                (context.text("Keyed state", "鍵控狀態")) " " (operator) ": "
+                (context.text("Keyed state of operator", "鍵控狀態")) " " (operator) ": "
                 (units::bytes(size.memory_bytes)) " " (context.text("in memory", "在記憶體")) ", "
                 (units::bytes(size.disk_bytes)) " " (context.text("on disk", "在磁碟"))
             }

@@ -84,7 +84,7 @@ pub(super) async fn sections(context: &Context<'_>, view: &View, job: &JobOvervi
         @if let Some(vertex) = chosen {
             p { a href=(link::with(view, "v", "")) { "← " (context.text("All vertices", "所有 vertex")) } " · " strong { (readable(&vertex.name)) } }
         }
-        (parts::wide(context.text("Attempts over time", "各次嘗試的時間軸"), drawing(context, view, range, &paged.items, &changes)))
+        (parts::wide(context.text("Execution attempts over time", "各次嘗試的時間軸"), drawing(context, view, range, &paged.items, &changes)))
         (super::legend(&[
             ("starting", context.text("deploying and restoring", "部署與還原")),
             ("good", context.text("running", "執行中")),

@@ -74,12 +74,12 @@ fn facts(context: &Context<'_>, at: &TaskManagerSummary) -> Markup {
     html! { div.card { div.figures {
         div { span.muted { (context.text("State", "狀態")) } span { (state(context, at)) } }
         div { span.muted { (context.text("Free slots", "可用 slot")) } strong { (at.free_slots) " / " (at.slots) } }
-        div { span.muted { (context.text("CPUs", "處理器")) } (load(context, at)) }
+        div { span.muted { (context.text("CPUs in use", "使用中的處理器")) } (load(context, at)) }
         div { span.muted { (context.text("Memory", "記憶體")) } (memory(context, at)) }
-        div { span.muted { (context.text("Heartbeat", "心跳")) } strong { (heartbeat(context, at)) } }
-        div { span.muted { (context.text("Process", "行程")) } strong { (at.pid) " @ " (at.host) } }
+        div { span.muted { (context.text("Last heartbeat", "上次心跳")) } strong { (heartbeat(context, at)) } }
+        div { span.muted { (context.text("Process ID and host", "行程")) } strong { (at.pid) " @ " (at.host) } }
         @if at.stale_commands > 0 {
-            div { span.muted { (context.text("Stale leader commands rejected", "已拒絕的卸任 leader 命令")) } strong { (at.stale_commands) } }
+            div { span.muted { (context.text("Rejected commands from former leaders", "已拒絕的卸任 leader 命令")) } strong { (at.stale_commands) } }
         }
     } } }
 }
