@@ -135,7 +135,7 @@ fn a_rescale_that_cannot_be_is_refused_and_one_without_slots_given_up() -> Resul
     refused(&cluster, &job.job, "0", 2, "0 is not in")?;
     refused(&cluster, &job.job, "200", 6, "above the max parallelism 128")?;
     refused(&cluster, &"0".repeat(32), "2", 5, "no job")?;
-    refused(&cluster, &job.job, "3", 6, "keeps its parallelism: another parallelism needs 1 slot")?;
+    refused(&cluster, &job.job, "3", 6, "keeps its parallelism: the new parallelism needs 1 slot")?;
     ensure!(cluster.job_state(&job)? == "RUNNING" && shape(&cluster, &job)?.0.iter().all(|at| *at == 2), "it changed");
     let history = cluster.exceptions(&job)?.to_string();
     ensure!(history.contains("RescaleGivenUp"), "{history}");

@@ -147,7 +147,8 @@ impl GroupHandle {
             return match self.forwards {
                 true => client(&member.address)?.instruct(Node::JobManager(member.name), instruction).await,
                 false => Err(GroupError::Refused(format!(
-                    "the JobManager at the registered address of {who} is a different Raft member"
+                    "a different JobManager answers at the address of {who}; check the addresses in `perennial \
+                     member list`"
                 ))),
             };
         }

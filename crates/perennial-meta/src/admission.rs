@@ -152,8 +152,8 @@ pub(crate) fn judge(known: Option<KnownMember>, greeting: &Greeting) -> Result<K
 fn forgotten(seen: Seen, now: Floor) -> Option<String> {
     let lost = |floor: Floor| {
         format!(
-            "the JobManager's data directory is at Raft term {} and index {}, but was already at term {} and index \
-             {}: an older copy was restored or files were lost",
+            "the JobManager's data directory has lost data (its Raft log is at term {} and index {}, but had already \
+             reached term {} and index {}): an older copy was restored or files were lost",
             now.term, now.index, floor.term, floor.index
         )
     };
@@ -258,7 +258,7 @@ async fn remember(marker: &Arc<MarkerFile>, peer: JobManagerId, directory: [u8; 
                 })
             });
             let written = written.await.map_err(|error| error.to_string())?;
-            written.map_err(|error| format!("the JobManager's identity could not be saved: {error}"))
+            written.map_err(|error| format!("could not record which data directory the other JobManager uses: {error}"))
         }
     }
 }

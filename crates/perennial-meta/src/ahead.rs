@@ -42,7 +42,8 @@ impl MetaStore {
                 Err(error) => Err(error.to_string()),
             };
             if let Err(error) = elected {
-                tracing::warn!(error, "this JobManager cannot start an election for a later Raft term");
+                tracing::warn!(error, "this JobManager has an outdated data directory, and cannot start the leader election that it \
+                     needs to catch up");
             }
         })
     }

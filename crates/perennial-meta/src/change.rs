@@ -148,7 +148,7 @@ fn may_remove(members: &[Seen], member: &Seen) -> Result<(), GroupError> {
     let left: Vec<&Seen> = members.iter().filter(|other| other.voter && other.id != member.id).collect();
     if left.is_empty() {
         return Err(GroupError::Refused(format!(
-            "{} is the only voting member; add and promote another one before it is removed",
+            "{} is the only voting member; to remove it, first add and promote another JobManager",
             member.name
         )));
     }

@@ -396,7 +396,7 @@ pub enum Outcome {
 
 /// Bytes that are no command of a version known here.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("not a metadata command: {0}")]
+#[error("an entry of the JobManager's Raft log cannot be decoded: {0}")]
 pub struct DecodeCommandError(String);
 
 impl Command {
@@ -416,7 +416,7 @@ impl Command {
             [version, ..] => Err(DecodeCommandError(format!(
                 "it has format version {version}, but this build reads version {VERSION}"
             ))),
-            [] => Err(DecodeCommandError("no bytes".to_owned())),
+            [] => Err(DecodeCommandError("it is empty".to_owned())),
         }
     }
 

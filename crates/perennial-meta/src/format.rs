@@ -20,13 +20,13 @@ pub(crate) use message::{
 /// Bytes that can be decoded, but hold no valid Raft value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidValue {
-    #[error("a Raft vote has no candidate")]
+    #[error("internal error: a Raft vote has no candidate")]
     VoteWithoutMember,
-    #[error("voter {0} of the Raft group has no address")]
+    #[error("internal error: voting member number {0} of the Raft group has no address")]
     VoterWithoutAddress(u64),
-    #[error("a Raft append request has entry {found} where {expected} is expected")]
+    #[error("internal error: a Raft append request has entry {found} where {expected} is expected")]
     EntryOutOfOrder { found: u64, expected: u64 },
-    #[error("a Raft append response reports a conflict, but no previous entry was sent")]
+    #[error("internal error: a Raft append response reports a conflict, but no previous entry was sent")]
     ConflictWithoutEntry,
 }
 

@@ -171,7 +171,7 @@ impl Identity {
         if self.is_for_predecessor(from) {
             self.check_removed(from.from)?;
             // A refusal would end the caller, whose membership is merely outdated.
-            return Err(RaftRpcError::NotReady(format!("{} has replaced JobManager {}", self.name, from.to.0)));
+            return Err(RaftRpcError::NotReady(format!("{} has replaced the JobManager that the request was meant for (Raft member number {})", self.name, from.to.0)));
         }
         let checked = self.mismatch(from).map_or(Ok(()), |reason| Err(RaftRpcError::Refused(reason)));
         let checked = checked.and_then(|()| self.check_removed(from.from));
@@ -207,10 +207,10 @@ impl Identity {
         let known = match (self.marker.cluster(), from.cluster) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 return Some(format!(
-                    "{this} belongs to cluster {ours}, {} to cluster {theirs}; correct `jobmanager.raft.peers`, or \
-                     give one of them another `jobmanager.data-dir`. If this follows a restore, they have restored \
-                     different backups: restore the same backup-N.manifest into empty data directories on all \
-                     JobManagers",
+                    "{this} belongs to cluster {ours}, but {} belongs to cluster {theirs}; correct \
+                     `jobmanager.raft.peers`, or give one of them another `jobmanager.data-dir`. If this follows a \
+                     restore, they have restored different backups: restore the same backup-N.manifest into empty \
+                     data directories on all JobManagers",
                     self.caller(from)
                 ));
             }

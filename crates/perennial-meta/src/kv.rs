@@ -103,13 +103,14 @@ pub(crate) trait Kind {
     fn decode(bytes: &[u8]) -> Result<Self::Value, StateError> {
         match bytes {
             [version, body @ ..] if *version == Self::VERSION => postcard::from_bytes(body)
-                .map_err(|error| StateError(format!("a stored {} is not readable: {error}", Self::NAME))),
+                .map_err(|error| StateError(format!("a record of type `{}` in the metadata store is not readable: {error}", Self::NAME))),
             [version, ..] => Err(StateError(format!(
-                "a stored {} has format version {version}, but this Perennial version reads only version {}",
+                "a record of type `{}` in the metadata store has format version {version}, but this Perennial \
+                 version reads only version {}",
                 Self::NAME,
                 Self::VERSION
             ))),
-            [] => Err(StateError(format!("a stored {} is empty", Self::NAME))),
+            [] => Err(StateError(format!("a record of type `{}` in the metadata store is empty", Self::NAME))),
         }
     }
 }

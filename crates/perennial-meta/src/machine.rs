@@ -151,7 +151,7 @@ impl Machine {
     /// Passes a result on; a failed state is rebuilt at the next start.
     fn or_rebuild<T>(&self, result: Result<T, io::Error>) -> Result<T, io::Error> {
         if let Err(error) = &result {
-            tracing::error!(%error, "the metadata state machine failed");
+            tracing::error!(%error, "this JobManager cannot update its copy of the cluster's metadata");
             self.state.mark_for_rebuild();
         }
         result

@@ -206,7 +206,7 @@ impl Service {
             })
         });
         let io = |error: &dyn std::fmt::Display| {
-            RaftRpcError::NotReady(format!("could not save the calling JobManager's identity: {error}"))
+            RaftRpcError::NotReady(format!("could not record which data directory the calling JobManager uses: {error}"))
         };
         remembered.await.map_err(|error| io(&error))?.map_err(|error| io(&error))?;
         let members = {
@@ -313,7 +313,7 @@ fn decoded(peer: String, requests: PayloadStream) -> impl Stream<Item = AppendRe
         let request = match request {
             Ok(request) => Some(request),
             Err(error @ RaftRpcError::Malformed(_)) => {
-                tracing::error!(%peer, %error, "a Raft append request was refused");
+                tracing::error!(%peer, %error, "a request to replicate Raft log entries to this JobManager was refused");
                 None
             }
             // The connection broke, which openraft notices by itself.

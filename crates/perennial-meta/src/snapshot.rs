@@ -115,7 +115,7 @@ impl SnapshotDir {
         let newest = self.newest()?;
         let stem = newest.as_ref().and_then(|path| path.file_stem()).and_then(|stem| stem.to_str());
         let index = stem.and_then(|stem| stem.split_once('-')).map(|(_, index)| u64::from_str_radix(index, 16));
-        index.unwrap_or(Ok(0)).map_err(|_| damaged("the file name is not a Raft log id"))
+        index.unwrap_or(Ok(0)).map_err(|_| damaged("the newest file in the `snapshot` subdirectory has an invalid name: expected TERM-INDEX in hexadecimal"))
     }
 
     /// Writes the whole state beside its place. The state must not change meanwhile.
@@ -240,7 +240,7 @@ impl<R: Read> SnapshotReader<R> {
             return Err(damaged("the file is not a snapshot in a format that this version reads"));
         }
         let header = input.part()?.ok_or_else(|| damaged("the snapshot's header is empty"))?;
-        let invalid = |error: &dyn std::fmt::Display| damaged(format!("its header: {error}"));
+        let invalid = |error: &dyn std::fmt::Display| damaged(format!("the snapshot's header is invalid: {error}"));
         let meta: format::SnapshotMeta = postcard::from_bytes(&header).map_err(|error| invalid(&error))?;
         let meta = SnapshotMeta::try_from(meta).map_err(|error| invalid(&error))?;
         Ok(Self { input, meta })

@@ -89,8 +89,8 @@ impl Storage {
         let floor = marker.get().floor;
         if !floor.admits(now) {
             let what = format!(
-                "the directory is at Raft term {} and index {}, but its marker file shows that it was already at \
-                 term {} and index {}",
+                "the directory's Raft log is at term {} and index {}, but its marker file shows that the log had \
+                 already reached term {} and index {}",
                 now.term, now.index, floor.term, floor.index
             );
             return Err(OpenError::Behind { path: dir, what });
@@ -192,13 +192,13 @@ fn open_marker(dir: &Path, config: &MetaConfig, place: Option<&Place>) -> Result
         let names: Vec<&str> = config.peers.iter().map(|peer| peer.name.as_str()).collect();
         return Err(foreign(
             "a Raft group of other JobManagers".to_owned(),
-            format!("in a Raft group of {}", names.join(", ")),
+            format!("configured for a Raft group of {}", names.join(", ")),
         ));
     }
     if unnamed {
         let this = config.founder().map(|founder| founder.id);
         if this.is_none_or(|id| id.0 != marker.member) {
-            return Err(foreign(format!("member {}", marker.member), config.name.clone()));
+            return Err(foreign(format!("the JobManager with the Raft member number {}", marker.member), config.name.clone()));
         }
         let named = file.update(|marker| marker.name.clone_from(&config.name));
         named.map_err(|source| OpenError::io("write", &path, source))?;

@@ -93,7 +93,7 @@ pub enum PutBlobError {
     },
     /// The asked member has too little room on its disk.
     #[error(
-        "{member} has {} free and reserves {keeps} (jobmanager.blobs.min-free-space)", ByteSize(free.0 >> 20 << 20))]
+        "{member} has {} free on its disk and must keep {keeps} free (jobmanager.blobs.min-free-space)", ByteSize(free.0 >> 20 << 20))]
     NoRoom {
         /// Its name.
         member: String,
@@ -103,7 +103,7 @@ pub enum PutBlobError {
         keeps: ByteSize,
     },
     /// Too few members have taken it.
-    #[error("{copies} of {needed} copies: {reason}")]
+    #[error("only {copies} of {needed} required copies: {reason}")]
     TooFewCopies {
         /// How many members have it.
         copies: u32,

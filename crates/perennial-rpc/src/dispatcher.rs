@@ -244,7 +244,7 @@ pub enum RescaleJobError {
         job: JobId,
     },
     /// It has ended before, or is about to.
-    #[error("job {job} is {status}")]
+    #[error("job {job} is {status}, so it cannot be rescaled")]
     AlreadyEnded {
         /// The id.
         job: JobId,

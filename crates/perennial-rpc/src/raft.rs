@@ -76,13 +76,13 @@ pub enum RaftRpcError {
     #[error("the JobManager is not participating in the Raft group yet: {0}")]
     NotReady(String),
     /// It will not talk to this sender until a person has changed something.
-    #[error("refused: {0}")]
+    #[error("the other JobManager refused the request: {0}")]
     Refused(String),
     /// The sender was removed from the group, for good.
-    #[error("removed: {0}")]
+    #[error("this JobManager is no longer a member: {0}")]
     Removed(String),
     /// It could not read the request, or the answer could not be read.
-    #[error("malformed: {0}")]
+    #[error("malformed message between JobManagers: {0}")]
     Malformed(String),
 }
 

@@ -649,7 +649,7 @@ impl Parcel {
                 "the checkpoint file {path} was deleted externally; the next checkpoint is \
                     a full one"
             )),
-            _ => Declined::Failed(format!("checkpoint {checkpoint} is incomplete: {path}: {error}")),
+            _ => Declined::Failed(format!("checkpoint {checkpoint} is incomplete: cannot read {path}: {error}")),
         }
     }
 }

@@ -372,7 +372,7 @@ impl<S: Sink> Supervisor<S> {
                 },
                 Err(error) => StartEnd::Failed(format!("the job's process does not answer: {error}{}", self.last_words())),
             },
-            ended = process.ended() => return Err(StartEnd::Failed(format!("executor {ended}{}", self.last_words()))),
+            ended = process.ended() => return Err(StartEnd::Failed(format!("the job's executor {ended}{}", self.last_words()))),
             end = stopped(&mut self.orders, &self.leave) => end,
         };
         if !matches!(failure, StartEnd::Left) {
@@ -433,17 +433,17 @@ fn check(hello: &Hello, record: &Record) -> Result<(), String> {
     let ours = ProtocolRange::OURS;
     if hello.protocol < ours.min {
         return Err(format!(
-            "the job's process uses protocol {}, but this TaskManager supports {} to {}; build the job with a newer \
-             library (the `perennial` crate)",
+            "the job's process uses protocol version {}, but this TaskManager supports versions {} to {}; build the \
+             job with a newer library (the `perennial` crate)",
             hello.protocol, ours.min, ours.max
         ));
     }
     if hello.job != record.job {
-        return Err(format!("the process runs job {} instead of {}", hello.job, record.job));
+        return Err(format!("the process runs job {} instead of job {}", hello.job, record.job));
     }
     if i64::from(hello.pid) != i64::from(record.pid) {
         return Err(format!(
-            "the job's socket is served by process {} instead of the expected process {}",
+            "internal error: process {} answered the TaskManager, but the process started for this job is {}",
             hello.pid, record.pid
         ));
     }

@@ -441,7 +441,7 @@ mod tests {
         assert_eq!(
             adapted(&before, with(3, 128, true), false).unwrap_err(),
             "the vertex `count` is set to max parallelism 128, but its state was taken with 64, which cannot be \
-             changed; set 64, or leave it unset"
+             changed; set the max parallelism to 64, or leave it unset"
         );
         assert_eq!(
             adapted(&before, with(65, 128, false), false).unwrap_err(),

@@ -41,9 +41,9 @@ pub enum CannotRestore {
     },
     /// There is state of operators without uid, and the graph is another one.
     #[error(
-        "the job graph has changed, and operators without uid are identified by their upstream operators: the \
-         snapshot holds state of {}, the job has {}. Give each existing operator the uid of its state, such as \
-         `.uid(\"{}\")`, and each new one a unique uid",
+        "the job graph has changed, and operators without uid get generated ids that depend on their upstream \
+         operators: the snapshot holds state of {}, but the job has {}. Give each existing operator the uid of its \
+         state, such as `.uid(\"{}\")`, and each new one a unique uid",
         named(taken), named(now), taken.first().map_or("", String::as_str)
     )]
     OtherGraph {
@@ -70,8 +70,8 @@ pub enum CannotRestore {
     },
     /// The user chose another number of key groups.
     #[error(
-        "the vertex `{vertex}` is set to max parallelism {wanted}, but its state was taken with {taken}, which cannot \
-         be changed; set {taken}, or leave it unset"
+        "the vertex `{vertex}` is set to max parallelism {wanted}, but its state was taken with {taken}, which \
+         cannot be changed; set the max parallelism to {taken}, or leave it unset"
     )]
     OtherMaxParallelism {
         /// Name of the vertex.
@@ -107,7 +107,8 @@ pub enum CannotRestore {
     },
     /// Later results would be wrong too.
     #[error(
-        "{}. Start without state, or read the changelog from its beginning through a table with another name",
+        "{}. The results would be wrong. Start without state, or give the source table another name, so that its \
+         changelog is read again from the beginning",
         listed(differences)
     )]
     Unsound {

@@ -226,7 +226,7 @@ impl Decision<'_> {
             RequestState::Reshaped => {
                 let timeout = format_duration(self.timeout());
                 store(self.failed(&format!(
-                    "the job did not run at the new parallelism within {timeout}; it was {}",
+                    "the job did not run at the new parallelism within {timeout}; its status was {}",
                     job.status
                 )))
             }
@@ -264,7 +264,7 @@ impl Decision<'_> {
             RequestState::Absent => return Step::Snapshot(job.id, self.rollout.request, SnapshotKind::Savepoint),
             _ => return Step::Wait,
         };
-        store(self.failed(&format!("{problem}; the upgrade mode last-state needs no savepoint")))
+        store(self.failed(&format!("{problem}; to continue from the latest checkpoint instead, use the upgrade mode last-state")))
     }
 
     /// Before an upgrade, the fresh checkpoint only shortens the replay, so a job that cannot take one is replaced without it. After
@@ -314,13 +314,13 @@ impl Decision<'_> {
         } else if let Some(failure) = &job.failure {
             failure.clone()
         } else if !job.is_live() {
-            format!("the job was {} before its first checkpoint", job.status)
+            format!("the job reached the status {} before its first checkpoint", job.status)
         } else if job.restarts >= RESTARTS_MAX {
             format!("the job restarted before its first checkpoint (restarts: {})", job.restarts)
         } else if interval.is_none() && running_for >= Some(PROBATION) {
             return store(self.verified());
         } else if self.elapsed() >= timeout {
-            format!("the job completed no checkpoint within {}; it was {}", format_duration(timeout), job.status)
+            format!("the job completed no checkpoint within {}; its status was {}", format_duration(timeout), job.status)
         } else {
             return Step::Wait;
         };

@@ -204,7 +204,7 @@ impl Job {
     pub(super) fn note_shortage(&mut self, reason: String) {
         if self.waits_for_slots && self.phase == Phase::Active {
             self.waiting_for = match self.wanted_for_rescale {
-                true => format!("another parallelism {reason}"),
+                true => format!("the new parallelism {reason}"),
                 false => reason,
             };
         }

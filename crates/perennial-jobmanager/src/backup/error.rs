@@ -59,9 +59,9 @@ pub enum BackupError {
     },
     /// The backup exists, but the cluster could not deliver all of its files.
     #[error(
-        "the backup is incomplete: it lacks files of {}; dispose of the savepoints or checkpoints that `perennial \
-         status` reports as lost and back up again, restore an older `backup-N.manifest`, or restore the rest with \
-         `perennial backup restore --skip-damaged`", .0.join(", ")
+        "the backup is incomplete: it lacks files of {}; for a complete backup, dispose of the savepoints or \
+         checkpoints that `perennial status` reports as lost and back up again. To restore now, use an older \
+         `backup-N.manifest`, or leave out what is damaged with `perennial backup restore --skip-damaged`", .0.join(", ")
     )]
     Incomplete(Vec<String>),
     /// The manifest at this path has an unknown version.

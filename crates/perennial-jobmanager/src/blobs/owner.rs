@@ -129,8 +129,8 @@ fn read(dir: &Path) -> io::Result<Option<Owner>> {
     };
     if marker.version != VERSION {
         return Err(io::Error::other(format!(
-            "the directory's owner file has format version {}, but this Perennial \
-            version reads only version {VERSION}",
+            "the file that names the JobManager owning this directory has format version {}, but this Perennial \
+             version reads only version {VERSION}",
             marker.version
         )));
     }

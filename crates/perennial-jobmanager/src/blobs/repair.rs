@@ -202,7 +202,7 @@ impl Repair {
             self.repair(&roster, Begin::Now).await
         };
         let Ok(repaired) = tokio::time::timeout(BRING_MAX, repair).await else {
-            return Err("checkpoint files are still being copied; try again".to_owned());
+            return Err("checkpoint files are still being copied between the JobManagers; try again".to_owned());
         };
         let repaired = repaired.map_err(|error| error.to_string())?;
         // Only a member that was unreachable from the start is given up with its replicas.

@@ -113,7 +113,7 @@ pub(crate) async fn record(meta: &MetaStore, job: JobId, command: Command) -> Re
                     Outcome::Done | Outcome::Ignored => Ok(written.index),
                     Outcome::UnknownJob(_) => Err("the job is no longer known to the cluster".to_owned()),
                     Outcome::AlreadyEnded(_, status) => Err(format!("the job has ended already: {status}")),
-                    outcome => Err(format!("{outcome:?}")),
+                    outcome => Err(format!("internal error: unexpected result {outcome:?}")),
                 };
             }
             Err(error @ WriteError::TooLarge { .. }) => return Err(error.to_string()),

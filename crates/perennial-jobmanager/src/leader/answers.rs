@@ -322,7 +322,7 @@ fn follow(mut view: watch::Receiver<Arc<JobView>>) -> JobSummaries {
             tokio::select! {
                 () = sender.closed() => return,
                 changed = view.changed() => if changed.is_err() {
-                    let reason = "the leader has changed; watch again".to_owned();
+                    let reason = "the leader has changed while the job's status was being followed; try again".to_owned();
                     _ = sender.send(Err(Unavailable::NoLeader { reason })).await;
                     return;
                 },

@@ -250,8 +250,8 @@ impl Leader {
         };
         match held.into_iter().find(begins_anew) {
             Some(job) => Err(GroupError::Refused(format!(
-                "job {job} takes no checkpoints (execution.checkpointing.interval) and would restart without state on \
-                 another TaskManager; cancel it first, or stop TaskManager {taskmanager} without draining it"
+                "job {job} takes no checkpoints (execution.checkpointing.interval) and would restart without state \
+                 on another TaskManager; cancel the job first, or stop TaskManager {taskmanager} without draining it"
             ))),
             None => Ok(()),
         }
@@ -291,7 +291,7 @@ impl Leader {
                 Event::ExecutorReady { taskmanager, data_address }
             }
             (Some(command @ CommandKind::StartExecutor), Ok(CommandDone::Done)) => {
-                let reason = "it did not report the executor's data port".to_owned();
+                let reason = "internal error: the TaskManager did not report the data port of the job's process".to_owned();
                 Event::CommandFailed { taskmanager, command, reason }
             }
             (Some(command), Ok(_)) => Event::CommandDone { taskmanager, command },

@@ -124,7 +124,7 @@ impl Leader {
         if let Some(key) = own.find(|key| key.starts_with(STORE_OPTIONS)) {
             let reason = format!(
                 "`{key}` is not a job option: JobManagers and TaskManagers access the object store with their own \
-                 configuration; set it there"
+                 configuration; move the option to that configuration"
             );
             return Err(SubmitJobError::CannotCheckpoint { reason });
         }

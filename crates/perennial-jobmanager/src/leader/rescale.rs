@@ -83,8 +83,8 @@ impl Leader {
         // One that has not begun has nothing to lose.
         if checkpoints.when.interval.is_none() && status != JobStatus::Initializing {
             return Err(refused(
-                "the job takes no checkpoints, so its state and source positions would be lost; start it with \
-                 execution.checkpointing.interval"
+                "the job takes no checkpoints, so its state and source positions would be lost in a rescale; submit \
+                 the job again with execution.checkpointing.interval set"
                     .to_owned(),
             ));
         }

@@ -91,7 +91,8 @@ impl Leader {
             wanted.or_else(configured).or_else(in_cluster).ok_or(RequestSnapshotError::NoDirectory { job })?;
         if Home::of(&directory) == Home::Cluster {
             let reason =
-                "savepoints are stored in the cluster only if the job's checkpoints are; specify a target directory"
+                "this job stores its checkpoints outside the cluster, so its savepoints cannot be stored in the \
+                 cluster; specify a target directory"
                     .to_owned();
             let of_job = checkpoints::directory(Home::CLUSTER, job);
             let named = is_kept.then(|| savepoint_below(&of_job, job));
@@ -167,7 +168,7 @@ impl Leader {
             true => Some("a cluster that runs a test restore (jobmanager.backup.drill) deletes nothing".to_owned()),
             false => self.deployment_need(location).await?,
         };
-        Ok(reason.map(|reason| format!("{reason}; use the claim mode NO_CLAIM")))
+        Ok(reason.map(|reason| format!("{reason}; a job that claims a snapshot deletes it later, so use the claim mode NO_CLAIM")))
     }
 
     /// Deletes a savepoint in external storage, or a checkpoint that a job of this cluster has retained there. Blocks.

@@ -290,7 +290,7 @@ impl Leader {
 
 /// The error's own text may quote a statement, and thus a password.
 fn invalid_session(error: &serde_json::Error) -> Unavailable {
-    Unavailable::Store { reason: format!("the stored session is invalid at byte {}", error.column()) }
+    Unavailable::Store { reason: format!("internal error: the stored SQL session is invalid at byte {}; open a new session", error.column()) }
 }
 
 fn phase(session: Session, operation: RequestId) -> Result<Phase, RequestError> {

@@ -56,7 +56,8 @@ pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Infallible> {
                 Ok(true) => return,
                 Ok(false) => {}
                 Err(error) => leader.takeover.enter(Phase::Pending(format!(
-                    "storage to become accessible, or for you to run `perennial backup take-over`: {error}"
+                    "storage to become accessible ({error}), or for you to start the restored jobs with `perennial \
+                     backup take-over`"
                 ))),
             }
             sleep(LOOK_INTERVAL).await;
@@ -141,7 +142,7 @@ impl Leader {
                     }
                     obstacle = Some(format!(
                         "`perennial backup take-over`: cluster {cluster}, which the backup is from, was seen alive; \
-                         stop that cluster, then run this command to start its jobs in the restored cluster"
+                         stop that cluster, then run the take-over command to start its jobs in the restored cluster"
                     ));
                 }
             }

@@ -55,7 +55,7 @@ impl Index {
         };
         match is_sound {
             true => Ok(()),
-            false => Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{record:?} cannot follow {at:?}"))),
+            false => Err(io::Error::new(io::ErrorKind::InvalidInput, format!("a record of the Raft log is out of order (for a bug report: {record:?} cannot follow {at:?})"))),
         }
     }
 

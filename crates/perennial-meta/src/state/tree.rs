@@ -154,11 +154,11 @@ fn checksum(key: &[u8], value: &[u8]) -> u64 {
 fn guarded<T>(call: impl FnOnce() -> sled::Result<T>) -> Result<T, StateError> {
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(Ok(value)) => Ok(value),
-        Ok(Err(error)) => Err(StateError(format!("sled: {error}"))),
+        Ok(Err(error)) => Err(StateError(format!("the metadata database (sled) failed: {error}"))),
         Err(panic) => {
             let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
             let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-            Err(StateError(format!("sled: {}", text.unwrap_or_else(|| "it panicked".to_owned()))))
+            Err(StateError(format!("the metadata database (sled) failed: {}", text.unwrap_or_else(|| "it panicked".to_owned()))))
         }
     }
 }

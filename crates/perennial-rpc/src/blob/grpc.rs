@@ -387,7 +387,7 @@ mod tests {
         let too_few = PutBlobError::TooFewCopies { copies: 1, needed: 2, reason: no_room.to_string() };
         assert_eq!(
             too_few.to_string(),
-            "1 of 2 copies: jm-2 has 800 mb free and reserves 1 gb (jobmanager.blobs.min-free-space)"
+            "only 1 of 2 required copies: jm-2 has 800 mb free on its disk and must keep 1 gb free (jobmanager.blobs.min-free-space)"
         );
         let changed = PutBlobError::DigestMismatch { actual: FileDigest::from_bytes([7; 32]) };
         for error in [no_room, too_few, changed, Unavailable::Store { reason: "r".to_owned() }.into()] {

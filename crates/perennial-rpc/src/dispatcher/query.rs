@@ -142,7 +142,7 @@ macro_rules! questions {
             pub(super) fn from_json(name: &str, answer: &[u8]) -> Result<Self, serde_json::Error> {
                 match name {
                     $(stringify!($json_name) => serde_json::from_slice(answer).map(Self::$json_name),)*
-                    _ => Err(serde::de::Error::custom(format!("unknown query {name}"))),
+                    _ => Err(serde::de::Error::custom(format!("this version of Perennial does not support the request `{name}`"))),
                 }
             }
         }

@@ -42,7 +42,7 @@ impl GatewayAdapter {
         let first = messages
             .next()
             .await
-            .ok_or_else(|| Status::invalid_argument("the Raft stream ended before its first message"))??;
+            .ok_or_else(|| Status::invalid_argument("the connection from another JobManager ended before its first message"))??;
         let from = identity(first.identity)?;
         let rest = messages.map(move |message| match message {
             Ok(message) => Ok(message.payload),

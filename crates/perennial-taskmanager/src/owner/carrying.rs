@@ -266,7 +266,7 @@ impl Owner {
         match deploy {
             Ok(deploy) => self.command(stream, Command { fence, id, job, action: Action::Deploy(*deploy) }),
             Err(reason) => {
-                warn!(%job, reason, "deployment refused");
+                warn!(%job, reason, "cannot deploy the job's tasks on this TaskManager");
                 self.answer(ReplyTo { stream, id }, Err(CommandError::Failed(reason)));
             }
         }

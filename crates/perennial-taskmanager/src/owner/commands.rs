@@ -108,8 +108,7 @@ impl Owner {
         }
         if executor.identity != identity {
             return Some(failed(format!(
-                "job {job} already runs on this TaskManager, from the executable with digest \
-                {}",
+                "job {job} already runs on this TaskManager with a different executable (digest {})",
                 executor.identity.0
             )));
         }
@@ -154,7 +153,7 @@ impl Owner {
         let alive: Vec<_> =
             deploy.tasks.iter().filter(|task| !self.ledger.has_ended(job, task.attempt)).cloned().collect();
         if let Err(error) = self.slots.hold(job, &alive) {
-            warn!(%job, %error, "deployment refused");
+            warn!(%job, %error, "cannot deploy the job's tasks on this TaskManager");
             return Some(failed(error.to_string()));
         }
         self.ledger.deployed(job, &deploy.tasks);

@@ -138,8 +138,8 @@ impl Owner {
             let record = match files.read_record() {
                 Ok(record) if record.job == job => record,
                 Ok(record) => {
-                    warn!(%job, other = %record.job, "removed the directory of a job's process, because the process \
-                        record in it belongs to another job");
+                    warn!(%job, other = %record.job, "removed the directory of a job's process, because its files describe the process of another \
+                         job");
                     files.clean();
                     continue;
                 }

@@ -57,7 +57,7 @@ fn a_job_runs_until_slots_and_a_checkpoint_are_there() {
     f.apply(Event::SlotsMissing("needs 1 slot, 0 are free".to_owned()));
     assert_eq!(
         (f.job.status(), f.job.waiting_for()),
-        (JobStatus::Running, "another parallelism needs 1 slot, 0 are free")
+        (JobStatus::Running, "the new parallelism needs 1 slot, 0 are free")
     );
     assert_eq!(
         f.apply(Event::SlotsGranted(vec![at("c", 0)])),
@@ -129,7 +129,7 @@ fn without_slots_in_time_the_job_goes_on_and_says_so() {
     f.want(3);
     f.apply(Event::SlotsMissing("needs 1 slot, 0 are free".to_owned()));
     let given_up = f.apply(Event::TimerFired(Timer::Slots(2)));
-    let reason = "another parallelism needs 1 slot, 0 are free (waited 5 min, slot.request.timeout)";
+    let reason = "the new parallelism needs 1 slot, 0 are free (waited 5 min, slot.request.timeout)";
     assert_eq!(given_up, [format!("record given up: {reason}"), "want 0".to_owned()]);
     assert_eq!((f.job.status(), f.job.waiting_for()), (JobStatus::Running, ""));
     let newest = f.job.exceptions().last().expect("it is remembered");

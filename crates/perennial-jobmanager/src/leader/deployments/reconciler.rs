@@ -109,7 +109,7 @@ pub(in crate::leader) async fn supervise(leader: Arc<Leader>) -> Result<(), Infa
                 Ok((id, ())) => _ = running.remove(&id),
                 Err(panic) => {
                     let deployment = running.remove(&panic.id());
-                    error!(deployment, %panic, "reconciler failed");
+                    error!(deployment, %panic, "internal error: the task that applies changes to a deployment failed");
                     sleep(RETRY).await;
                 }
             },

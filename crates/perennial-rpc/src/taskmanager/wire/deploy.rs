@@ -39,7 +39,7 @@ impl TryFrom<pb::Deploy> for Deploy {
         if let Some(place) = placement.iter().find(|place| place.executor as usize >= executors) {
             return Err(WireError::invalid(
                 "deploy.placement.executor",
-                format_args!("{} of {executors} executors", place.executor),
+                format_args!("the index {} is out of range (job processes: {executors})", place.executor),
             ));
         }
         Ok(Self {
