@@ -302,7 +302,7 @@ fn a_job_degrades_the_cluster_when_it_stays_down() {
         (|it| it.task(Finished, 900, ""), "healthy"),
         (|it| it.task(Reconciling, 900, "the TaskManagers"), "healthy"),
         // It runs on while it waits for the slots of a rescale.
-        (|it| it.job.summary.waiting_for = format!("another parallelism {SLOTS}"), "healthy"),
+        (|it| it.job.summary.waiting_for = format!("the new parallelism {SLOTS}"), "healthy"),
         (|it| it.job.own(0, CURRENT_CALL_TIME, 59_000.0), "healthy"),
         (|it| it.job.own(0, CURRENT_CALL_TIME, 60_000.0), "degraded; job orders hangs"),
     ]);
