@@ -145,7 +145,9 @@ pub(crate) fn judge(evidence: &Evidence, timeline: &Timeline<'_>) -> Judgement {
     let untested = findings.iter().find(|finding| finding.outcome == Outcome::Untested);
     let (verdict, reason) = match (broken, stop, untested) {
         (Some(why), ..) | (_, Some(Stop::Failed(why)), _) => (Verdict::Fail, why.clone()),
-        (_, Some(Stop::Harness(why)), _) => (Verdict::Harness, format!("the test tool or its setup failed, so there is no result: {why}")),
+        (_, Some(Stop::Harness(why)), _) => {
+            (Verdict::Harness, format!("the test tool or its setup failed, so there is no result: {why}"))
+        }
         (_, Some(Stop::Skipped(why)), _) => (Verdict::Skipped, why.clone()),
         (_, Some(Stop::Inconclusive(why)), _) => (Verdict::Inconclusive, why.clone()),
         _ if !is_whole || evidence.expected.is_none() => {

@@ -41,7 +41,10 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
             Compose::check(options.compose.as_deref())?;
         }
     } else if script.is_some() || !options.cluster.is_empty() {
-        ensure!(!needs_processes(scenario), "the scenario needs --backend proc, which runs the cluster as local processes");
+        ensure!(
+            !needs_processes(scenario),
+            "the scenario needs --backend proc, which runs the cluster as local processes"
+        );
         let is_network = |step: &&Step| matches!(step, Step::Fault(Fault::Network { .. }, _) | Step::Release(..));
         ensure!(
             !needs_own_cluster(scenario) && !scenario.all_steps().iter().any(is_network),
@@ -56,7 +59,10 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
         );
         script.check()?;
     }
-    ensure!(!file.cluster.released || options.released.is_some(), "the scenario needs --released BINARY, the binary of an earlier Perennial release");
+    ensure!(
+        !file.cluster.released || options.released.is_some(),
+        "the scenario needs --released BINARY, the binary of an earlier Perennial release"
+    );
     for need in &file.needs {
         match need.as_str() {
             "processes" => {}

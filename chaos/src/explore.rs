@@ -61,7 +61,9 @@ pub(crate) fn explore(runner: &Runner<'_>, options: &ChaosExplore) -> Result<(Ve
 }
 
 fn space(options: &ChaosExplore) -> Space {
-    let works = |what: &str, tried: Result<()>| tried.inspect_err(|why| eprintln!("{what} will not be tested: {why:#}")).is_ok();
+    let works = |what: &str, tried: Result<()>| {
+        tried.inspect_err(|why| eprintln!("{what} will not be tested: {why:#}")).is_ok()
+    };
     Space {
         has_user_job: options.workload.job.is_some(),
         has_network: works("network faults", doctor::network()),

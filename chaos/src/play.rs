@@ -119,7 +119,8 @@ struct Play<'a> {
 pub(crate) fn play(plan: Plan<'_>) -> Result<()> {
     let journal = Journal::create(plan.directory)?;
     let played = catch_unwind(AssertUnwindSafe(|| play_in_scratch(plan, &journal)));
-    let played = played.unwrap_or_else(|_| Err(Stop::Harness("`perennial chaos` panicked (internal error)".to_owned())));
+    let played =
+        played.unwrap_or_else(|_| Err(Stop::Harness("`perennial chaos` panicked (internal error)".to_owned())));
     let broken = journal.now().broken.clone();
     match played {
         // Ctrl-C also makes the runs without faults fail.
@@ -442,7 +443,9 @@ impl<'a> Play<'a> {
     fn stop_clients(&mut self) -> Result<(), Stop> {
         let Some((clients, mut writer)) = self.clients.take() else { return Ok(()) };
         clients.stop();
-        self.wait("the response to the test clients' last request", |_, _| writer.try_join_next().map(drop).context("no response yet"))
+        self.wait("the response to the test clients' last request", |_, _| {
+            writer.try_join_next().map(drop).context("no response yet")
+        })
     }
 }
 
@@ -479,6 +482,8 @@ pub(crate) fn own_address_toward(host: &str) -> Result<IpAddr> {
     };
     let found = toward("0.0.0.0").or_else(|_| toward("::"));
     Ok(found
-        .with_context(|| format!("cannot detect the address at which `{host}` can reach this machine (specify it with --listen)"))?
+        .with_context(|| {
+            format!("cannot detect the address at which `{host}` can reach this machine (specify it with --listen)")
+        })?
         .ip())
 }

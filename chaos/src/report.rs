@@ -18,7 +18,8 @@ use crate::scenario::BUILT_IN;
 /// Faults that a table lists. Of more, it lists those with the longest pauses.
 const FAULTS_LISTED: usize = 40;
 
-const FAULT_HEAD: [&str; 7] = ["At", "Fault", "Failover", "Restarts", "Processing paused", "Output paused", "Delayed records"];
+const FAULT_HEAD: [&str; 7] =
+    ["At", "Fault", "Failover", "Restarts", "Processing paused", "Output paused", "Delayed records"];
 
 const FINDING_HEAD: [&str; 3] = ["Invariant", "Observed", "Holds"];
 

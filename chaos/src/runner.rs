@@ -22,8 +22,11 @@ pub(crate) struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     pub(crate) fn new(job: Job, options: &'a ChaosRun, global: &'a Global) -> Result<Self> {
-        let runtime =
-            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().context("cannot start the threads of `perennial chaos`")?;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .context("cannot start the threads of `perennial chaos`")?;
         runtime.block_on(async { console::listen() })?;
         Ok(Self { job, options, global, runtime })
     }

@@ -67,7 +67,9 @@ fn a_run_uses_neither_the_directories_nor_the_savepoint_of_an_installation() -> 
 fn a_run_that_shows_nothing_is_no_pass() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let chaos = |args: &[&str]| chaos(directory.path(), args);
-    ensure!(ends_with(10, chaos(&["run", "upgrade", "--seed", "1"])?)?.contains("the scenario needs --released BINARY"));
+    ensure!(
+        ends_with(10, chaos(&["run", "upgrade", "--seed", "1"])?)?.contains("the scenario needs --released BINARY")
+    );
     ensure!(ends_with(10, chaos(&["replay", "chaos-runs/upgrade-1"])?)?.contains("chaos-runs/upgrade-1-2/report.html"));
     ensure!(ends_with(11, chaos(&["run", "--job", ARTIFACT])?)?.contains("has no job `chaos`"));
     ensure!(ends_with(2, chaos(&["run", "--fault", "kill everybody"])?)?.contains("`everybody` is not a valid target"));

@@ -194,7 +194,8 @@ impl Compose {
         for node in nodes.iter().filter(|node| matches!(act, Act::Kill | Act::Stop) && node.kind != Kind::Executor) {
             self.member_mut(&node.name)?.exit = None;
         }
-        docker::concurrently(commands.into_iter().flatten()).with_context(|| format!("Docker cannot {} the target of the fault", word(act)))
+        docker::concurrently(commands.into_iter().flatten())
+            .with_context(|| format!("Docker cannot {} the target of the fault", word(act)))
     }
 
     fn start(&mut self, node: &Node) -> Result<()> {
@@ -284,7 +285,11 @@ impl Compose {
     pub(crate) fn check_crash(&self, node: &Node, point: &str) -> Result<()> {
         let is_reached = point == "nowhere" || !self.temporary()?.is_armed(point);
         let container = &self.member(&node.name)?.container;
-        ensure!(is_reached, "{node} has exited before it reached the crash point `{point}` of the `arm` step: {}", container.end_of_log());
+        ensure!(
+            is_reached,
+            "{node} has exited before it reached the crash point `{point}` of the `arm` step: {}",
+            container.end_of_log()
+        );
         Ok(())
     }
 

@@ -276,5 +276,7 @@ fn handles_sigterm(pid: u32) -> Result<()> {
 
 fn index_of(node: &Node) -> Result<usize> {
     let number = node.name.rsplit_once('-').and_then(|(_, number)| number.parse::<usize>().ok());
-    number.and_then(|number| number.checked_sub(1)).with_context(|| format!("the cluster has no JobManager or TaskManager named {}", node.name))
+    number
+        .and_then(|number| number.checked_sub(1))
+        .with_context(|| format!("the cluster has no JobManager or TaskManager named {}", node.name))
 }

@@ -45,7 +45,12 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
         // With a driver the time from the event to the fault is not known.
         (expect.failover.filter(|_| !evidence.run.has_driver), "a failover", |effect| effect.failover_ms, false),
         (expect.processing_pause, "a processing pause", |effect| Some(effect.processing_pause_ms), false),
-        (expect.median_processing_pause, "the median processing pause", |effect| Some(effect.processing_pause_ms), true),
+        (
+            expect.median_processing_pause,
+            "the median processing pause",
+            |effect| Some(effect.processing_pause_ms),
+            true,
+        ),
         (expect.output_pause, "an output pause", |effect| Some(effect.output_pause_ms), false),
         (expect.late, "a delay at the source", |effect| Some(effect.waited_ms), false),
     ];
@@ -76,7 +81,11 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
                 (format!("{ms} ms"), missed(witness))
             }
         };
-        findings.push(Finding { rule: format!("while no fault is active, commits pause for at most {most} ms"), seen, outcome });
+        findings.push(Finding {
+            rule: format!("while no fault is active, commits pause for at most {most} ms"),
+            seen,
+            outcome,
+        });
     }
     if let Some(most) = expect.tries {
         let requests = evidence
@@ -142,5 +151,10 @@ fn flat_memory(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
                     .then(|| format!("the memory of {process} grew from {} MB to {} MB", before >> 10, kib >> 10)));
         }
     }
-    Finding::new("the memory of each TaskManager and job process grows by at most 10 % or 8 MB", count, "sample", witness)
+    Finding::new(
+        "the memory of each TaskManager and job process grows by at most 10 % or 8 MB",
+        count,
+        "sample",
+        witness,
+    )
 }

@@ -132,7 +132,11 @@ fn every_change_of_the_evidence_has_its_verdict_and_witness() {
         (|it| it.sink = Some(String::new()), Fail, "`c` is lost by the sink"),
         (|it| (it.sink, it.sink_expected) = (Some("x\n".into()), Some("x\n".into())), Pass, ""),
         (|it| (it.sink, it.sink_expected) = (Some(String::new()), Some(String::new())), Inconclusive, "in the sink"),
-        (|it| it.scenario.file.expect.median_processing_pause = "19ms".parse().ok(), Fail, "median processing pause took 20 ms"),
+        (
+            |it| it.scenario.file.expect.median_processing_pause = "19ms".parse().ok(),
+            Fail,
+            "median processing pause took 20 ms",
+        ),
         (|it| add(it, 1050, view("jm-3", 2, "jm-3")), Fail, "reports jm-3 as the leader in Raft term 2"),
         (|it| add(it, 400, request(390, Answer::Read(Life::Unknown))), Fail, "does not know the job"),
         (|it| add(it, 400, request(390, Answer::Read(Life::Cancelled))), Fail, "never requested"),

@@ -126,7 +126,8 @@ impl Play<'_> {
         fs::write(&path, format!("{file:#}")).context("cannot write the job file")?;
         let printed = self.run(self.perennial().args(["deploy", "-o", "json"]).args(change.map(|_| "-d")).arg(path))?;
         let printed = printed.map_err(|error| Stop::Failed(format!("`perennial deploy` failed: {error:#}")))?;
-        Ok(json_in(&printed).with_context(|| format!("the output of `perennial deploy` is not valid JSON: {printed}"))?)
+        Ok(json_in(&printed)
+            .with_context(|| format!("the output of `perennial deploy` is not valid JSON: {printed}"))?)
     }
 
     /// Waits for the outcome of the last change. It must be exactly one revision, which is rolled back if it is broken.
@@ -137,7 +138,11 @@ impl Play<'_> {
             let fresh = now.deployment_status.as_ref().filter(|(asked, _)| *asked > play.changed);
             let (_, status) = fresh.context("no leading JobManager responds")?;
             let last = status.history.last().context("the deployment has no revision")?;
-            ensure!(last.outcome != RevisionOutcome::InProgress, "its rollout is still in progress{}", status.phase.map(|phase| format!(" (in the rollout step `{phase:?}`)")).unwrap_or_default());
+            ensure!(
+                last.outcome != RevisionOutcome::InProgress,
+                "its rollout is still in progress{}",
+                status.phase.map(|phase| format!(" (in the rollout step `{phase:?}`)")).unwrap_or_default()
+            );
             Ok(last.clone())
         })?;
         if last.outcome == RevisionOutcome::Deployed {

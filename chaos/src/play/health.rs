@@ -45,7 +45,8 @@ impl Play<'_> {
         let cause = reasons.iter().find(|reason| stops_job(reason, now.job, self.turns_slow()));
         cause.map(describe).with_context(|| {
             format!(
-                "the health check reports no problem that would stop the job; it reports [{}]", Vec::from_iter(reasons.iter().map(describe)).join("; ")
+                "the health check reports no problem that would stop the job; it reports [{}]",
+                Vec::from_iter(reasons.iter().map(describe)).join("; ")
             )
         })
     }

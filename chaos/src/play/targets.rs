@@ -61,9 +61,9 @@ impl Play<'_> {
                     ],
                 )
             }
-            Target::Variable(name) => {
-                self.variables.get(name).cloned().with_context(|| format!("the scenario uses the variable `${name}`, but no `let {name} = …` step has run yet"))?
-            }
+            Target::Variable(name) => self.variables.get(name).cloned().with_context(|| {
+                format!("the scenario uses the variable `${name}`, but no `let {name} = …` step has run yet")
+            })?,
             Target::Several(targets) => {
                 targets.iter().map(|target| self.resolve(target)).collect::<Result<Vec<_>, _>>()?.concat()
             }

@@ -21,7 +21,8 @@ const OUTPUT_MAX: usize = 2000;
 pub(super) fn run(script: &str, directory: &Path, reference: &Path, records: u64) -> Result<What, Stop> {
     let results = directory.join(RESULTS);
     let evidence = Evidence::read(directory)?;
-    fs::write(&results, results_of(&evidence, &Timeline::of(&evidence))).context("cannot write the results file for the --check script")?;
+    fs::write(&results, results_of(&evidence, &Timeline::of(&evidence)))
+        .context("cannot write the results file for the --check script")?;
     let rejection = check(script, &results, reference, records)?;
     // Only now: without the script's answer, the results would be compared with this file.
     fs::rename(reference, directory.join(EXPECTED)).context("cannot rename the file with the expected results")?;

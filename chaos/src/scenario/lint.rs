@@ -62,8 +62,12 @@ impl Scenario {
             Step::Fault(Fault::Crash, _) if !self.all_steps().iter().any(|step| matches!(step, Step::Arm(..))) => {
                 "`crash` needs an `arm` step, which sets the crash point".to_owned()
             }
-            Step::Wipe(who) if who.may_be_taskmanager(&BTreeSet::new()) => "the step `wipe` needs a JobManager as its target".to_owned(),
-            Step::Fault(Fault::PowerOff(_), _) if !cluster.disks => "the step `power-off` needs `cluster.disks` set to true".to_owned(),
+            Step::Wipe(who) if who.may_be_taskmanager(&BTreeSet::new()) => {
+                "the step `wipe` needs a JobManager as its target".to_owned()
+            }
+            Step::Fault(Fault::PowerOff(_), _) if !cluster.disks => {
+                "the step `power-off` needs `cluster.disks` set to true".to_owned()
+            }
             Step::Fault(Fault::Disk(_, DiskFault::Full), _) if !cluster.disks => {
                 "the step `fill-disk` needs `cluster.disks` set to true".to_owned()
             }

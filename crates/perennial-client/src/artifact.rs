@@ -247,7 +247,8 @@ fn examine(path: &Path, metadata: &Metadata) -> io::Result<Result<(), ArtifactFi
     let machine = u16::from_le_bytes([low, high]);
     let name = MACHINES.iter().find(|(number, _)| *number == machine).map(|(_, name)| *name);
     if name != Some(std::env::consts::ARCH) {
-        let machine = name.map_or_else(|| format!("an unknown CPU architecture (ELF machine {machine})"), str::to_owned);
+        let machine =
+            name.map_or_else(|| format!("an unknown CPU architecture (ELF machine {machine})"), str::to_owned);
         return Ok(Err(ArtifactFileError::WrongMachine { path, machine }));
     }
     file.rewind()?;

@@ -521,7 +521,8 @@ impl Cluster {
         for endpoint in self.started() {
             match endpoint.answer("GET", path, REST_LIMIT) {
                 Ok((200, _, body)) => {
-                    return serde_json::from_str(&body).with_context(|| format!("the response from {path} is not JSON: {body}"));
+                    return serde_json::from_str(&body)
+                        .with_context(|| format!("the response from {path} is not JSON: {body}"));
                 }
                 Ok((status, _, body)) => last = anyhow::anyhow!("{path} answers {status}: {body}"),
                 Err(error) => last = error,

@@ -131,7 +131,11 @@ fn run(tool: &str, args: &[&str], paths: &[&Path]) -> Result<String> {
     if !output.status.success() {
         let paths: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
         let said = String::from_utf8_lossy(&output.stderr);
-        bail!("`{tool}` failed with the arguments `{}`: {}", [args.join(" "), paths.join(" ")].join(" ").trim(), said.trim());
+        bail!(
+            "`{tool}` failed with the arguments `{}`: {}",
+            [args.join(" "), paths.join(" ")].join(" ").trim(),
+            said.trim()
+        );
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -22,8 +22,10 @@ pub struct MemberView {
 impl MemberView {
     /// What the answer to `/v1/cluster/members` says.
     pub fn read(answer: &Value) -> Result<Self> {
-        let epoch =
-            answer.get("epoch").and_then(Value::as_u64).with_context(|| format!("the response has no leader epoch: {answer}"))?;
+        let epoch = answer
+            .get("epoch")
+            .and_then(Value::as_u64)
+            .with_context(|| format!("the response has no leader epoch: {answer}"))?;
         // Members are numbered from 1 in the order of their names.
         let leader = answer.get("leader").and_then(Value::as_u64);
         Ok(Self { epoch, leader: leader.and_then(|id| usize::try_from(id).ok()?.checked_sub(1)) })
@@ -138,8 +140,12 @@ pub fn placed_in(job: &Value) -> Result<Vec<Placed>> {
     for vertex in list(job, "vertices") {
         let name = vertex.get("name").and_then(Value::as_str).context("a vertex in the response has no name")?;
         for subtask in list(&vertex, "subtasks") {
-            let number =
-                |field: &str| subtask.get(field).and_then(Value::as_i64).with_context(|| format!("the response has no field `{field}`"));
+            let number = |field: &str| {
+                subtask
+                    .get(field)
+                    .and_then(Value::as_i64)
+                    .with_context(|| format!("the response has no field `{field}`"))
+            };
             all.push(Placed {
                 vertex: name.to_owned(),
                 subtask: number("subtask")?.unsigned_abs(),

@@ -53,7 +53,9 @@ impl Cluster {
         line.extend(args);
         let output = self.run_cli(&line)?;
         let job = output.split_once("JobID ").and_then(|(_, rest)| rest.split_whitespace().next());
-        Ok(Submission { job: job.with_context(|| format!("the output of the job submission has no JobID: {output}"))?.to_owned() })
+        Ok(Submission {
+            job: job.with_context(|| format!("the output of the job submission has no JobID: {output}"))?.to_owned(),
+        })
     }
 
     /// One job with its subtasks, up to date: Flink's JSON with our fields.

@@ -249,15 +249,20 @@ impl From<PrepareError> for Failure {
             }
             PrepareError::Role(RoleError::TimedOut { .. }) => {
                 "the job's main function should only build the job graph; if that needs more time, pass -D \
-                 jobmanager.plan-timeout=30s".to_owned()
+                 jobmanager.plan-timeout=30s"
+                    .to_owned()
             }
             PrepareError::Role(_) => {
                 "check the job's arguments (after the executable's path); for more details, run the executable \
-                 directly".to_owned()
+                 directly"
+                    .to_owned()
             }
             PrepareError::Protocol { .. } => {
-                format!("rebuild the artifact with version {} of the Rust library \
-                    `perennial`", env!("CARGO_PKG_VERSION"))
+                format!(
+                    "rebuild the artifact with version {} of the Rust library \
+                    `perennial`",
+                    env!("CARGO_PKG_VERSION")
+                )
             }
             PrepareError::UnknownJob { path, .. } | PrepareError::AmbiguousJob { path, .. } => {
                 format!("perennial info {path} shows its jobs; choose one with --job-classname NAME")
@@ -291,10 +296,9 @@ impl From<SubmitError> for Failure {
                 "nothing was changed; perennial savepoint inspect PATH shows the savepoint's contents, and perennial \
                  savepoint check PATH ARTIFACT shows whether the job can restore it",
             ),
-            SubmitError::Submit(SubmitJobError::CannotCheckpoint { .. }) => (
-                Exit::Refused,
-                "nothing was changed; correct the job's checkpoint storage options and submit it again",
-            ),
+            SubmitError::Submit(SubmitJobError::CannotCheckpoint { .. }) => {
+                (Exit::Refused, "nothing was changed; correct the job's checkpoint storage options and submit it again")
+            }
             SubmitError::Submit(_) => (Exit::Refused, "run the command again"),
         };
         Self::new(exit, error).hint(hint)

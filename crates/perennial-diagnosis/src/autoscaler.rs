@@ -149,7 +149,10 @@ impl Autoscaler {
         let (due, delay) = self.delay_scale_downs(observation, age_ms, plan.down);
         let changes: Vec<Change> = plan.up.into_iter().chain(due).collect();
         let Some(record) = changes.first().map(|change| change.record) else {
-            let balanced = format!("No rescale is planned: the busiest vertex is busy {:.0} % of the time.", plan.utilization * 100.0);
+            let balanced = format!(
+                "No rescale is planned: the busiest vertex is busy {:.0} % of the time.",
+                plan.utilization * 100.0
+            );
             return Err(plan.blocked.or(delay).unwrap_or_else(|| Hold::new("balanced", balanced)));
         };
         let reason = record.decision(graph).reason;

@@ -97,7 +97,10 @@ pub fn with_provisioning(health: ClusterHealth, failure: Option<&str>) -> Cluste
     let ClusterHealth { leader, epoch, members, mut reasons, .. } = health;
     let without_taskmanager = reasons.extract_if(.., |reason| reason.kind == ReasonKind::NoTaskmanager).next();
     if let Some(failure) = failure {
-        reasons.extend(without_taskmanager.map(|reason| reason.next_step("Fix the error that prevents the provisioning of TaskManagers.")));
+        reasons.extend(
+            without_taskmanager
+                .map(|reason| reason.next_step("Fix the error that prevents the provisioning of TaskManagers.")),
+        );
         let reason = Reason::new(ReasonKind::Provisioning, "", "provisioning of TaskManagers fails").detail(failure);
         reasons.push(reason.next_step(
             "Fix the cause. The leading JobManager retries provisioning every few \

@@ -424,13 +424,19 @@ impl ResourceManager {
             self.offers.get(&job).inspect(|offers| offers.send_modify(|offer| offer.reclaims = true));
         }
         let unfit = self.known.iter().filter_map(|(id, known)| Some((id, known.session.unfit.as_ref()?)));
-        let unfit: String = unfit.map(|(id, problem)| format!("; {id} offers no slots, because it cannot start executors (job processes): {problem}")).collect();
+        let unfit: String = unfit
+            .map(|(id, problem)| {
+                format!("; {id} offers no slots, because it cannot start executors (job processes): {problem}")
+            })
+            .collect();
         let over_limit = self.provisioner.as_ref().map(|provisioner| provisioner.over_limit(&self.ledger));
         let provider = self.provider_status.as_ref().map(|status| format!("; {}", status.text())).unwrap_or_default();
         for (job, shortage) in self.ledger.waiting() {
             if let Some(offers) = self.offers.get(&job) {
                 let provisioning = match &over_limit {
-                    Some(jobs) if jobs.contains(&job) => "; the total number of slots needed exceeds slotmanager.number-of-slots.max",
+                    Some(jobs) if jobs.contains(&job) => {
+                        "; the total number of slots needed exceeds slotmanager.number-of-slots.max"
+                    }
                     _ => &provider,
                 };
                 let missing = Some(format!("{shortage}{provisioning}{unfit}"));

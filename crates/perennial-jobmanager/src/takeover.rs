@@ -40,7 +40,10 @@ impl Takeover {
     pub(crate) fn new(state: StateReader, is_drill: bool) -> Result<Self, ReadError> {
         let phase = match state.pending_predecessors()?.first() {
             _ if is_drill => Phase::Drill(BTreeMap::new()),
-            Some(first) => Phase::Pending(format!("a check whether cluster {}, which the backup is from, is still running", first.cluster)),
+            Some(first) => Phase::Pending(format!(
+                "a check whether cluster {}, which the backup is from, is still running",
+                first.cluster
+            )),
             None => Phase::Done,
         };
         Ok(Self { state, phase: watch::Sender::new(phase) })

@@ -42,8 +42,11 @@ impl MetaStore {
                 Err(error) => Err(error.to_string()),
             };
             if let Err(error) = elected {
-                tracing::warn!(error, "this JobManager has an outdated data directory, and cannot start the leader election that it \
-                     needs to catch up");
+                tracing::warn!(
+                    error,
+                    "this JobManager has an outdated data directory, and cannot start the leader election that it \
+                     needs to catch up"
+                );
             }
         })
     }

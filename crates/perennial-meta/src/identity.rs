@@ -171,7 +171,10 @@ impl Identity {
         if self.is_for_predecessor(from) {
             self.check_removed(from.from)?;
             // A refusal would end the caller, whose membership is merely outdated.
-            return Err(RaftRpcError::NotReady(format!("{} has replaced the JobManager that the request was meant for (Raft member number {})", self.name, from.to.0)));
+            return Err(RaftRpcError::NotReady(format!(
+                "{} has replaced the JobManager that the request was meant for (Raft member number {})",
+                self.name, from.to.0
+            )));
         }
         let checked = self.mismatch(from).map_or(Ok(()), |reason| Err(RaftRpcError::Refused(reason)));
         let checked = checked.and_then(|()| self.check_removed(from.from));

@@ -102,8 +102,9 @@ pub(crate) trait Kind {
     /// Reads a stored value.
     fn decode(bytes: &[u8]) -> Result<Self::Value, StateError> {
         match bytes {
-            [version, body @ ..] if *version == Self::VERSION => postcard::from_bytes(body)
-                .map_err(|error| StateError(format!("a record of type `{}` in the metadata store is not readable: {error}", Self::NAME))),
+            [version, body @ ..] if *version == Self::VERSION => postcard::from_bytes(body).map_err(|error| {
+                StateError(format!("a record of type `{}` in the metadata store is not readable: {error}", Self::NAME))
+            }),
             [version, ..] => Err(StateError(format!(
                 "a record of type `{}` in the metadata store has format version {version}, but this Perennial \
                  version reads only version {}",

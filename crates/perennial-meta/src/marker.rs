@@ -130,11 +130,15 @@ impl Marker {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let (body, checksum) = bytes.split_last_chunk::<4>().ok_or("the marker file, which identifies the data directory, is too short")?;
+        let (body, checksum) = bytes
+            .split_last_chunk::<4>()
+            .ok_or("the marker file, which identifies the data directory, is too short")?;
         if crc32fast::hash(body) != u32::from_be_bytes(*checksum) {
             return Err("its checksum is wrong".to_owned());
         }
-        let body = body.strip_prefix(MAGIC).ok_or("the file is not the marker file that identifies a JobManager's data directory")?;
+        let body = body
+            .strip_prefix(MAGIC)
+            .ok_or("the file is not the marker file that identifies a JobManager's data directory")?;
         match body {
             [VERSION, body @ ..] => postcard::from_bytes(body).map_err(|error| error.to_string()),
             [2, body @ ..] => postcard::from_bytes::<MarkerV2>(body).map(Self::from).map_err(|error| error.to_string()),

@@ -206,7 +206,9 @@ impl Service {
             })
         });
         let io = |error: &dyn std::fmt::Display| {
-            RaftRpcError::NotReady(format!("could not record which data directory the calling JobManager uses: {error}"))
+            RaftRpcError::NotReady(format!(
+                "could not record which data directory the calling JobManager uses: {error}"
+            ))
         };
         remembered.await.map_err(|error| io(&error))?.map_err(|error| io(&error))?;
         let members = {

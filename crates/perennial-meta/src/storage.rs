@@ -198,7 +198,10 @@ fn open_marker(dir: &Path, config: &MetaConfig, place: Option<&Place>) -> Result
     if unnamed {
         let this = config.founder().map(|founder| founder.id);
         if this.is_none_or(|id| id.0 != marker.member) {
-            return Err(foreign(format!("the JobManager with the Raft member number {}", marker.member), config.name.clone()));
+            return Err(foreign(
+                format!("the JobManager with the Raft member number {}", marker.member),
+                config.name.clone(),
+            ));
         }
         let named = file.update(|marker| marker.name.clone_from(&config.name));
         named.map_err(|source| OpenError::io("write", &path, source))?;

@@ -159,7 +159,8 @@ impl TaskBuilder {
             Some(at) => Ok(self.edges.swap_remove(at)),
             None => {
                 let name = &self.context.vertex_name;
-                let reason = format!("`{name}` writes to edge {edge} of the job graph, which is not one of its outputs");
+                let reason =
+                    format!("`{name}` writes to edge {edge} of the job graph, which is not one of its outputs");
                 Err(TaskError::WrongJob { reason })
             }
         }

@@ -80,8 +80,10 @@ impl StateMemory {
         let short =
             format!("the job uses {} of memory, and the limit for its slots is {}", size(resident), size(limit));
         if state < resident / BLAMED_PART {
-            let warning =
-                format!("{short}; only {} of the used memory is keyed state, so spilling to disk cannot help", size(state));
+            let warning = format!(
+                "{short}; only {} of the used memory is keyed state, so spilling to disk cannot help",
+                size(state)
+            );
             return (!std::mem::replace(&mut self.has_warned, true)).then_some(warning);
         }
         self.lowered = Some(now);

@@ -154,7 +154,9 @@ pub enum StateFileError {
     #[error(transparent)]
     Write(io::Error),
     /// Written by a newer build.
-    #[error("{path} is a state file of version {version}; this release of Perennial reads version {STATE_FILE_VERSION}")]
+    #[error(
+        "{path} is a state file of version {version}; this release of Perennial reads version {STATE_FILE_VERSION}"
+    )]
     Version {
         /// The file.
         path: String,

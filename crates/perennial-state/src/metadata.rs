@@ -173,7 +173,9 @@ pub fn check_files(
         }
         let mut states = Vec::new();
         for reader in readers {
-            states.extend(reader.join().map_err(|_| read(io::Error::other("internal error: a thread that checked the checkpoint's files has panicked")))??);
+            states.extend(reader.join().map_err(|_| {
+                read(io::Error::other("internal error: a thread that checked the checkpoint's files has panicked"))
+            })??);
         }
         Ok(states)
     })

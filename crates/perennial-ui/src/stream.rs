@@ -94,7 +94,8 @@ pub(crate) async fn serve(
     let frame = follow(&ui, (language, None));
     let page = follow(&ui, (language, Some(View::new(&view))));
     let (Some(room), Some(frame), Some(page)) = (room, frame, page) else {
-        return (StatusCode::SERVICE_UNAVAILABLE, "too many web UI pages are open for live updates; close some").into_response();
+        return (StatusCode::SERVICE_UNAVAILABLE, "too many web UI pages are open for live updates; close some")
+            .into_response();
     };
     let events = changes(frame).merge(changes(page)).map(move |event| {
         let _held = &room;

@@ -80,7 +80,10 @@ async fn ask(web: &Web, whom: Whom, inquiry: Inquiry) -> Result<Finding, Refusal
 }
 
 fn failed(what: &str) -> Refusal {
-    Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("internal error: the response of the process contains {what}"))
+    Refusal::new(
+        StatusCode::SERVICE_UNAVAILABLE,
+        format!("internal error: the response of the process contains {what}"),
+    )
 }
 
 /// Flink's `LogListInfo`.

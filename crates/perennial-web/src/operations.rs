@@ -254,10 +254,12 @@ pub static OPERATIONS: &[Operation] = &[
     )),
     read("/cluster/leaderships", || get(cluster::leaderships))
         .of(Of::Ours("recent leader elections and the duration of each failover phase")),
-    read("/cluster/deployments", || get(deployments::list))
-        .of(Of::Ours("the deployments (named jobs managed by `perennial deploy`), each with its current job and \
-        revision history")),
-    read("/cluster/deployments/{name}", || get(deployments::one)).of(Of::Ours("one deployment (a named job managed by `perennial deploy`)")),
+    read("/cluster/deployments", || get(deployments::list)).of(Of::Ours(
+        "the deployments (named jobs managed by `perennial deploy`), each with its current job and \
+        revision history",
+    )),
+    read("/cluster/deployments/{name}", || get(deployments::one))
+        .of(Of::Ours("one deployment (a named job managed by `perennial deploy`)")),
     of_jobs("/cluster/jobs", || get(ours::jobs)).of(Of::Ours(
         "like `/jobs/overview`, but also shows each job's slots, restarts, failure and reason for waiting",
     )),
@@ -374,8 +376,16 @@ pub const UNLIKE_THE_DOCUMENT: &[(&str, &[&str], &str)] = &[
          an object",
     ),
     ("ProcessingMode", &[], "Flink's `CheckpointConfigInfo.ProcessingModeSerializer` writes this value in lower case"),
-    ("MetricCollectionResponseBody", &[], "Flink's `MetricCollectionResponseBody.Serializer` writes this response as a list"),
-    ("AggregatedMetricsResponseBody", &[], "Flink's `AggregatedMetricsResponseBody.Serializer` writes this response as a list"),
+    (
+        "MetricCollectionResponseBody",
+        &[],
+        "Flink's `MetricCollectionResponseBody.Serializer` writes this response as a list",
+    ),
+    (
+        "AggregatedMetricsResponseBody",
+        &[],
+        "Flink's `AggregatedMetricsResponseBody.Serializer` writes this response as a list",
+    ),
     (
         "ResourceID",
         &[],

@@ -125,7 +125,9 @@ impl Disposals {
 
 pub(crate) async fn dispose(State(web): Shared, body: Bytes) -> Result<Json<Triggered>, Refusal> {
     let body = Fields::read(&body, &["savepoint-path"])?;
-    let path = body.text("savepoint-path")?.ok_or_else(|| Refusal::bad_request("savepoint-path is missing from the request body"))?;
+    let path = body
+        .text("savepoint-path")?
+        .ok_or_else(|| Refusal::bad_request("savepoint-path is missing from the request body"))?;
     let failure = match web.gateway.dispose_savepoint(path.to_owned()).await {
         Ok(()) => None,
         Err(DisposeSavepointError::Unavailable(error)) => return Err(error.into()),

@@ -61,7 +61,8 @@ fn list(options: &[&str]) -> Result<Vec<Container>> {
 
 fn inspect(ids: &str) -> Result<Vec<Container>> {
     let json = docker(["container", "inspect"].into_iter().chain(ids.lines()))?;
-    let mut containers: Vec<Container> = serde_json::from_str(&json).context("cannot parse the output of `docker inspect`")?;
+    let mut containers: Vec<Container> =
+        serde_json::from_str(&json).context("cannot parse the output of `docker inspect`")?;
     containers.sort_by(|one, other| one.text("/Name").cmp(other.text("/Name")));
     Ok(containers)
 }
@@ -177,7 +178,12 @@ impl Container {
             _ => return Ok(Some(vec![word(act), self.id.clone()])),
         };
         let pids = self.pids(kind)?;
-        ensure!(!pids.is_empty() || act == Act::Resume, "no {} process runs in the container {}", word(kind), self.label("service"));
+        ensure!(
+            !pids.is_empty() || act == Act::Resume,
+            "no {} process runs in the container {}",
+            word(kind),
+            self.label("service")
+        );
         // An executor may have exited since it was listed.
         let script =
             format!("for pid in {}; do kill {signal} $pid || [ ! -e /proc/$pid ] || exit; done", pids.join(" "));

@@ -123,7 +123,11 @@ async fn restore(location: &str, on_damage: OnDamage, config: &Configuration) ->
         with_progress("restoring", |transfer| backup::restore(repository, manifest, target, on_damage, transfer))
             .await?;
     let members: Vec<String> = restored.members.iter().map(member).collect();
-    output::line(format_args!("restored {what}\nthe new cluster has the id {} and the JobManagers {}", restored.cluster, members.join(", ")))
+    output::line(format_args!(
+        "restored {what}\nthe new cluster has the id {} and the JobManagers {}",
+        restored.cluster,
+        members.join(", ")
+    ))
 }
 
 /// Shows a progress bar on a terminal. A signal cancels the work, which then releases its lock and lease.
@@ -156,7 +160,9 @@ fn bar(verb: &str, (done, total): (u64, u64)) -> String {
 
 fn describe(manifest: &Manifest) -> String {
     let job = |JobSummary { id, name, checkpoint, .. }: &JobSummary| match checkpoint {
-        Some(location) if Home::of(location) == Home::Cluster => format!("\njob {id} ({name}): the backup includes {location}"),
+        Some(location) if Home::of(location) == Home::Cluster => {
+            format!("\njob {id} ({name}): the backup includes {location}")
+        }
         Some(location) => format!("\njob {id} ({name}): its checkpoints are external and not included: {location}"),
         None => format!("\njob {id} ({name}) has no checkpoint"),
     };

@@ -57,9 +57,10 @@ pub(super) async fn report(
         (RevisionOutcome::Deployed, _) => "deployed",
         (RevisionOutcome::RolledBack, _) => return Err(refused(format!("{subject} was rolled back: {reason}"))),
         _ if is_first => {
-            let hint =
-                format!("no table was created; correct the statement, or remove the failed attempt with `perennial \
-                 deployment delete {name}`");
+            let hint = format!(
+                "no table was created; correct the statement, or remove the failed attempt with `perennial \
+                 deployment delete {name}`"
+            );
             return Err(refused(format!("{subject} failed: {reason}\nhint: {hint}")));
         }
         _ => return Err(refused(format!("{subject} failed: {reason}"))),

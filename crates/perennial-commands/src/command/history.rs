@@ -23,7 +23,16 @@ fn table(leaderships: &[LeadershipSummary], name_of: impl Fn(JobManagerId) -> St
     let width = leaderships.iter().map(|one| name_of(one.leader).len()).fold("LEADER".len(), usize::max);
     let mut lines = vec![format!(
         "{:>12} {:<width$} {:<19} {:<12} {:>13} {:>12} {:>14} {:>16} {:>17}  {}",
-        "LEADER EPOCH", "LEADER", "SINCE", "CAUSE", "ELECTED AFTER", "FIRST WRITE", "TMS CONNECTED", "JOBS TAKEN OVER", "FIRST CHECKPOINT", "JOBS"
+        "LEADER EPOCH",
+        "LEADER",
+        "SINCE",
+        "CAUSE",
+        "ELECTED AFTER",
+        "FIRST WRITE",
+        "TMS CONNECTED",
+        "JOBS TAKEN OVER",
+        "FIRST CHECKPOINT",
+        "JOBS"
     )];
     for LeadershipSummary { epoch, leader, at_ms, take_over } in leaderships {
         let phases = match take_over {

@@ -63,7 +63,10 @@ pub(crate) async fn run(options: Rescale, global: &Global, config: &Configuratio
     let answer = Answer { job, vertices, took_ms };
     output::show(output.format, [job], &answer, || {
         let rows = answer.vertices.iter().map(|at| [at.name.clone(), at.before.to_string(), at.now.to_string()]);
-        let table = output::table(["VERTEX", "OLD PARALLELISM", if detached { "REQUESTED PARALLELISM" } else { "NEW PARALLELISM" }], rows);
+        let table = output::table(
+            ["VERTEX", "OLD PARALLELISM", if detached { "REQUESTED PARALLELISM" } else { "NEW PARALLELISM" }],
+            rows,
+        );
         match took_ms {
             Some(took_ms) => format!("{table}\nRescaled job {job} in {took_ms} ms."),
             None => format!("{table}\nRescaling job {job}."),

@@ -135,7 +135,11 @@ impl Seen {
     /// The first line. An endpoint that only this client cannot reach does not change the verdict.
     fn summary(&self) -> String {
         let summary = verdict::summary(&self.health);
-        if self.missing.is_empty() { summary } else { format!("{summary}; endpoints not reached: {}", self.missing.join(", ")) }
+        if self.missing.is_empty() {
+            summary
+        } else {
+            format!("{summary}; endpoints not reached: {}", self.missing.join(", "))
+        }
     }
 
     fn render(&self, format: Format) -> Result<String, Failure> {

@@ -158,7 +158,12 @@ async fn read_with_retries<R: Reader>(reader: &R, feed: &mut Feed<R::State>) -> 
             pauses = PAUSES.iter();
         }
         let Some(pause) = pauses.next() else { return Err(failure(reader, error)) };
-        tracing::warn!("cannot capture {}, retrying in {} ms: {}", reader.describe(), pause.as_millis(), error_chain(&*error));
+        tracing::warn!(
+            "cannot capture {}, retrying in {} ms: {}",
+            reader.describe(),
+            pause.as_millis(),
+            error_chain(&*error)
+        );
         retries.inc();
         sleep(*pause).await;
     }

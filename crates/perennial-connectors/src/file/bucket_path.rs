@@ -45,7 +45,9 @@ pub(super) fn sanitize(bucket: String, parts: &PartNames) -> String {
     }
     path += &escape(rest, parts);
     WARNING.call_once(|| {
-        tracing::warn!("the file sink renames buckets whose path would be invalid or hidden; the first one is written to {path}")
+        tracing::warn!(
+            "the file sink renames buckets whose path would be invalid or hidden; the first one is written to {path}"
+        )
     });
     path
 }

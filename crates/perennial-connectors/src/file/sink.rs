@@ -208,7 +208,10 @@ impl Place {
     fn check(&self) -> Result<(), String> {
         let Self { directory, names, .. } = self;
         if names.prefix.is_empty() || names.prefix.starts_with(['.', '_']) {
-            return Err(format!("part files that begin with `{}` would be hidden from readers; choose another part file prefix", names.prefix));
+            return Err(format!(
+                "part files that begin with `{}` would be hidden from readers; choose another part file prefix",
+                names.prefix
+            ));
         }
         if names.prefix.contains(['/', '\0']) || names.suffix.contains(['/', '\0']) {
             return Err(format!(

@@ -276,7 +276,9 @@ impl<S> ExactlyOnceSink<S> {
             return self.refuse_doubled(records.unwrap_or_default().max(least), since.turn.job());
         }
         if is_start && records.is_none() {
-            let why = unread.as_deref().unwrap_or("Kafka no longer has the commit history of the job that took the checkpoint");
+            let why = unread
+                .as_deref()
+                .unwrap_or("Kafka no longer has the commit history of the job that took the checkpoint");
             tracing::warn!("{}", self.output().maybe_doubled(why));
         }
         Ok(())

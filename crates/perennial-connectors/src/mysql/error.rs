@@ -21,8 +21,10 @@ pub(super) enum Failure {
     Unavailable(String),
     #[error("{message} (error {code})")]
     Refused { code: u16, state: String, message: String },
-    #[error("TLS failed: {0}; add the server's CA certificate to the system's trust store, name its file in \
-        SSL_CERT_FILE, or change `sslMode`")]
+    #[error(
+        "TLS failed: {0}; add the server's CA certificate to the system's trust store, name its file in \
+        SSL_CERT_FILE, or change `sslMode`"
+    )]
     Tls(String),
     #[error("{0}")]
     Client(String),

@@ -264,7 +264,9 @@ impl Decision<'_> {
             RequestState::Absent => return Step::Snapshot(job.id, self.rollout.request, SnapshotKind::Savepoint),
             _ => return Step::Wait,
         };
-        store(self.failed(&format!("{problem}; to continue from the latest checkpoint instead, use the upgrade mode last-state")))
+        store(self.failed(&format!(
+            "{problem}; to continue from the latest checkpoint instead, use the upgrade mode last-state"
+        )))
     }
 
     /// Before an upgrade, the fresh checkpoint only shortens the replay, so a job that cannot take one is replaced without it. After
@@ -320,7 +322,11 @@ impl Decision<'_> {
         } else if interval.is_none() && running_for >= Some(PROBATION) {
             return store(self.verified());
         } else if self.elapsed() >= timeout {
-            format!("the job completed no checkpoint within {}; its status was {}", format_duration(timeout), job.status)
+            format!(
+                "the job completed no checkpoint within {}; its status was {}",
+                format_duration(timeout),
+                job.status
+            )
         } else {
             return Step::Wait;
         };

@@ -90,8 +90,9 @@ fn fault(member: &MemberSummary, facts: &Facts<'_>) -> Option<Reason> {
     let name = &member.name;
     Some(match status(member, facts) {
         Err(error) => {
-            let next =
-                format!("Start {name}, or check its network. If its disk is lost, run `perennial member replace {name}`.");
+            let next = format!(
+                "Start {name}, or check its network. If its disk is lost, run `perennial member replace {name}`."
+            );
             Reason::new(ReasonKind::MemberUnreachable, name, "is unreachable").detail(error).next_step(next)
         }
         Ok(own) => {
@@ -129,16 +130,23 @@ fn behind(member: &MemberSummary, own: Option<&ClusterStatus>, view: &ClusterSta
 
 fn stalled(member: &MemberSummary, facts: &Facts<'_>) -> Option<String> {
     let stall = facts.leader?.stalls.get(&member.id)?;
-    (*stall >= STALL_MAX && member.lag > Some(0))
-        .then(|| format!("the JobManager has stored no Raft log entry for {} s; its disk may be unresponsive", stall.as_secs()))
+    (*stall >= STALL_MAX && member.lag > Some(0)).then(|| {
+        format!("the JobManager has stored no Raft log entry for {} s; its disk may be unresponsive", stall.as_secs())
+    })
 }
 
 fn long_round_trip(name: &str, round_trip: Duration, limit: Duration) -> Option<Reason> {
     (round_trip >= limit).then(|| {
         Reason::new(ReasonKind::LongRoundTrip, name, "has high latency to the leader")
-            .detail(format!("a round trip takes {} ms, but should take less than {} ms", round_trip.as_millis(), limit.as_millis()))
-            .next_step("Check the network, or raise the `jobmanager.raft.election-timeout` options. High latency can \
-            cause needless leader elections; `perennial raft history` lists recent ones.")
+            .detail(format!(
+                "a round trip takes {} ms, but should take less than {} ms",
+                round_trip.as_millis(),
+                limit.as_millis()
+            ))
+            .next_step(
+                "Check the network, or raise the `jobmanager.raft.election-timeout` options. High latency can \
+            cause needless leader elections; `perennial raft history` lists recent ones.",
+            )
     })
 }
 

@@ -37,7 +37,11 @@ impl Leases {
             LeaseStep::Acquire => self.extend(id, None, Instant::now()),
             LeaseStep::Renew => self.extend(id, Some(store.list().await?), Instant::now()),
             LeaseStep::Release => _ = self.live(Instant::now()).remove(&id),
-            _ => return Err(GroupError::Refused(format!("internal error: this JobManager does not support the backup step {step:?}"))),
+            _ => {
+                return Err(GroupError::Refused(format!(
+                    "internal error: this JobManager does not support the backup step {step:?}"
+                )));
+            }
         }
         Ok(())
     }

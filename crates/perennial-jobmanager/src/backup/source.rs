@@ -94,9 +94,9 @@ impl<'a> Source<'a> {
         let created_ms = unix_ms();
         let inventory =
             Inventory::read(&mut self.snapshot.as_slice()).map_err(|error| download_failed(METADATA, error))?;
-        let cluster = inventory
-            .cluster
-            .ok_or_else(|| download_failed(METADATA, io::Error::other("the cluster is still starting and has no cluster id yet")))?;
+        let cluster = inventory.cluster.ok_or_else(|| {
+            download_failed(METADATA, io::Error::other("the cluster is still starting and has no cluster id yet"))
+        })?;
         let mut state = BTreeMap::new();
         let mut missing = BTreeSet::new();
         for checkpoint in inventory.jobs.iter().flat_map(stored_checkpoints) {

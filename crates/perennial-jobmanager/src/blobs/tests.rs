@@ -203,7 +203,10 @@ async fn members_without_room_are_passed_over_and_named_when_too_few_are_left() 
     assert_eq!(group.holders(file), [1, 3]);
     let group = Group::start(3, &[2, 3]).await;
     let refused = group.put(2, CONTENT).await.unwrap_err().to_string();
-    assert!(refused.starts_with("only 1 of 2 required copies: jm-") && refused.contains("free on its disk and must keep"), "{refused}");
+    assert!(
+        refused.starts_with("only 1 of 2 required copies: jm-") && refused.contains("free on its disk and must keep"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]

@@ -291,7 +291,8 @@ impl Leader {
                 Event::ExecutorReady { taskmanager, data_address }
             }
             (Some(command @ CommandKind::StartExecutor), Ok(CommandDone::Done)) => {
-                let reason = "internal error: the TaskManager did not report the data port of the job's process".to_owned();
+                let reason =
+                    "internal error: the TaskManager did not report the data port of the job's process".to_owned();
                 Event::CommandFailed { taskmanager, command, reason }
             }
             (Some(command), Ok(_)) => Event::CommandDone { taskmanager, command },

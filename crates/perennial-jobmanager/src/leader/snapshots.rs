@@ -168,7 +168,9 @@ impl Leader {
             true => Some("a cluster that runs a test restore (jobmanager.backup.drill) deletes nothing".to_owned()),
             false => self.deployment_need(location).await?,
         };
-        Ok(reason.map(|reason| format!("{reason}; a job that claims a snapshot deletes it later, so use the claim mode NO_CLAIM")))
+        Ok(reason.map(|reason| {
+            format!("{reason}; a job that claims a snapshot deletes it later, so use the claim mode NO_CLAIM")
+        }))
     }
 
     /// Deletes a savepoint in external storage, or a checkpoint that a job of this cluster has retained there. Blocks.

@@ -290,7 +290,12 @@ impl Leader {
 
 /// The error's own text may quote a statement, and thus a password.
 fn invalid_session(error: &serde_json::Error) -> Unavailable {
-    Unavailable::Store { reason: format!("internal error: the stored SQL session is invalid at byte {}; open a new session", error.column()) }
+    Unavailable::Store {
+        reason: format!(
+            "internal error: the stored SQL session is invalid at byte {}; open a new session",
+            error.column()
+        ),
+    }
 }
 
 fn phase(session: Session, operation: RequestId) -> Result<Phase, RequestError> {

@@ -87,7 +87,10 @@ impl Provider for ShellCommand {
         let key = options::PROVIDER_COMMAND.key;
         match self.run(target).await {
             Ok(()) => {
-                let status = Status::Working(format!("the command in {key} was asked to scale the number of TaskManagers to {}", target.count));
+                let status = Status::Working(format!(
+                    "the command in {key} was asked to scale the number of TaskManagers to {}",
+                    target.count
+                ));
                 Outcome { effect: Effect::Applied, status }
             }
             Err(error) => Outcome { effect: Effect::Unknown, status: Status::Failing(format!("{key} {error}")) },

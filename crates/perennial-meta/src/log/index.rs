@@ -55,7 +55,10 @@ impl Index {
         };
         match is_sound {
             true => Ok(()),
-            false => Err(io::Error::new(io::ErrorKind::InvalidInput, format!("a record of the Raft log is out of order (for a bug report: {record:?} cannot follow {at:?})"))),
+            false => Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                format!("a record of the Raft log is out of order (for a bug report: {record:?} cannot follow {at:?})"),
+            )),
         }
     }
 

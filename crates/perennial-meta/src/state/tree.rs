@@ -158,7 +158,10 @@ fn guarded<T>(call: impl FnOnce() -> sled::Result<T>) -> Result<T, StateError> {
         Err(panic) => {
             let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
             let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-            Err(StateError(format!("the metadata database (sled) failed: {}", text.unwrap_or_else(|| "it panicked".to_owned()))))
+            Err(StateError(format!(
+                "the metadata database (sled) failed: {}",
+                text.unwrap_or_else(|| "it panicked".to_owned())
+            )))
         }
     }
 }

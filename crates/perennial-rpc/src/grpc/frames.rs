@@ -69,7 +69,10 @@ pub(super) fn read<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
 
 /// The only message of one side of a call.
 pub(super) async fn only(messages: &mut Streaming<Bytes>) -> Result<Bytes, Status> {
-    let message = messages.message().await?.ok_or_else(|| Status::internal("the gRPC call ended without the expected message"))?;
+    let message = messages
+        .message()
+        .await?
+        .ok_or_else(|| Status::internal("the gRPC call ended without the expected message"))?;
     // After it comes what the peer makes of the call.
     messages.trailers().await?;
     Ok(message)

@@ -39,10 +39,9 @@ impl GatewayAdapter {
 
     /// The first message of a stream, and all payloads including its own.
     async fn open(mut messages: Messages<pb::RaftMessage>) -> Result<(RaftIdentity, PayloadStream), Status> {
-        let first = messages
-            .next()
-            .await
-            .ok_or_else(|| Status::invalid_argument("the connection from another JobManager ended before its first message"))??;
+        let first = messages.next().await.ok_or_else(|| {
+            Status::invalid_argument("the connection from another JobManager ended before its first message")
+        })??;
         let from = identity(first.identity)?;
         let rest = messages.map(move |message| match message {
             Ok(message) => Ok(message.payload),

@@ -72,7 +72,10 @@ fn refusals_name_the_field() {
         ..Default::default()
     };
     let error = super::Deploy::try_from(deploy).unwrap_err();
-    assert_eq!(error.to_string(), "malformed message: `deploy.placement.executor` is not valid: the index 2 is out of range (job processes: 1)");
+    assert_eq!(
+        error.to_string(),
+        "malformed message: `deploy.placement.executor` is not valid: the index 2 is out of range (job processes: 1)"
+    );
 }
 
 #[cfg(feature = "grpc")]

@@ -60,7 +60,12 @@ pub(super) fn table() -> Vec<Function> {
             let mut seen = BTreeSet::from_iter(a.list(1));
             collect(a.list(0).iter().filter(|item| seen.insert(*item)))
         }),
-        compiled("ARRAY_CONCAT(array, …)", "Concatenates the arrays.", |s| s.takes_many(Array)?.returns_common(), concat),
+        compiled(
+            "ARRAY_CONCAT(array, …)",
+            "Concatenates the arrays.",
+            |s| s.takes_many(Array)?.returns_common(),
+            concat,
+        ),
         strict("ARRAY_REVERSE(array)", "Reverses the array.", unary, |a| collect(a.list(0).iter().rev())),
         strict("ARRAY_MAX(array)", "The greatest element.", to_element, |a| or_null(a.list(0).iter().max())),
         strict("ARRAY_MIN(array)", "The smallest element that is not null.", to_element, |a| {

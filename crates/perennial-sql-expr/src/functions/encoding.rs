@@ -37,7 +37,12 @@ pub(super) fn table() -> Vec<Function> {
             |s| s.takes(&[Integer])?.returns(DataType::String),
             |a| string(format!("{:b}", a.int(0))),
         ),
-        strict("HEX(string | integer)", "Encodes the value in hexadecimal.", |s| string_or_integer(s, DataType::String), to_hex),
+        strict(
+            "HEX(string | integer)",
+            "Encodes the value in hexadecimal.",
+            |s| string_or_integer(s, DataType::String),
+            to_hex,
+        ),
         strict(
             "UNHEX(string)",
             "Decodes hexadecimal digits to bytes; null if invalid. As in Flink, an unpaired digit is 0.",

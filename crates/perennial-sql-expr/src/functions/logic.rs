@@ -13,10 +13,19 @@ pub(super) fn table() -> Vec<Function> {
         .named("AND"),
         compiled("a OR b", "True if either operand is true, else null if either is null.", check_many, or).named("OR"),
         compiled("NOT condition", "Logical negation; null stays null.", check_one, not).named("NOT"),
-        compiled("condition IS [NOT] TRUE", "Whether the condition is true. Never null.", check_one, |c| is(c, true)).named("IS TRUE"),
-        compiled("condition IS [NOT] FALSE", "Whether the condition is false. Never null.", check_one, |c| is(c, false)).named("IS FALSE"),
-        compiled("x IS [NOT] NULL", "Whether `x` is null. The result is never null.", |s| s.takes(&[Any])?.returns(DataType::Boolean), is_null)
-            .named("IS NULL"),
+        compiled("condition IS [NOT] TRUE", "Whether the condition is true. Never null.", check_one, |c| is(c, true))
+            .named("IS TRUE"),
+        compiled("condition IS [NOT] FALSE", "Whether the condition is false. Never null.", check_one, |c| {
+            is(c, false)
+        })
+        .named("IS FALSE"),
+        compiled(
+            "x IS [NOT] NULL",
+            "Whether `x` is null. The result is never null.",
+            |s| s.takes(&[Any])?.returns(DataType::Boolean),
+            is_null,
+        )
+        .named("IS NULL"),
         compiled(
             "CASE WHEN condition THEN a … [ELSE b] END",
             "The result of the first branch whose condition is true.",

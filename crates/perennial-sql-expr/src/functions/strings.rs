@@ -29,7 +29,9 @@ pub(super) fn table() -> Vec<Function> {
             unary,
             capitalize,
         ),
-        strict("REVERSE(string)", "Reverses the string.", unary, |a| string(a.str(0).chars().rev().collect::<CompactString>())),
+        strict("REVERSE(string)", "Reverses the string.", unary, |a| {
+            string(a.str(0).chars().rev().collect::<CompactString>())
+        }),
         strict(
             "TRIM([[BOTH | LEADING | TRAILING] [characters] FROM] string)",
             "Trims spaces, or the given characters.",
@@ -384,7 +386,11 @@ fn position(a: &Arguments) -> Evaluated {
 
 fn occurrence(a: &Arguments) -> Evaluated {
     if a.int_or(3, 1) < 1 {
-        return Err(EvalError::argument("occurrence", &a.int(3).to_string(), "the fourth argument of `INSTR` must be at least 1"));
+        return Err(EvalError::argument(
+            "occurrence",
+            &a.int(3).to_string(),
+            "the fourth argument of `INSTR` must be at least 1",
+        ));
     }
     let text = a.str(0);
     let part = a.str(1);

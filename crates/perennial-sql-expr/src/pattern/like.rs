@@ -99,7 +99,8 @@ fn tokens(pattern: &str, escape: Option<char>, special: &str) -> Result<Vec<Toke
     while let Some(character) = characters.next() {
         tokens.push(if Some(character) == escape {
             let escaped = characters.next().filter(|next| *next == character || special.contains(*next));
-            let reason = || format!("the escape character `{character}` must be followed by itself or one of `{special}`");
+            let reason =
+                || format!("the escape character `{character}` must be followed by itself or one of `{special}`");
             Token::Literal(escaped.ok_or_else(|| EvalError::argument("pattern", pattern, &reason()))?)
         } else if special.contains(character) {
             Token::Special(character)

@@ -86,8 +86,9 @@ impl Binder<'_> {
     }
 
     fn too_large(self, limit: usize, what: &str) -> SqlError {
-        self.error(format!("the statement exceeds the limit of {limit} {what}"))
-            .hint("simplify the statement, or split it into several jobs; views are expanded, so their contents count too")
+        self.error(format!("the statement exceeds the limit of {limit} {what}")).hint(
+            "simplify the statement, or split it into several jobs; views are expanded, so their contents count too",
+        )
     }
 }
 

@@ -125,7 +125,8 @@ fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
         }
         if level.depth() > CHAIN_MAX {
             let message = format!("this chain of operators exceeds the limit of {CHAIN_MAX} operators");
-            return Err(SqlError::new(span(token.span), message).hint("instead of many ORs, use IN (…), or join a table of the values"));
+            return Err(SqlError::new(span(token.span), message)
+                .hint("instead of many ORs, use IN (…), or join a table of the values"));
         }
     }
     Ok(())

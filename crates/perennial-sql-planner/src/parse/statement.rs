@@ -158,7 +158,11 @@ fn unquoted_setting(Statement { text, span }: &Statement) -> Option<Command> {
 fn refuse_unsupported(cursor: &Cursor) -> Result<(), SqlError> {
     let alter = "ALTER TABLE, ALTER VIEW, ALTER, CREATE OR REPLACE, REPLACE TABLE";
     cursor.refuse("", alter, "use DROP, then CREATE; in the catalog `cluster`, use CREATE OR ALTER")?;
-    cursor.refuse("", "UPDATE, DELETE, MERGE, TRUNCATE, UPSERT", "to update rows by key, use INSERT INTO a table with a PRIMARY KEY")?;
+    cursor.refuse(
+        "",
+        "UPDATE, DELETE, MERGE, TRUNCATE, UPSERT",
+        "to update rows by key, use INSERT INTO a table with a PRIMARY KEY",
+    )?;
     let extensions = "ADD JAR, REMOVE JAR, LOAD MODULE, UNLOAD MODULE, USE MODULES";
     cursor.refuse("", extensions, "remove the statement: connectors, formats and functions are built in")?;
     cursor.refuse("", "COMPILE PLAN, COMPILE AND EXECUTE PLAN, EXECUTE PLAN", "run the INSERT statement directly")?;
@@ -359,7 +363,11 @@ fn show(cursor: &mut Cursor) -> Result<Command, SqlError> {
 fn describe(cursor: &mut Cursor) -> Result<Command, SqlError> {
     // Alone, each of these keywords is the name of a table.
     if !matches!(cursor.parser.peek_nth_token_ref(1).token, Token::EOF | Token::Period) {
-        cursor.refuse("DESCRIBE", "CATALOG, DATABASE, FUNCTION, JOB, MODEL", "use a SHOW statement instead; HELP lists them")?;
+        cursor.refuse(
+            "DESCRIBE",
+            "CATALOG, DATABASE, FUNCTION, JOB, MODEL",
+            "use a SHOW statement instead; HELP lists them",
+        )?;
         if cursor.accept("CONNECTOR") {
             let span = cursor.span();
             let mut name = String::new();

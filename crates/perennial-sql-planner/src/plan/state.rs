@@ -57,7 +57,9 @@ impl Plan {
             Operator::UpdatingOver(_) => "all rows with their results",
             Operator::Deduplicate(rows) if rows.keep_last => "the last row",
             Operator::Deduplicate(rows) if rows.time == Time::Processing => "a flag that the key was seen",
-            Operator::Deduplicate(_) => "the first row until the watermark passes it, then a flag that the key was seen",
+            Operator::Deduplicate(_) => {
+                "the first row until the watermark passes it, then a flag that the key was seen"
+            }
             Operator::TopN(top) if top.order.is_empty() && !retracts => "a row count",
             Operator::TopN(_) if !retracts => "the rows up to the last rank",
             Operator::TopN(_) | Operator::TemporalSort(_) | Operator::Materialize(_) => "all rows",
@@ -106,7 +108,9 @@ impl Plan {
                 JoinStrategy::Regular => format!("{by_ttl} on the left, {of_right} on the right"),
                 JoinStrategy::Interval(..) => "until the join's time bounds have passed".to_owned(),
                 JoinStrategy::Window(..) => UNTIL_WINDOW_ENDS.to_owned(),
-                JoinStrategy::Temporal(..) => format!("until the watermark passes them, but the latest version is kept {of_right}"),
+                JoinStrategy::Temporal(..) => {
+                    format!("until the watermark passes them, but the latest version is kept {of_right}")
+                }
             },
             _ => by_ttl,
         }

@@ -261,7 +261,8 @@ impl Session {
         let has_no_column_type =
             |field: &&Field| matches!(field.ty, DataType::Null | DataType::IntervalMillis | DataType::IntervalMonths);
         if let Some(Field { name, ty }) = fields.iter().find(has_no_column_type) {
-            return Err(SqlError::new(span, format!("the column `{name}` cannot be of type {ty}")).hint("add a CAST to another type"));
+            return Err(SqlError::new(span, format!("the column `{name}` cannot be of type {ty}"))
+                .hint("add a CAST to another type"));
         }
         declaration.add_columns(&fields);
         let created = self.catalog.created();

@@ -58,7 +58,11 @@ const OPTIONS: &[OptionSpec] = &[
         "fail",
         "`ignore` logs and skips invalid documents. `retry-rejected` is the same as `fail`",
     ),
-    OptionSpec::new("sink.delivery-guarantee", "at-least-once", "The delivery guarantee. `exactly-once` is not supported"),
+    OptionSpec::new(
+        "sink.delivery-guarantee",
+        "at-least-once",
+        "The delivery guarantee. `exactly-once` is not supported",
+    ),
     OptionSpec::new(
         "sink.bulk-flush.max-actions",
         "1000",
@@ -137,7 +141,9 @@ fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError>
     if delivery_guarantee(&options)? == Some(DeliveryGuarantee::ExactlyOnce) {
         let error =
             options.error("sink.delivery-guarantee", "cannot be `exactly-once` for Elasticsearch or OpenSearch");
-        return Err(error.hint("remove the option, and declare a PRIMARY KEY so that replayed rows cause no duplicates"));
+        return Err(
+            error.hint("remove the option, and declare a PRIMARY KEY so that replayed rows cause no duplicates")
+        );
     }
     let (index, id, documents) =
         (IndexPattern::of(table, zone)?, DocumentId::of(table)?, with_format(table, Documents::new)?);

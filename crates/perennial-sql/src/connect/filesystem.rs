@@ -220,7 +220,9 @@ fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError>
     }
     if changes != Changes::InsertOnly {
         let error = SqlError::unsupported(table.span, "writing a changelog to a partitioned table");
-        return Err(error.hint("remove PARTITIONED BY: the order of changes would be lost across partition directories"));
+        return Err(
+            error.hint("remove PARTITIONED BY: the order of changes would be lost across partition directories")
+        );
     }
     let partitioning = Partitioning::of(table, zone)?;
     let limits = partitioning.clone();

@@ -110,7 +110,8 @@ fn locate(table: &Table) -> Result<IcebergTable, SqlError> {
 /// Asks the catalog.
 pub(super) fn columns(table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
     let error = |message: String| {
-        SqlError::new(table.span, message).hint("to plan the statement without contacting the Iceberg catalog, declare the columns with CREATE TABLE")
+        SqlError::new(table.span, message)
+            .hint("to plan the statement without contacting the Iceberg catalog, declare the columns with CREATE TABLE")
     };
     let Some(schema) = locate(table)?.load_schema().map_err(|cause| error(cause.to_string()))? else { return Ok(None) };
     types::sql_fields(&schema)

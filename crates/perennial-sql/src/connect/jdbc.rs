@@ -95,7 +95,11 @@ const OPTIONS: &[OptionSpec] = &[
         "",
         "Legacy option that enables the lookup cache when set together with `lookup.cache.ttl`",
     ),
-    OptionSpec::new("lookup.cache.ttl", "", "Legacy option: how long a key is cached. Requires `lookup.cache.max-rows`"),
+    OptionSpec::new(
+        "lookup.cache.ttl",
+        "",
+        "Legacy option: how long a key is cached. Requires `lookup.cache.max-rows`",
+    ),
     OptionSpec::new("driver", "", "No effect"),
     OptionSpec::new("scan.fetch-size", "", "No effect"),
     OptionSpec::new("scan.auto-commit", "", "No effect"),

@@ -68,7 +68,9 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
         }
     }
     if address.time_zone.is_some() && options.text("server-time-zone").is_none() {
-        return Err(options.missing("server-time-zone").hint("a time zone in 'jdbc.properties.*' has no effect, so move it to 'server-time-zone'"));
+        return Err(options
+            .missing("server-time-zone")
+            .hint("a time zone in 'jdbc.properties.*' has no effect, so move it to 'server-time-zone'"));
     }
     address.user = Some(table.username.to_owned());
     address.password = table.password.map(str::to_owned).or(address.password);

@@ -41,7 +41,8 @@ pub(super) const DEBEZIUM_SPEC: FormatSpec = FormatSpec {
     ..CONFLUENT_SPEC
 };
 
-const CODEC: OptionSpec = OptionSpec::new("codec", "deflate", "The compression of written files. Only `deflate` is supported.");
+const CODEC: OptionSpec =
+    OptionSpec::new("codec", "deflate", "The compression of written files. Only `deflate` is supported.");
 const ENCODING: OptionSpec = OptionSpec::new("encoding", "binary", "The Avro encoding. Only `binary` is supported.");
 const LEGACY_TIMESTAMPS: OptionSpec = OptionSpec::new(
     "timestamp_mapping.legacy",
@@ -59,7 +60,11 @@ const SCHEMA: OptionSpec = OptionSpec::new(
     "",
     "The Avro schema that a source reads with and a sink registers, instead of the one derived from the table.",
 );
-const CREDENTIALS: OptionSpec = OptionSpec::new("basic-auth.credentials-source", "USER_INFO", "The source of the schema registry credentials. Only `USER_INFO` is supported.");
+const CREDENTIALS: OptionSpec = OptionSpec::new(
+    "basic-auth.credentials-source",
+    "USER_INFO",
+    "The source of the schema registry credentials. Only `USER_INFO` is supported.",
+);
 const USER_INFO: OptionSpec = OptionSpec::new("basic-auth.user-info", "", "`user:password` for the schema registry.");
 const OLD_URL: OptionSpec = OptionSpec::new("schema-registry.url", "", "The former name of `url`.");
 const OLD_SUBJECT: OptionSpec = OptionSpec::new("schema-registry.subject", "", "The former name of `subject`.");

@@ -57,8 +57,11 @@ const NULL: OptionSpec = OptionSpec::new(
     "The string that stands for null when it is not quoted. An empty field is null too, except for `STRING`, `BYTES` \
      and `ARRAY`.",
 );
-const SCIENTIFIC: OptionSpec =
-    OptionSpec::new("write-bigdecimal-in-scientific-notation", "true", "Writes decimals in scientific notation: `1E+2` instead of `100.00`.");
+const SCIENTIFIC: OptionSpec = OptionSpec::new(
+    "write-bigdecimal-in-scientific-notation",
+    "true",
+    "Writes decimals in scientific notation: `1E+2` instead of `100.00`.",
+);
 
 /// What reading and writing have in common.
 #[derive(Clone)]

@@ -208,7 +208,8 @@ impl Decoder {
 #[cold]
 pub(super) fn with_hint(error: RowError, node: &Node) -> RowError {
     match node {
-        Node::Scalar(DataType::Decimal(..)) => error.hint("Debezium writes decimals in binary by default: set Debezium's `decimal.handling.mode` to `string`"),
+        Node::Scalar(DataType::Decimal(..)) => error
+            .hint("Debezium writes decimals in binary by default: set Debezium's `decimal.handling.mode` to `string`"),
         Node::Scalar(DataType::Date | DataType::Time(_)) => error.hint(
             "Debezium writes days since 1970, or time since midnight: declare a BIGINT and convert it, or set \
              Debezium's `time.precision.mode` to `isostring`",

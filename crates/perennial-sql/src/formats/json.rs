@@ -47,10 +47,16 @@ pub(super) const TIMESTAMPS: OptionSpec = OptionSpec::new(
 );
 pub(super) const NULL_KEY_MODE: OptionSpec =
     OptionSpec::new("map-null-key.mode", "FAIL", "How a null key of a map is written: `FAIL`, `DROP` or `LITERAL`.");
-pub(super) const NULL_KEY_LITERAL: OptionSpec =
-    OptionSpec::new("map-null-key.literal", "null", "The string written for a null map key when `map-null-key.mode` is `LITERAL`.");
-pub(super) const PLAIN_DECIMALS: OptionSpec =
-    OptionSpec::new("encode.decimal-as-plain-number", "false", "Writes decimals as plain numbers: `100.00` instead of `1E+2`.");
+pub(super) const NULL_KEY_LITERAL: OptionSpec = OptionSpec::new(
+    "map-null-key.literal",
+    "null",
+    "The string written for a null map key when `map-null-key.mode` is `LITERAL`.",
+);
+pub(super) const PLAIN_DECIMALS: OptionSpec = OptionSpec::new(
+    "encode.decimal-as-plain-number",
+    "false",
+    "Writes decimals as plain numbers: `100.00` instead of `1E+2`.",
+);
 pub(super) const IGNORE_NULLS: OptionSpec =
     OptionSpec::new("encode.ignore-null-fields", "false", "Leaves out fields that are null.");
 

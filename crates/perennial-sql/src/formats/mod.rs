@@ -159,7 +159,9 @@ impl<'a> Format<'a> {
         match (self.spec.kind, ty) {
             (_, DataType::Null) => Some("cast NULL to a type"),
             (Kind::Csv, Map(..) | Multiset(_)) => Some("CSV has no maps: use the format `json`"),
-            (Kind::Csv, Array(_) | Row(_)) if is_nested => Some("CSV has only one level of nesting: use the format `json`"),
+            (Kind::Csv, Array(_) | Row(_)) if is_nested => {
+                Some("CSV has only one level of nesting: use the format `json`")
+            }
             (Kind::Parquet, Map(key, _) | Multiset(key))
                 if matches!(**key, Bytes | Array(_) | Map(..) | Multiset(_) | Row(_)) =>
             {

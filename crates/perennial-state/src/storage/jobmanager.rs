@@ -64,7 +64,13 @@ impl AtJobManager {
         let path = format!("{}/{path}", self.root);
         let path = path.trim_matches('/');
         let failed = |error: io::Error| {
-            io::Error::new(error.kind(), format!("the checkpoint storage request {method} /{path} to the JobManager {} failed: {error}", self.address))
+            io::Error::new(
+                error.kind(),
+                format!(
+                    "the checkpoint storage request {method} /{path} to the JobManager {} failed: {error}",
+                    self.address
+                ),
+            )
         };
         if !path.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#%".contains(&byte)) {
             return Err(failed(io::Error::new(

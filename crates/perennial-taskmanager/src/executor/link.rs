@@ -75,7 +75,11 @@ impl Link {
         let (mut reader, to) = stream.into_split();
         let hello = match receive_from_executor(&mut reader).await {
             Ok(FromExecutor::Hello(hello)) => hello,
-            Ok(other) => return Err(LinkError::Protocol(format!("the first message must be a handshake (internal error; for a bug report: {other:?})"))),
+            Ok(other) => {
+                return Err(LinkError::Protocol(format!(
+                    "the first message must be a handshake (internal error; for a bug report: {other:?})"
+                )));
+            }
             Err(ReadError::Malformed(error)) => return Err(LinkError::Protocol(error.to_string())),
             Err(ReadError::Closed) => return Err(LinkError::Io(io::ErrorKind::UnexpectedEof.into())),
             Err(ReadError::Io(error)) => return Err(LinkError::Io(error)),

@@ -279,8 +279,8 @@ impl Pairing<'_> {
                 let mut steps = Vec::new();
                 for variant in written {
                     let found = (0u32..).zip(now).find(|(_, one)| is_variant(one, &variant.name, now));
-                    let (index, now) =
-                        found.ok_or_else(|| Mismatch::new(format!("the new enum has no variant `{}`", variant.name)))?;
+                    let (index, now) = found
+                        .ok_or_else(|| Mismatch::new(format!("the new enum has no variant `{}`", variant.name)))?;
                     let fields = self.fields(&variant.fields, &now.fields);
                     steps.push((index, fields.map_err(|mismatch| mismatch.within(&variant.name))?));
                 }

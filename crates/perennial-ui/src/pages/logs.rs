@@ -34,7 +34,10 @@ pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Mis
         Ok(Some(Finding::LogFiles(files))) => {
             (files, read(context, &node, file, search, parameter("end").parse().ok()).await)
         }
-        Ok(_) => (Vec::new(), Err(context.text("No JobManager or TaskManager has this name.", "找不到這個行程。").to_owned())),
+        Ok(_) => (
+            Vec::new(),
+            Err(context.text("No JobManager or TaskManager has this name.", "找不到這個行程。").to_owned()),
+        ),
         Err(error) => (Vec::new(), Err(error.to_string())),
     };
     let form = form(context, view, &offered(context, &cluster).await, process, &files);
@@ -86,7 +89,9 @@ async fn read(context: &Context<'_>, node: &Node, file: &str, search: &str, end:
         match context.gateway.ask(question).await {
             Ok(Some(Finding::Chunk { bytes, size })) => Ok((bytes, size)),
             Ok(Some(Finding::Missing(reason))) => Err(reason),
-            Ok(Some(_)) => Err(context.text("Internal error: the response contains no log data.", "無法理解回應。").to_owned()),
+            Ok(Some(_)) => {
+                Err(context.text("Internal error: the response contains no log data.", "無法理解回應。").to_owned())
+            }
             Ok(None) => Err(context.text("No JobManager or TaskManager has this name.", "找不到這個行程。").to_owned()),
             Err(error) => Err(error.to_string()),
         }

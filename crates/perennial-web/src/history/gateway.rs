@@ -16,7 +16,8 @@ use crate::archive::JobRecord;
 
 fn refused() -> Unavailable {
     Unavailable::NoLeader {
-        reason: "this request needs a running cluster, but a history server serves only archives of ended jobs".to_owned(),
+        reason: "this request needs a running cluster, but a history server serves only archives of ended jobs"
+            .to_owned(),
     }
 }
 

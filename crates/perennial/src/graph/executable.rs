@@ -65,7 +65,9 @@ impl Shared {
     }
 
     fn operator(&self, node: NodeId) -> Result<&OperatorInfo, TaskError> {
-        self.operators.get(node).ok_or_else(|| TaskError::WrongJob { reason: format!("the job graph has no operator {node}") })
+        self.operators
+            .get(node)
+            .ok_or_else(|| TaskError::WrongJob { reason: format!("the job graph has no operator {node}") })
     }
 
     fn code(&self, node: NodeId) -> Result<&NodeCode, TaskError> {

@@ -210,9 +210,7 @@ fn copy_start(from: &Path, to: &Path, bytes: u64) -> Result<(), FileError> {
     if copied < bytes {
         let source = io::Error::new(
             io::ErrorKind::UnexpectedEof,
-            format!(
-                "the file has only {copied} of the {bytes} bytes that the checkpoint refers to"
-            ),
+            format!("the file has only {copied} of the {bytes} bytes that the checkpoint refers to"),
         );
         return Err(FileError::Io { action: "copy", path: from.to_owned(), source });
     }

@@ -120,7 +120,10 @@ fn check_definition(definition: &str, columns: &[Column]) -> Result<(), CdcError
         ));
     }
     if let Some(constraint) = definition.lines().find(|line| statement::has_cascade(line)) {
-        let problem = format!("MySQL does not log the changes made by the cascading foreign key {}", constraint.trim_matches([' ', ',']));
+        let problem = format!(
+            "MySQL does not log the changes made by the cascading foreign key {}",
+            constraint.trim_matches([' ', ','])
+        );
         return Err(CdcError::setup(problem, "change the foreign key to RESTRICT"));
     }
     match columns.iter().find(|it| matches!(it.kind, Kind::Text | Kind::Enum) && Charset::of(&it.collation).is_none()) {

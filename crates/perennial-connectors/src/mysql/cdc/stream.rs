@@ -231,7 +231,9 @@ impl Log<'_> {
         let gap = |problem: &str| Err(CdcError::Gap(problem.to_owned()));
         let behind = match &state.partial {
             _ if open.boundary == Boundary::XaStart => {
-                return gap("an XA transaction has changed the table, and the CDC source does not support XA transactions");
+                return gap(
+                    "an XA transaction has changed the table, and the CDC source does not support XA transactions",
+                );
             }
             _ if matches!(event, RowsEventData::PartialUpdateRowsEvent(_)) => {
                 return gap(

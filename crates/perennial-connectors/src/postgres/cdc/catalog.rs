@@ -57,7 +57,10 @@ impl Table {
             }
             None => {
                 let names = Vec::from_iter(columns.iter().map(|column| column.name.as_str())).join(", ");
-                Err(CdcError::setup(format!("there is no column `{name}`"), format!("the table has the columns {names}")))
+                Err(CdcError::setup(
+                    format!("there is no column `{name}`"),
+                    format!("the table has the columns {names}"),
+                ))
             }
         };
         *columns = settings.columns.iter().chain(key.iter().map(|it| &it.name)).map(find).collect::<Result<_, _>>()?;
@@ -87,7 +90,10 @@ impl Table {
     /// Checks that the log has the columns that are read, and that publishing the table breaks no `UPDATE`.
     pub(super) fn check_logged(&self) -> Result<(), CdcError> {
         if let Some(name) = self.unlogged.first() {
-            return Err(CdcError::setup(format!("{name} is unlogged, so its changes are not in the write-ahead log"), format!("run ALTER TABLE {name} SET LOGGED")));
+            return Err(CdcError::setup(
+                format!("{name} is unlogged, so its changes are not in the write-ahead log"),
+                format!("run ALTER TABLE {name} SET LOGGED"),
+            ));
         }
         if let Some(name) = self.virtual_generated.first() {
             let problem = format!("PostgreSQL rejects updates of a published table with the virtual column `{name}`");

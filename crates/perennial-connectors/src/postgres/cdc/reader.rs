@@ -102,7 +102,10 @@ impl PostgresReader {
             table.check_logged()?;
             table.check_replica_identity()?;
             if self.settings.is_failover_slot && table.server_version < 17 {
-                return Err(CdcError::setup("failover slots need PostgreSQL 17 or later", "turn off the source's failover slot option"));
+                return Err(CdcError::setup(
+                    "failover slots need PostgreSQL 17 or later",
+                    "turn off the source's failover slot option",
+                ));
             }
         }
         Ok(table)
@@ -258,7 +261,8 @@ impl Reader for PostgresReader {
                 if let (CdcError::Gap(problem) | CdcError::Truncated(problem), StartupMode::LatestOffset) =
                     (&mut error, settings.mode)
                 {
-                    *problem += &format!(" (before you start the job without state, run {})", slot::drop_statement(&name));
+                    *problem +=
+                        &format!(" (before you start the job without state, run {})", slot::drop_statement(&name));
                 }
                 error
             })

@@ -44,7 +44,10 @@ pub(super) async fn check_capacity(connection: &mut Connection, needed: u8) -> R
     if connection.is_true(&format!("{used} + {needed} <= current_setting('max_replication_slots')::int")).await? {
         return Ok(());
     }
-    Err(CdcError::setup(format!("the server has too few free replication slots (the source needs {needed})"), "raise max_replication_slots"))
+    Err(CdcError::setup(
+        format!("the server has too few free replication slots (the source needs {needed})"),
+        "raise max_replication_slots",
+    ))
 }
 
 /// A shared advisory lock that shows which job uses a slot, also during its snapshot. It ends with its connection.
@@ -138,9 +141,10 @@ impl Slot {
         );
         let Some(slot) = connection.query::<Self>(&sql).await? else { return Ok(None) };
         if slot.is_suitable != Some(true) {
-            let problem =
-                format!("the replication slot `{name}` is for another database, uses a plugin other than pgoutput, or \
-                    uses two-phase decoding");
+            let problem = format!(
+                "the replication slot `{name}` is for another database, uses a plugin other than pgoutput, or \
+                    uses two-phase decoding"
+            );
             return Err(CdcError::setup(problem, "choose another replication slot name"));
         }
         if slot.wal_status.as_deref() == Some("lost") || slot.invalidation_reason.is_some() {

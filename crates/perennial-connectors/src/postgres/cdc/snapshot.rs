@@ -58,7 +58,9 @@ async fn scan(capture: &Capture<'_>, connection: &mut Connection, feed: &mut Fee
     // A sort would delay the first row beyond any timeout. The empty query locks the table against DDL.
     connection.execute(&format!("SET LOCAL enable_sort = off; {select} LIMIT 0")).await?;
     if Table::load(connection, settings, Some(&table.identity)).await?.is_rewritten {
-        return Err(CdcError::unavailable("the table was rewritten (for example by ALTER TABLE) just as its snapshot began"));
+        return Err(CdcError::unavailable(
+            "the table was rewritten (for example by ALTER TABLE) just as its snapshot began",
+        ));
     }
     connection.start(&select).await?;
     while let Some(body) = connection.input.next_row().await? {

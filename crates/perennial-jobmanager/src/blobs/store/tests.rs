@@ -217,7 +217,9 @@ async fn a_disk_without_room_takes_nothing_and_says_so() {
         matches!(&refused, PutBlobError::NoRoom { member, keeps: ByteSize(1_152_921_504_606_846_976), .. } if member == "jm-1")
     );
     assert!(
-        refused.to_string().ends_with(" free on its disk and must keep 1073741824 gb free (jobmanager.blobs.min-free-space)"),
+        refused
+            .to_string()
+            .ends_with(" free on its disk and must keep 1073741824 gb free (jobmanager.blobs.min-free-space)"),
         "{refused}"
     );
     store.write(here, Duration::ZERO, stream(b"here")).await.unwrap();

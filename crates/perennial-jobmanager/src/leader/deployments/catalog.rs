@@ -194,7 +194,11 @@ fn check_entry(catalog: &Catalog, entry: &Entry) -> Result<(), DeploymentError> 
     let bytes = |entry: &Entry| serde_json::to_vec(entry).map_or(0, |json| json.len());
     let others: Vec<usize> = catalog.entries.iter().filter(|other| other.name != entry.name).map(bytes).collect();
     if let Some(other) = catalog.entry(&entry.name).filter(|other| other.kind != entry.kind) {
-        Err(refused(format!("`{}` is a {}, and cannot be replaced by another kind of object", other.name, other.kind.keyword())))
+        Err(refused(format!(
+            "`{}` is a {}, and cannot be replaced by another kind of object",
+            other.name,
+            other.kind.keyword()
+        )))
     } else if bytes(entry) > ENTRY_BYTES_MAX {
         Err(refused(format!(
             "the definition is larger than {} KiB, the limit for one catalog \

@@ -344,7 +344,8 @@ impl Leader {
         let interrupted = known.rollout.take().map(|rollout| rollout.target);
         if let Some(last) = known.history.last_mut().filter(|_| interrupted.is_some()) {
             last.outcome = RevisionOutcome::Failed;
-            last.reason = Some("this change was still in progress in the backup from which the cluster was restored".to_owned());
+            last.reason =
+                Some("this change was still in progress in the backup from which the cluster was restored".to_owned());
         }
         known.job = None;
         let obstacle = match successor {
@@ -367,8 +368,10 @@ impl Leader {
             Err(error) => {
                 // The checkpoint in the backup may be outdated, so a plain deploy must not resume from it. It is retained.
                 (known.restore, known.has_run) = (None, true);
-                format!("the deployment's newest state is unknown ({error}); deploy it with --from-savepoint to choose \
-                     the savepoint or checkpoint to resume from")
+                format!(
+                    "the deployment's newest state is unknown ({error}); deploy it with --from-savepoint to choose \
+                     the savepoint or checkpoint to resume from"
+                )
             }
         };
         let stored = || known.current.iter().chain(&interrupted).chain(&known.previous);

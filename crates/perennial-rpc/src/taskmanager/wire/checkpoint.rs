@@ -212,7 +212,10 @@ fn key_groups(range: pb::KeyGroupRange) -> Result<KeyGroupRange, WireError> {
     let pb::KeyGroupRange { first, last } = range;
     match (u16::try_from(first), u16::try_from(last)) {
         (Ok(first), Ok(last)) if first <= last => Ok(KeyGroupRange { first, last }),
-        _ => Err(WireError::invalid("state_file.key_groups", format_args!("{first} to {last} is not a range of key groups"))),
+        _ => Err(WireError::invalid(
+            "state_file.key_groups",
+            format_args!("{first} to {last} is not a range of key groups"),
+        )),
     }
 }
 

@@ -22,7 +22,9 @@ pub(super) fn lower(
     let width = left.tree.width();
     let Some(view) = TableView::of(relation.input(1)?).and_then(|view| view.joined(&left, &conditions)) else {
         return Err(SqlError::new(span, "the right side of a lookup join must be a table, or a simple view of one")
-            .hint("use a regular join, or an event-time temporal join: FOR SYSTEM_TIME AS OF a column with a WATERMARK"));
+            .hint(
+                "use a regular join, or an event-time temporal join: FOR SYSTEM_TIME AS OF a column with a WATERMARK",
+            ));
     };
     connectors.lookup(view.table)?;
     let (values, mut keys, residual) = split_keys(view.conditions, width);

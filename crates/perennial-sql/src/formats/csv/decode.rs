@@ -185,7 +185,10 @@ impl Decoder {
         let value = match node {
             Node::Scalar(ty) if is_text || !text.trim_ascii().is_empty() => scalar::parse(text, ty).map_err(|error| {
                 if matches!(text, "NULL" | "null" | "NA" | "N/A" | r"\N") {
-                    return error.hint(format!("to read this value as null, set '{}{}' = '{text}'", self.dialect.prefix, NULL.key));
+                    return error.hint(format!(
+                        "to read this value as null, set '{}{}' = '{text}'",
+                        self.dialect.prefix, NULL.key
+                    ));
                 }
                 error
             }),

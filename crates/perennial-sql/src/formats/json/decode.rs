@@ -177,7 +177,10 @@ impl Decoder {
     fn quoted(&self, text: &str, ty: &DataType) -> Result<Value, RowError> {
         let (other_separator, other_standard) = if self.is_iso { (b' ', "SQL") } else { (b'T', "ISO-8601") };
         if text.as_bytes().get(scalar::DATE_BYTES) == Some(&other_separator) && ty.is_timestamp() {
-            let hint = format!("to read timestamps in this form, set '{}{}' = '{other_standard}'", self.prefix, TIMESTAMPS.key);
+            let hint = format!(
+                "to read timestamps in this form, set '{}{}' = '{other_standard}'",
+                self.prefix, TIMESTAMPS.key
+            );
             return Err(RowError::invalid(text, ty).hint(hint));
         }
         scalar::parse(text, ty)

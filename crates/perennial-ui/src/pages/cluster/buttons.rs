@@ -32,8 +32,10 @@ fn leadership(context: &Context<'_>, survey: &Survey, Asked { member, said }: &A
         to: "/ui/cluster/transfer",
         button: context.text("Make leader", "設為 leader"),
         action: &format!("{} {}", context.text("Transfer leadership to", "將 leader 移交給"), member.name),
-        effect: context
-            .text("Jobs keep running; requests to the cluster pause for a few milliseconds.", "作業繼續執行，請求須等待數毫秒。"),
+        effect: context.text(
+            "Jobs keep running; requests to the cluster pause for a few milliseconds.",
+            "作業繼續執行，請求須等待數毫秒。",
+        ),
         fields: hidden("member", &member.name),
         is_disruptive: false,
     };
