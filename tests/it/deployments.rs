@@ -169,7 +169,7 @@ fn retained(cluster: &Cluster) -> Result<Vec<Value>> {
 fn a_change_is_aborted_or_rolled_back_and_a_refused_savepoint_loses_nothing() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let first = deploy(&cluster, &job_file(&cluster, 2, 200), "start", 1)?;
-    refused(&cluster, &["deployment", "rollback", "counter"], &["does not store an earlier version"])?;
+    refused(&cluster, &["deployment", "rollback", "counter"], &["does not store an earlier revision"])?;
 
     // It waits for a third slot.
     write(&cluster, &job_file(&cluster, 3, 201))?;

@@ -46,13 +46,13 @@ impl Exercised {
     pub(super) fn notes(self, evidence: &Evidence) -> Vec<String> {
         let has_sink = evidence.sink.is_some();
         let advice = if evidence.scenario.file.expect.recovery {
-            "the job wrote no output during the checkpoints that the faults interrupted; give the job more input"
+            "to test it, give the job more input, so that it is writing output when a fault interrupts a checkpoint"
         } else {
             "to test it, run the scenario `job-recovery`"
         };
         let gaps = [
             (self.restores == 0, "that state is restored"),
-            (has_sink && self.aborted_transactions == 0, "that the sink publishes nothing before the commit"),
+            (has_sink && self.aborted_transactions == 0, "that the sink publishes output only on commit"),
             (has_sink && self.repeated_commits == 0, "that the sink's commit is idempotent"),
         ];
         let gaps =

@@ -284,7 +284,7 @@ fn a_pass_says_what_it_has_exercised() {
     let mut evidence = Evidence { sink: Some("a\nb\nc\n".into()), ..restored() };
     let notes = [
         "exercised: 1 restore, 0 aborted transactions, 1 repeated commit",
-        "NOT tested: that the sink publishes nothing before the commit; to test it, run the scenario `job-recovery`",
+        "NOT tested: that the sink publishes output only on commit; to test it, run the scenario `job-recovery`",
     ];
     assert_eq!(judged(&evidence).notes, notes);
     assert_eq!(judged(&evidence).caveat(), " (partial)");

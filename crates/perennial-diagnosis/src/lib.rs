@@ -146,6 +146,12 @@ impl Symptoms<'_> {
         let (failed, why) = self.checkpoints.failed_in_a_row();
         if failed >= CHECKPOINTS_FAILED {
             let cause = format!("The last {failed} checkpoints have failed: {}", first_line(why));
+            let timed_out = why.contains("execution.checkpointing.timeout");
+            let next = if timed_out {
+                next
+            } else {
+                "Fix this error. Until a checkpoint completes, the job's progress is not saved."
+            };
             return Some(new_cause("checkpoint", cause, next));
         }
         let pending = history.iter().find(|one| one.progress == CheckpointProgress::InProgress)?;

@@ -146,7 +146,17 @@ pub fn read_json<T: DeserializeOwned>(json: &str) -> Result<T, FormatError> {
 
 impl<T: Serialize + 'static> SerializationSchema<T> for Json<T> {
     fn serialize(&mut self, record: &T, out: &mut Vec<u8>) -> Result<(), FormatError> {
-        Ok(serde_json::to_writer(out, record)?)
+        Ok(serde_json::to_writer(out, record).map_err(explain_map_key)?)
+    }
+}
+
+/// The library's message names neither the map nor the format.
+#[cold]
+fn explain_map_key(error: serde_json::Error) -> serde_json::Error {
+    if error.to_string() == "key must be a string" {
+        serde::ser::Error::custom("JSON needs strings or numbers as map keys, but a map in the record has other keys")
+    } else {
+        error
     }
 }
 

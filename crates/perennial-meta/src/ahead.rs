@@ -44,8 +44,7 @@ impl MetaStore {
             if let Err(error) = elected {
                 tracing::warn!(
                     error,
-                    "this JobManager has an outdated data directory, and cannot start the leader election that it \
-                     needs to catch up"
+                    "this JobManager has an outdated data directory, and cannot start the election for a later Raft term"
                 );
             }
         })

@@ -211,9 +211,9 @@ impl Identity {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 return Some(format!(
                     "{this} belongs to cluster {ours}, but {} belongs to cluster {theirs}; correct \
-                     `jobmanager.raft.peers`, or give one of them another `jobmanager.data-dir`. If this follows a \
-                     restore, they have restored different backups: restore the same backup-N.manifest into empty \
-                     data directories on all JobManagers",
+                     `jobmanager.raft.peers` or `jobmanager.data-dir`, whichever points to the wrong cluster. If the \
+                     JobManagers were restored from different backups, restore the same backup-N.manifest into empty \
+                     data directories on all of them",
                     self.caller(from)
                 ));
             }

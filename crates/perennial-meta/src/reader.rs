@@ -16,7 +16,7 @@ use crate::state::{Shared, StateDb};
 
 /// Why the state could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the metadata state cannot be read: {0}")]
+#[error("cannot read the metadata store: {0}")]
 pub struct ReadError(String);
 
 impl From<StateError> for ReadError {

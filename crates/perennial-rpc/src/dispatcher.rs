@@ -272,7 +272,7 @@ pub enum Unavailable {
         reason: String,
     },
     /// The leader could not record the request.
-    #[error("the metadata store refused the request: {reason}")]
+    #[error("the JobManager could not complete the request: {reason}")]
     Store {
         /// Why.
         reason: String,

@@ -27,6 +27,7 @@ use std::time::Duration;
 use perennial_base::{Sha256, boxed, spawn_blocking};
 use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX, PutScope};
 use perennial_rpc::blob::{Blob, BlobGateway, BlobPeers, GetBlobError, PutBlobError, persist};
+use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::taskmanager::{CheckpointReport, Deploy};
 use perennial_types::{
     CLUSTER_MARK, CheckpointId, ClusterId, Declined, ExecutionAttemptId, FileDigest, Home, JobId, MISSING_STATE_HINT,
@@ -289,6 +290,7 @@ impl Courier {
                         .filter_map(|(blob, is_there)| is_there.then_some(blob))
                         .collect());
                 }
+                Err(Unavailable::Unreachable { reason }) => reasons.push(reason),
                 Err(error) => reasons.push(error.to_string()),
             }
         }

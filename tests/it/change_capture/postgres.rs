@@ -68,7 +68,11 @@ fn an_upgrade_that_cannot_reach_the_database_is_rolled_back() -> Result<()> {
     // The server's directory has no socket for this port. Submission accepts that, since tasks may reach what the client cannot.
     fs::write(&path, script.replace("'hostname'", "'port' = '5433', 'hostname'"))?;
     server.sql("INSERT INTO items VALUES ('b', 1, 2)");
-    refused(&cluster, &["deploy", "job.yaml"], &["was rolled back", "cannot capture public.items"])?;
+    refused(
+        &cluster,
+        &["deploy", "job.yaml"],
+        &["was rolled back", "cannot capture changes to the table public.items"],
+    )?;
     server.sql("UPDATE items SET version = version + 10");
     await_totals("2|23")
 }

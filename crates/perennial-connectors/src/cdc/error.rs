@@ -14,7 +14,7 @@ pub(crate) enum CdcError {
     #[error("{problem}; {remedy}")]
     Setup { problem: String, remedy: String },
     /// Changes are missing or unreadable. The job fails permanently.
-    #[error("{0}; to take a new snapshot, empty the job's sinks and start it without state")]
+    #[error("{0}; to read the whole table again, empty the job's sinks and start it without state")]
     Gap(String),
     /// Rows were removed without a change for each. The job fails permanently.
     #[error(

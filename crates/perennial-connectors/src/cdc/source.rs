@@ -124,7 +124,7 @@ fn check(reader: &impl Reader) -> Result<(), JobError> {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("cannot capture {table}")]
+#[error("cannot capture changes to the table {table}")]
 struct CaptureFailure {
     table: String,
     source: UserError,
@@ -159,7 +159,7 @@ async fn read_with_retries<R: Reader>(reader: &R, feed: &mut Feed<R::State>) -> 
         }
         let Some(pause) = pauses.next() else { return Err(failure(reader, error)) };
         tracing::warn!(
-            "cannot capture {}, retrying in {} ms: {}",
+            "cannot capture changes to the table {}, retrying in {} ms: {}",
             reader.describe(),
             pause.as_millis(),
             error_chain(&*error)

@@ -266,7 +266,8 @@ fn a_snapshot_behind_which_another_job_has_written_is_refused() {
     drop(second);
     let text = refused(open(broker, topic, &context(1, 3, 0, false), Some(&newer)));
     assert!(
-        text.contains("has at least 5 records from after checkpoint 2 of job 0101") && text.contains("of job 0202"),
+        text.contains("has at least 5 records from after checkpoint 2 of job 0101")
+            && text.contains("written by job 0202"),
         "{text}"
     );
     open(broker, topic, &context(1, 3, 0, false), Some(&prepared)).unwrap();

@@ -68,7 +68,7 @@ impl Reader for CdcSource {
     type State = State;
 
     fn describe(&self) -> String {
-        format!("{} of {}", self.table.name, self.table.address)
+        format!("{} from MySQL at {}", self.table.name, self.table.address)
     }
 
     fn reads_log(&self) -> bool {

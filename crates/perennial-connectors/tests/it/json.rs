@@ -32,5 +32,5 @@ fn a_record_without_json_ends_the_job() {
     let record = BTreeMap::from([(vec![1u8], 1u64)]);
     writing.from_collection(vec![record]).sink_to_files(FileSink::json(dir.path()));
     let error = text_of(writing.execute("write").unwrap_err());
-    assert!(error.contains("a record cannot be written: key must be a string"), "{error}");
+    assert!(error.contains("a record cannot be written: JSON needs strings or numbers as map keys"), "{error}");
 }

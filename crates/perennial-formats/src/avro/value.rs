@@ -28,7 +28,7 @@ pub(super) const RUST: &str = "org.apache.avro.rust";
 
 /// Bytes that are no value of their schema.
 #[derive(Debug, thiserror::Error)]
-#[error("the Avro data is damaged, or was written with a different schema: {0}")]
+#[error("the bytes do not match the Avro schema: {0}")]
 pub(super) struct Malformed(&'static str);
 
 const CUT_OFF: Malformed = Malformed("the data ends in the middle of a value");

@@ -59,7 +59,7 @@ impl ChunkReader for Source {
         let mut bytes = Vec::new();
         let read = self.read_at(start, |file| file.take(length as u64).read_to_end(&mut bytes))?;
         if read < length {
-            Err(ParquetError::EOF("the Parquet file is truncated".to_owned()))
+            Err(ParquetError::EOF(format!("expected {length} bytes at offset {start}, but found only {read}")))
         } else {
             Ok(bytes.into())
         }

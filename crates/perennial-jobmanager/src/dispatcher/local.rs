@@ -111,12 +111,9 @@ impl Local {
             Query::Inspect(query::Inspect(Node::JobManager(who), inquiry)) => {
                 Answer::Inspect(self.inspect(&who, inquiry).await?)
             }
-            query => {
+            _ => {
                 return Err(Unavailable::NoLeader {
-                    reason: format!(
-                        "only the leader answers the query \
-                `{query:?}`"
-                    ),
+                    reason: "only the leading JobManager can answer this request".to_owned(),
                 });
             }
         })

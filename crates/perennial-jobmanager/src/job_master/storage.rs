@@ -389,8 +389,8 @@ fn dispose_claimed(meta: &MetaStore, job: JobId) {
         let Some(of) = Home::job_at(&claimed.location).filter(|of| *of != job) else { continue };
         let dispose = Command::DisposeCheckpoint { job: of, checkpoint: claimed.id };
         if let Err(error) = Handle::current().block_on(meta.write(dispose)) {
-            warn!(location = claimed.location, %error, "cannot remove a checkpoint that a job has taken over (claim mode CLAIM) from the list of retained \
-                 checkpoints");
+            warn!(location = claimed.location, %error, "cannot update the list of retained checkpoints; it still \
+                 shows this checkpoint, which another job has claimed");
         }
     }
 }

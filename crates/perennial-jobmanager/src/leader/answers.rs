@@ -61,12 +61,9 @@ impl Leader {
                 Answer::History(known.map(|known| CheckpointHistory::new(&known, chosen)))
             }
             Query::Overview(query::Overview(job, vertex)) => Answer::Overview(self.overview(job, vertex).await?),
-            query => {
+            _ => {
                 return Err(Unavailable::Store {
-                    reason: format!(
-                        "internal error: the leader does not handle this \
-                    query: {query:?}"
-                    ),
+                    reason: "the leader does not handle this kind of request (internal error)".to_owned(),
                 });
             }
         })

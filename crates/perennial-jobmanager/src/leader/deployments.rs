@@ -105,10 +105,10 @@ impl Leader {
             let stored: Vec<String> =
                 known.previous.iter().chain(&known.current).map(|it| it.revision.to_string()).collect();
             let wanted =
-                roll_back.revision.map_or_else(|| "an earlier version".to_owned(), |it| format!("revision {it}"));
+                roll_back.revision.map_or_else(|| "an earlier revision".to_owned(), |it| format!("revision {it}"));
             return Err(refused(format!(
-                "deployment {name} does not store {wanted}; its stored revisions are [{}]. Deploy that version's job \
-                 executable or SQL file again instead",
+                "deployment {name} does not store {wanted} (stored revisions: [{}]). To go back, deploy the old job \
+                 executable or SQL file again",
                 stored.join(", ")
             )));
         };

@@ -48,7 +48,7 @@ where
 {
     match perennial_base::spawn(work).await {
         Ok(result) => result,
-        Err(error) => Err(Unavailable::Store { reason: format!("the request failed: {error}") }.into()),
+        Err(error) => Err(Unavailable::Store { reason: format!("{error} (internal error)") }.into()),
     }
 }
 
@@ -212,9 +212,6 @@ async fn open_restored(
 
 pub(super) fn unexpected(outcome: &Outcome) -> Unavailable {
     Unavailable::Store {
-        reason: format!(
-            "internal error: the metadata store returned the unexpected result \
-        {outcome:?}"
-        ),
+        reason: format!("the metadata store returned the unexpected result `{outcome:?}` (internal error)"),
     }
 }

@@ -91,8 +91,7 @@ impl Leader {
             wanted.or_else(configured).or_else(in_cluster).ok_or(RequestSnapshotError::NoDirectory { job })?;
         if Home::of(&directory) == Home::Cluster {
             let reason =
-                "this job stores its checkpoints outside the cluster, so its savepoints cannot be stored in the \
-                 cluster; specify a target directory"
+                "savepoints are stored in the cluster only if the job's checkpoints are; specify a target directory"
                     .to_owned();
             let of_job = checkpoints::directory(Home::CLUSTER, job);
             let named = is_kept.then(|| savepoint_below(&of_job, job));

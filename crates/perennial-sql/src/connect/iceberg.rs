@@ -65,11 +65,23 @@ const CATALOG_PROPERTIES: &[OptionSpec] = &[
     OptionSpec::new("credential", "", "`CLIENT_ID:SECRET`, to get and renew tokens with OAuth 2"),
     OptionSpec::new("scope", "catalog", "The OAuth 2 scope of the tokens requested with `credential`"),
     OptionSpec::new("oauth2-server-uri", "", "The OAuth 2 token endpoint; by default the catalog's own"),
-    OptionSpec::new("s3.endpoint", "", "Overrides the TaskManagers' `s3.endpoint` for this table"),
-    OptionSpec::new("s3.path-style-access", "", "Overrides `s3.path.style.access`"),
-    OptionSpec::new("s3.access-key-id", "", "Overrides `s3.access-key`"),
-    OptionSpec::new("s3.secret-access-key", "", "Overrides `s3.secret-key`"),
-    OptionSpec::new("client.region", "", "Overrides `s3.region`"),
+    OptionSpec::new("s3.endpoint", "", "The S3 endpoint for this table. Overrides the TaskManagers' `s3.endpoint`"),
+    OptionSpec::new(
+        "s3.path-style-access",
+        "",
+        "Whether to use path-style S3 URLs for this table. Overrides the TaskManagers' `s3.path.style.access`",
+    ),
+    OptionSpec::new(
+        "s3.access-key-id",
+        "",
+        "The S3 access key for this table. Overrides the TaskManagers' `s3.access-key`",
+    ),
+    OptionSpec::new(
+        "s3.secret-access-key",
+        "",
+        "The S3 secret key for this table. Overrides the TaskManagers' `s3.secret-key`",
+    ),
+    OptionSpec::new("client.region", "", "The S3 region for this table. Overrides the TaskManagers' `s3.region`"),
 ];
 
 const PROPERTY: &str = "Iceberg table properties, used if the sink creates the table";

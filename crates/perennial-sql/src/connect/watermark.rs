@@ -17,7 +17,11 @@ use crate::options::{OptionSpec, Options};
 const DEFAULT_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::new("scan.watermark.idle-timeout", "", "Overrides `table.exec.source.idle-timeout`"),
+    OptionSpec::new(
+        "scan.watermark.idle-timeout",
+        "",
+        "Time without rows after which the source counts as idle. Overrides `table.exec.source.idle-timeout`",
+    ),
     OptionSpec::new(
         "scan.watermark.emit.strategy",
         "on-periodic",

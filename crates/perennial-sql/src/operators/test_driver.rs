@@ -179,6 +179,6 @@ impl Driver {
     #[track_caller]
     pub(super) fn assert_refuses(&mut self, setup: &Setup) {
         let error = perennial_types::error_chain(&self.restart_as(setup).unwrap_err());
-        assert!(error.contains("cannot be read") && error.contains("SQL state v"), "{error}");
+        assert!(error.contains("cannot be read") && error.contains("the SQL query has changed"), "{error}");
     }
 }

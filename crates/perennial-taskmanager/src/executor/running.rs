@@ -349,8 +349,7 @@ impl Running {
 
     async fn kill<S: Sink>(&mut self, supervisor: &Supervisor<S>, cause: String) -> End {
         if self.is_stopping {
-            warn!(job = %self.record.job, pid = self.record.pid, cause, "the job's process did not stop by itself and \
-                is killed");
+            warn!(job = %self.record.job, pid = self.record.pid, cause, "ending the job's process");
         }
         self.process.kill();
         if timeout(KILL_TIMEOUT, self.process.ended()).await.is_err() {

@@ -74,9 +74,43 @@ pub struct Unreadable {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Why {
     Key { written: String, now: String },
+    Query { written: String, now: String },
     Value { written: String, now: String, mismatch: Mismatch, version: u32 },
     Version { written: u32, now: u32 },
     NotKept { written: String },
+}
+
+impl Why {
+    fn changed_key(written: String, now: String) -> Self {
+        match (sql_signature(&written), sql_signature(&now)) {
+            (Some(old), Some(new)) if old != new => {
+                Self::Query { written: differing_part(old, new), now: differing_part(new, old) }
+            }
+            _ => Self::Key { written, now },
+        }
+    }
+}
+
+/// A SQL operator describes its part of the query in a field name of its key. Returns that without the format version.
+fn sql_signature(key: &str) -> Option<&str> {
+    let (_, versioned) = key.split_once("SQL state v")?;
+    let (_, field) = versioned.split_once(' ')?;
+    field.rsplit_once(": ()").map(|(signature, _)| signature)
+}
+
+/// The words of `text` that differ from `other`, with a few words of context.
+fn differing_part(text: &str, other: &str) -> String {
+    const CONTEXT_WORDS: usize = 3;
+    let words: Vec<&str> = text.split(' ').collect();
+    let others: Vec<&str> = other.split(' ').collect();
+    let prefix = words.iter().zip(&others).take_while(|(a, b)| a == b).count();
+    let from_end = words.iter().skip(prefix).rev().zip(others.iter().skip(prefix).rev());
+    let suffix = from_end.take_while(|(a, b)| a == b).count();
+    let start = prefix.saturating_sub(CONTEXT_WORDS);
+    let end = words.len() - suffix.saturating_sub(CONTEXT_WORDS);
+    let before = if start > 0 { "… " } else { "" };
+    let after = if end < words.len() { " …" } else { "" };
+    format!("{before}{}{after}", words.get(start..end).unwrap_or_default().join(" "))
 }
 
 impl fmt::Display for Why {
@@ -86,6 +120,11 @@ impl fmt::Display for Why {
                 f,
                 "the key type cannot change; undo the change, or give the operator another uid to start without the \
                  state (its key was `{written}` and is now `{now}`)"
+            ),
+            Self::Query { written, now } => write!(
+                f,
+                "the SQL query has changed. The state was saved for `{written}`, but the query now needs `{now}`. Undo \
+                 the change, or empty the sink tables and start the job without state"
             ),
             Self::Value { written, now, mismatch, version } => write!(
                 f,
@@ -223,7 +262,7 @@ impl OperatorInfo {
         let wrong_key = || {
             let of_written = written.layout.and_then(|(key, _)| key);
             let (written, now) = (described(of_written, written.types.0), described(now.key.as_ref(), &now.types.0));
-            unreadable(Why::Key { written, now })
+            unreadable(Why::changed_key(written, now))
         };
         let wrong_value = |of_written, mismatch| {
             let (value, now) = (described(of_written, written.types.1), described(Some(&now.value), &now.types.1));
@@ -333,5 +372,27 @@ impl Conversion {
         let mut converted = Vec::new();
         self.convert(&mut bytes, &mut converted)?;
         if bytes.is_empty() { Ok(converted) } else { Err(DecodeError::LeftOver(bytes.len())) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Why, differing_part};
+
+    #[test]
+    fn a_changed_sql_signature_is_reported_as_a_changed_query() {
+        let key = |input: &str| format!("DynamicRecord {{ SQL state v1 over (t) by (k), aggregates of {input}: () }}");
+        assert_eq!(
+            Why::changed_key(key("updates"), key("updates by key")).to_string(),
+            "the SQL query has changed. The state was saved for `… aggregates of updates`, but the query now needs \
+             `… aggregates of updates by key`. Undo the change, or empty the sink tables and start the job without state"
+        );
+        assert!(matches!(Why::changed_key("u64".to_owned(), key("updates")), Why::Key { .. }));
+    }
+
+    #[test]
+    fn a_difference_is_shown_with_its_context() {
+        assert_eq!(differing_part("a b c d INT e f g h", "a b c d BIGINT e f g h"), "… b c d INT e f g …");
+        assert_eq!(differing_part("a a", "a a a"), "a a");
     }
 }

@@ -137,7 +137,7 @@ impl Log<'_> {
             Some(EventData::QueryEvent(event)) => self.statement(&event.schema(), &event.query()).await?,
             Some(EventData::ExecuteLoadQueryEvent(event)) => self.statement(&event.schema(), &event.query()).await?,
             Some(EventData::TableMapEvent(_) | EventData::RowsEvent(_)) if self.open.is_none() => {
-                return Err(unreadable("the binary log has rows outside a transaction"));
+                return Err(unreadable("it has rows outside a transaction"));
             }
             Some(EventData::TableMapEvent(map))
                 if is_new && self.catalog.watched.is_table(&map.database_name(), &map.table_name()) =>
@@ -159,10 +159,7 @@ impl Log<'_> {
                 ));
             }
             None if !event.header().flags().contains(EventFlags::LOG_EVENT_IGNORABLE_F) => {
-                return Err(unreadable(format!(
-                    "a binary log event has the unknown type {}",
-                    event.header().event_type_raw()
-                )));
+                return Err(unreadable(format!("an event has the unknown type {}", event.header().event_type_raw())));
             }
             _ => {}
         }
@@ -179,7 +176,7 @@ impl Log<'_> {
         let is_repeated = passed.as_ref().is_some_and(|passed| passed.contains(&id.gtid));
         let unfinished =
             self.open.replace(OpenTransaction { id, boundary: Boundary::Statement, is_repeated, images: 0 });
-        unfinished.map_or(Ok(()), |_| Err(unreadable("a transaction in the binary log has no end event")))
+        unfinished.map_or(Ok(()), |_| Err(unreadable("a transaction has no end event")))
     }
 
     fn commit(&mut self) {
@@ -191,8 +188,7 @@ impl Log<'_> {
     }
 
     async fn statement(&mut self, database: &str, text: &str) -> Result<(), CdcError> {
-        let open =
-            self.open.as_mut().ok_or_else(|| unreadable("the binary log has a statement outside a transaction"))?;
+        let open = self.open.as_mut().ok_or_else(|| unreadable("it has a statement outside a transaction"))?;
         match text {
             "BEGIN" => open.boundary = Boundary::Begin,
             _ if text.starts_with("XA START") => open.boundary = Boundary::XaStart,

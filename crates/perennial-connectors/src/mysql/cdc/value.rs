@@ -147,7 +147,9 @@ impl Encoding {
         match value {
             BinlogValue::Value(value) => self.write_scalar(value, out),
             BinlogValue::Jsonb(document) => json::write_logged(document.parse()?, out),
-            BinlogValue::JsonDiff(_) => return Err(io::Error::other("a partial JSON value")),
+            BinlogValue::JsonDiff(_) => {
+                return Err(io::Error::other("it has a partial update of a JSON column, which is not supported"));
+            }
         }
         Ok(())
     }
