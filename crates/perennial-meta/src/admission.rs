@@ -258,7 +258,7 @@ async fn remember(marker: &Arc<MarkerFile>, peer: JobManagerId, directory: [u8; 
                 })
             });
             let written = written.await.map_err(|error| error.to_string())?;
-            written.map_err(|error| format!("could not record which data directory the other JobManager uses: {error}"))
+            written.map_err(|error| format!("cannot store the id of its data directory on the local disk: {error}"))
         }
     }
 }

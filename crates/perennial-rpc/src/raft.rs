@@ -73,7 +73,7 @@ pub enum RaftRpcError {
         peer: JobManagerId,
     },
     /// It does not take part now; ask again later.
-    #[error("the JobManager is not participating in the Raft group yet: {0}")]
+    #[error("the Raft request cannot be handled yet: {0}")]
     NotReady(String),
     /// It will not talk to this sender until a person has changed something.
     #[error("the other JobManager refused the request: {0}")]

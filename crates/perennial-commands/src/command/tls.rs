@@ -145,7 +145,7 @@ fn renew(files: &Files, mut hosts: Vec<String>) -> Result<Exit, Failure> {
 }
 
 fn new_key() -> anyhow::Result<KeyPair> {
-    KeyPair::generate().context("cannot generate a key")
+    KeyPair::generate().context("the cryptography library cannot generate a private key")
 }
 
 /// The same each time but for its days, so that its key is all that a renewal needs.

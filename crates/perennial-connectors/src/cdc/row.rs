@@ -64,7 +64,11 @@ impl<'a> CapturedRow<'a> {
             .into());
         }
         let Some(bytes) = self.bytes(column) else { return Ok(None) };
-        Ok(Some(str::from_utf8(bytes)?.parse().map_err(|error| format!("column {column} is invalid: {error}"))?))
+        Ok(Some(
+            str::from_utf8(bytes)?.parse().map_err(|error| {
+                format!("cannot parse the value of captured column {column}, counted from 0: {error}")
+            })?,
+        ))
     }
 
     /// Parses a value that must not be null.

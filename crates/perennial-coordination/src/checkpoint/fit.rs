@@ -118,7 +118,7 @@ pub enum CannotRestore {
     /// A changed query has no place for records that wait for a lookup.
     #[error(
         "{count} records wait for their lookups in the operator `{uid}`, and the changed query would drop them; \
-         `perennial stop` finishes them, so stop the old job with it and start from that savepoint"
+         take a new savepoint of the old job with `perennial stop`, which waits for all lookups"
     )]
     PendingRecords {
         /// The operator of the checkpoint.
@@ -128,8 +128,8 @@ pub enum CannotRestore {
     },
     /// No operator of a changed query would commit the transactions of a sink.
     #[error(
-        "the sink `{uid}` may have uncommitted rows, which the changed query would drop; `perennial stop` commits \
-         them, so stop the old job with it and start from that savepoint"
+        "the sink `{uid}` may have uncommitted rows, which the changed query would drop; take a new savepoint of \
+         the old job with `perennial stop`, which commits them"
     )]
     PendingTransactions {
         /// The sink.

@@ -46,7 +46,7 @@ pub enum RequestSnapshotError {
         job: JobId,
     },
     /// The directory is none that a savepoint can be in.
-    #[error("invalid savepoint location: {reason}")]
+    #[error("the savepoint cannot be written: {reason}")]
     InvalidDirectory {
         /// What is wrong with it.
         reason: String,

@@ -30,8 +30,8 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
             && matches!(delivery_guarantee(&Options::new(table, "")), Ok(None))
         {
             own.push(format!(
-                "a restart can leave stale rows in `{}`, because {target} is written at least once: to accept that, set its \
-                 'sink.delivery-guarantee' to 'at-least-once'",
+                "a restart can leave stale rows in `{}`, because writes to {target} are only at-least-once; to \
+                 silence this warning, set its 'sink.delivery-guarantee' to 'at-least-once'",
                 table.name
             ));
         }
