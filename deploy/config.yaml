@@ -73,8 +73,8 @@
 # Takes a whole number, at least 1.
 # execution.checkpointing.num-retained: 1
 
-# Default directory or URI for savepoints, accessible to all JobManagers and TaskManagers. If unset, savepoints are
-# stored in the cluster, provided that the job's checkpoints are.
+# Default directory or URI for savepoints, accessible to all JobManagers and TaskManagers. If unset, a job that stores
+# its checkpoints in the cluster stores its savepoints there too.
 # Takes a string.
 # execution.checkpointing.savepoint-dir: ~
 
@@ -92,8 +92,8 @@
 # execution.shutdown-on-application-finish: true
 
 # Applies when a job is restored from a savepoint or checkpoint and the data in its sinks' target systems has changed
-# since. If true, the job continues although its output will have missing records or duplicates, and logs which. If
-# false, the job fails before it writes anything.
+# since. If true, the job continues although its output will have missing records or duplicates, and logs what is
+# affected. If false, the job fails before it writes anything.
 # Takes `true` or `false`.
 # execution.state-recovery.accept-inexact-output: false
 
@@ -235,8 +235,8 @@
 # Takes a whole number, at least 1.
 # jobmanager.backup.num-retained: 3
 
-# Backup that a JobManager restores at startup if its data directory has no metadata: a backup directory for its newest
-# backup, or a `backup-N.manifest` in it. Remove the option once the cluster runs.
+# Backup that a JobManager restores at startup if its data directory has no metadata: either a backup directory (its
+# newest backup is used) or a `backup-N.manifest` file in it. Remove the option once the cluster runs.
 # Takes a string.
 # jobmanager.backup.restore-from: ~
 
@@ -300,7 +300,8 @@
 # Takes a whole number.
 # jobmanager.raft.snapshot-entries: 10000
 
-# Name of this JobManager in its Raft group. By default, the name of the peer that has this process's address.
+# Name of this JobManager in its Raft group. By default, the name of the `jobmanager.raft.peers` entry with this
+# process's address.
 # Takes a string.
 # jobmanager.resource-id: ~
 
@@ -366,7 +367,7 @@
 
 # Number of key groups of operators that do not set their own, which is also their highest parallelism. -1 derives it
 # from the parallelism.
-# Takes a whole number, -1 for none.
+# Takes a whole number, or -1 for unset.
 # pipeline.max-parallelism: -1
 
 # Name of the job in listings. By default, the name that the job's program gives it.
@@ -397,8 +398,8 @@
 # Takes a string.
 # pipeline.sql.secrets: ~
 
-# Whether watermark alignment accepts a source that cannot pause single splits, and pauses only its whole subtasks.
-# Otherwise the job fails when such a split has to pause. The Kafka source can pause single partitions.
+# Applies to watermark alignment of a source that cannot pause single splits. If true, whole subtasks are paused
+# instead. If false, the job fails when a split has to pause. The Kafka source can pause single partitions.
 # Takes `true` or `false`.
 # pipeline.watermark-alignment.allow-unaligned-source-splits: false
 
@@ -463,7 +464,7 @@
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # restart-strategy.exponential-delay.initial-backoff: 1 s
 
-# Fraction by which each delay of `exponential-delay` is longer or shorter, so that jobs do not all restart at the same
+# Fraction by which each delay of `exponential-delay` varies at random, so that jobs do not all restart at the same
 # time.
 # Takes a number such as `1.5`, not negative.
 # restart-strategy.exponential-delay.jitter-factor: 0.1
@@ -502,8 +503,7 @@
 # Takes `none`, `fixed-delay`, `failure-rate` or `exponential-delay`.
 # restart-strategy.type: ~
 
-# Id of the key that signs requests. By default, the environment variables `AWS_…`, else the role of the machine or
-# container.
+# Access key id for S3. By default, the environment variables `AWS_…`, else the role of the machine or container.
 # Takes a string.
 # s3.access-key: ~
 
@@ -520,7 +520,7 @@
 # Takes a string.
 # s3.region: ~
 
-# Secret that belongs to `s3.access-key`.
+# Secret access key for `s3.access-key`.
 # Takes a string.
 # s3.secret-key: ~
 
