@@ -315,7 +315,7 @@ mod tests {
             (b"not a program", 0o755, "is not a Linux executable"),
             (b"", 0o755, "is not a Linux executable"),
             (b"#!/bin/sh\nexit 0 # a script that is long enough\n", 0o755, "does not link the library perennial"),
-            (&program(0xb6), 0o755, "was built for machine 182"),
+            (&program(0xb6), 0o755, "was built for an unknown CPU architecture (ELF machine 182)"),
             (&program(if ours() == 0xb7 { 0x3e } else { 0xb7 }), 0o755, "was built for"),
             (&program(ours()), 0o755, "does not link the library perennial"),
         ] {

@@ -170,7 +170,7 @@ mod tests {
             ("SELECT domain(1)", "write `DOMAIN(STRING)`"),
             ("SELECT domian('a')", "did you mean `DOMAIN`?"),
             (&format!("SELECT * FROM {texts}, LATERAL TABLE(domain(s))"), "is not a table function"),
-            ("CREATE FUNCTION f AS 'g' LANGUAGE RUST", "it has DOMAIN(STRING), OR_ELSE(BIGINT, BIGINT)"),
+            ("CREATE FUNCTION f AS 'g' LANGUAGE RUST", "its functions are DOMAIN(STRING), OR_ELSE(BIGINT, BIGINT)"),
             ("CREATE FUNCTION md5 AS 'domain' LANGUAGE RUST", "is a built-in function"),
             (&format!("SELECT SUM(n + ticket()) FROM (SELECT COUNT(*) AS n FROM {texts})"), "is not deterministic"),
         ] {
