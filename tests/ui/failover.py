@@ -5,7 +5,9 @@ import re
 import signal
 import subprocess
 import time
+from contextlib import suppress
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.request import urlopen
 
 from browser import Browser, close, go, patches
@@ -23,12 +25,19 @@ SWITCH_MAX_MS = 3000
 NEW_LEADER_SHOWN = r"(epoch) => patches.find(({ sections }) => sections['frame-status']?.match(/epoch (\d+)/)?.[1] > epoch)?.at"
 
 
+def take_leadership(first: Server) -> bool:
+    """Whether jm-1 leads; if not, requests a transfer. On busy cores, another member can win that election."""
+    leader = first.leader()
+    if leader not in (None, "jm-1"):
+        with suppress(HTTPError):
+            urlopen(first.url("/ui/cluster/transfer"), b"member=jm-1", timeout=30).close()
+    return leader == "jm-1"
+
+
 def kill_the_server(browser: Browser, jobmanagers: list[Server], proxy: Server) -> str:
     """Kills the first JobManager while it leads and serves two pages, one of them through the proxy. Then starts it again."""
     server = jobmanagers[0]
-    if server.leader() != "jm-1":
-        urlopen(server.url("/ui/cluster/transfer"), b"member=jm-1", timeout=30).close()
-    wait("jm-1 leads", lambda: server.leader() == "jm-1")
+    wait("jm-1 leads", lambda: take_leadership(server))
     epoch = server.get("/cluster/members")["epoch"]
     pages = {"direct": browser.new_page(loses_server=True), "proxied": browser.new_page(loses_server=True)}
     go(pages["direct"], server.url("/ui/jobs"))
