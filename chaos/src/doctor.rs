@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn most_scenarios_fit_compose_as_the_manual_says() {
-        let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/chaos-scenarios.md");
+        let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/README.md");
         let manual = std::fs::read_to_string(manual).unwrap();
         let mut count = 0;
         for (name, text) in BUILT_IN {

@@ -1,4 +1,4 @@
-//! Draws the faults and operator actions of a case, within the fault tolerance of `docs/guarantees.md`.
+//! Draws the faults and operator actions of a case, within the fault tolerance of `docs/high-availability.md`.
 //!
 //! A case uses only a few kinds of them (swarm testing): with all kinds in every run, the harsh ones would hide the subtle ones.
 

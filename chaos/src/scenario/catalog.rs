@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn built_in_scenarios_are_valid_and_in_the_manual() {
-        let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/chaos-scenarios.md")).unwrap();
+        let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
         for (name, _) in BUILT_IN {
             assert_eq!(find(name).unwrap().len(), 1);
             assert!(manual.contains(&format!("| `{name}` |")), "the manual lacks {name}");
