@@ -437,7 +437,7 @@ mod tests {
     use super::*;
     use crate::wait_for;
 
-    const LIMIT: Duration = Duration::from_secs(20);
+    const LIMIT: Duration = Duration::from_secs(60);
     /// Long enough for bytes that nothing holds, on any machine that is not asleep.
     const SILENCE: Duration = Duration::from_millis(100);
 

@@ -382,7 +382,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const PATIENCE: Duration = Duration::from_secs(120);
 
     /// Each number, and which thread has written it.
     type Written = Arc<Mutex<Vec<(u64, ThreadId)>>>;

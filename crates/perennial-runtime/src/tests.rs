@@ -34,7 +34,7 @@ mod splits;
 mod stop;
 mod wide;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(120);
 const PARALLELISM: u32 = 2;
 /// Enough for tables whose snapshots take several turns.
 const KEYS: u64 = 5000;

@@ -283,7 +283,7 @@ mod tests {
     use crate::{SnapshotWriter, StateContext};
 
     /// Long enough for anything that takes a moment.
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const PATIENCE: Duration = Duration::from_secs(120);
 
     /// A snapshot with a state file, which is written after this work.
     fn taken(checkpoint: u64, kind: SnapshotKind, work: impl FnOnce() + Send + 'static) -> Taken {

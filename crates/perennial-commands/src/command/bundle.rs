@@ -178,6 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs tar and gzip"]
     fn a_bundle_is_read_by_tar() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("bundle.tar.gz");

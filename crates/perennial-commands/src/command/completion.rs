@@ -49,6 +49,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs bash"]
     fn bash_completes_commands_and_options() {
         assert_eq!(offered(&["perennial", "savep"]).trim(), "savepoint");
         assert!(offered(&["perennial", "run", "--from"]).contains("--fromSavepoint"));

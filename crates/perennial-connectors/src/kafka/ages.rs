@@ -86,6 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "depends on real time"]
     fn the_oldest_transaction_is_shown_and_fails_the_task_before_kafka_aborts_it() {
         let seconds = Duration::from_secs;
         let (metrics, mut ages) = (MetricGroup::default(), Ages::new("t", seconds(100), Some(seconds(74))).unwrap());

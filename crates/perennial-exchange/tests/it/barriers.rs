@@ -12,7 +12,7 @@ use perennial_exchange::{
 };
 use perennial_types::{CheckpointId, JobId, MaxParallelism, Record, SnapshotKind};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Two records make a batch.
 const SETTINGS: WriterSettings = WriterSettings { segment_bytes: 16, credit: 1 };

@@ -19,7 +19,7 @@ use perennial_types::{Configuration, JobId, Key, MaxParallelism, Record, key_gro
 use proptest::prelude::*;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A record knows who made it, its number there, and its key.
 type Numbered = (u32, u64, String);

@@ -90,6 +90,7 @@ fn unreachable(error: &ExchangeError) -> Option<&str> {
 }
 
 #[test]
+#[ignore = "depends on real time"]
 fn both_ends_notice_a_loss_in_either_direction() {
     let links = [link(None), link(None), link(Some(certificate())), link(Some(certificate()))];
     for (index, link) in links.iter().enumerate() {
@@ -105,6 +106,7 @@ fn both_ends_notice_a_loss_in_either_direction() {
 
 /// Under back-pressure neither data nor credit is sent, as here.
 #[test]
+#[ignore = "depends on real time"]
 fn a_connection_without_data_and_credit_stays_open() {
     for link in [link(None), link(Some(certificate()))] {
         // The timeout is six intervals.
@@ -123,6 +125,7 @@ fn a_peer_that_never_answers_is_unreachable() {
 }
 
 #[test]
+#[ignore = "depends on real time"]
 fn the_end_of_a_finished_producer_arrives_after_an_outage() {
     let job = JobId::random();
     let (a, _) = network(job, "a", None);

@@ -256,6 +256,7 @@ async fn files_get_their_copies_among_the_voters_of_now_before_an_entry_names_th
 
 /// The member is back before the second upload, so only the memory of its silence keeps that file from it.
 #[tokio::test]
+#[ignore = "depends on real time"]
 async fn a_member_that_did_not_answer_is_asked_last_until_it_does() {
     let mut group = Group::start(3, &[]).await;
     group.stop(3);

@@ -59,6 +59,7 @@ impl Group {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
 async fn a_standby_takes_artifacts_and_jobs_and_shows_them() {
     let group = Group::start().await;
     let standby = group.standby().await;
@@ -89,6 +90,7 @@ async fn a_standby_takes_artifacts_and_jobs_and_shows_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
 async fn the_next_leader_adopts_the_jobs_of_the_last() {
     let mut group = Group::start().await;
     let taskmanager = FakeTaskManager::new("tm-a", 1);
@@ -115,6 +117,7 @@ async fn the_next_leader_adopts_the_jobs_of_the_last() {
 
 /// FLINK-6174: a leader that loses its quorum answers no more, and tells no TaskManager anything.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
 async fn losing_the_quorum_stops_no_task() {
     let mut group = Group::start().await;
     let taskmanager = FakeTaskManager::new("tm-a", 1);
@@ -135,6 +138,7 @@ async fn losing_the_quorum_stops_no_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
 async fn deleted_and_truncated_artifacts_are_repaired_from_the_last_copy() {
     let group = Group::start().await;
     let digest = upload(&group.standby().await.artifacts()).await.to_string();

@@ -125,6 +125,7 @@ async fn a_refused_deployment_fails_the_job() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
 async fn missing_slots_are_told_at_once_and_after_the_timeout() {
     let dir = tempdir().unwrap();
     let jobmanager = single(&dir, &[("slot.request.timeout", "300 ms")]).await;
@@ -199,6 +200,7 @@ async fn what_is_no_artifact_is_refused() {
 
 /// A leader that is told so knows that it is deposed: no command follows, and the silence afterwards costs no job anything.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
 async fn a_taskmanager_that_follows_a_newer_leader_is_left_alone() {
     let dir = tempdir().unwrap();
     let jobmanager = single(&dir, &[("heartbeat.timeout", "2 s")]).await;

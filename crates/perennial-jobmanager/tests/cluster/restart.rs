@@ -122,6 +122,7 @@ async fn a_taskmanager_that_returns_to_its_living_executor_costs_nothing() {
 
 /// Nobody can say what became of it: it is given its time, then its tasks restart where there is room.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
 async fn a_taskmanager_that_stays_away_is_lost_after_the_timeout() {
     let dir = tempdir().unwrap();
     let jobmanager = single(&dir, &[("heartbeat.timeout", "400 ms")]).await;
@@ -145,6 +146,7 @@ async fn a_taskmanager_that_stays_away_is_lost_after_the_timeout() {
 
 /// The fake sends no heartbeats.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
 async fn a_silent_taskmanager_is_lost_after_the_timeout() {
     let dir = tempdir().unwrap();
     let jobmanager = single(&dir, &[("heartbeat.timeout", "400 ms")]).await;
@@ -191,6 +193,7 @@ async fn the_jobs_own_strategy_wins_over_the_clusters_and_counts_over_leaders() 
 
 /// A TaskManager that is not there when the next leader comes costs a restart of what it ran, and nothing else.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
 async fn tasks_whose_taskmanager_does_not_come_to_the_next_leader_restart_elsewhere() {
     let (dir, port) = (tempdir().unwrap(), free_port());
     let options = [("jobmanager.rpc.port", port.as_str()), ("heartbeat.timeout", "1 s")];

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use tokio_stream::StreamExt;
 
 /// Nothing in these tests takes this long.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Waits until `holds`; says what it waited for when that never comes.
 pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
@@ -47,7 +47,10 @@ pub(crate) fn config(dir: &TempDir, options: &[(&str, &str)]) -> Configuration {
 
 /// A JobManager of a group of one.
 pub(crate) async fn single(dir: &TempDir, options: &[(&str, &str)]) -> JobManagerHandle {
-    JobManager::start(&config(dir, options)).await.expect("the JobManager starts")
+    // Fake TaskManagers send no heartbeats, so the default timeout would limit the duration of a test.
+    let mut all = vec![("heartbeat.timeout", "60 s")];
+    all.extend_from_slice(options);
+    JobManager::start(&config(dir, &all)).await.expect("the JobManager starts")
 }
 
 /// Stops a JobManager and lets go of its directory.

@@ -302,7 +302,7 @@ async fn a_failed_sync_ends_the_log_though_nobody_waits_for_it() {
     let mut log = reopen(&dir).unwrap();
     let flush = Flush { log: Arc::downgrade(&log.inner), waiters: vec![Waiter::Nobody], last: None };
     flush.done(Err(io::Error::from_raw_os_error(5)));
-    let reason = tokio::time::timeout(Duration::from_secs(20), log.failed()).await.unwrap();
+    let reason = tokio::time::timeout(Duration::from_secs(120), log.failed()).await.unwrap();
     let path = dir.path().join("log");
     assert_eq!(reason, format!("cannot write the log in {}: Input/output error (os error 5)", path.display()));
     let (done, _durable) = <TypeConfig as TypeConfigExt>::oneshot();

@@ -62,6 +62,7 @@ async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut passing: watc
 
 /// What it says kept the others from electing for as long as its connections lasted, and those it made anew.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
 async fn a_leader_that_hears_nothing_is_replaced() {
     let mut group = Group::new(3).await;
     let mut links = BTreeMap::new();

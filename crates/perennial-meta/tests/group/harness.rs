@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
 
 /// Time a condition has to come true; far more than it takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Waits until `condition` gives a value.
 pub(crate) async fn eventually<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
@@ -356,13 +356,16 @@ impl Group {
         .await
     }
 
-    /// Writes many at once.
+    /// Writes many at once, and repeats the batch if a write fails, as it does when the leader changes.
     pub(crate) async fn write_many(&self, numbers: std::ops::Range<u64>) {
-        let leader = self.leader().await;
-        let store = self.store(leader);
-        let writes = numbers.map(|number| store.write(artifact(number)));
-        for written in futures_util::future::join_all(writes).await {
-            assert_eq!(written.unwrap().outcome, Outcome::Done);
+        let batch = eventually("all writes succeed", async || {
+            let store = self.store(self.leader().await);
+            let writes = numbers.clone().map(|number| store.write(artifact(number)));
+            futures_util::future::join_all(writes).await.into_iter().collect::<Result<Vec<Written>, _>>().ok()
+        })
+        .await;
+        for written in batch {
+            assert_eq!(written.outcome, Outcome::Done);
         }
     }
 

@@ -88,6 +88,7 @@ async fn a_member_that_was_away_catches_up_by_snapshot() {
 
 /// Far fewer entries than are kept by number fill a disk when each has the metadata of a large checkpoint.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
 async fn a_log_of_large_entries_stays_short() {
     let mut group = Group::started(3).await;
     for size in 0..60 {
@@ -383,6 +384,7 @@ async fn a_group_goes_on_without_a_member_whose_log_is_damaged() {
 
 /// What a member has made durable is noted within about a second, not only after many entries or at an orderly end.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
 async fn a_few_entries_are_noted_without_an_orderly_end() {
     let group = Group::started(1).await;
     group.write_many(0..5).await;

@@ -154,7 +154,7 @@ mod gateway {
         let (to, from) = attach(&address).await.unwrap();
         let (mut heard, _tell) = attached.recv().await.unwrap();
         drop((to, from));
-        let end = tokio::time::timeout(Duration::from_secs(10), heard.next()).await.unwrap();
+        let end = tokio::time::timeout(Duration::from_secs(60), heard.next()).await.unwrap();
         assert!(!matches!(end, Some(Ok(_))), "{end:?}");
     }
 

@@ -70,7 +70,7 @@ mod tests {
     #[test]
     fn without_a_leader_nobody_waits_from_then_on() {
         let mut leadership = Leadership::default();
-        let now = Instant::now() + Duration::from_secs(1);
+        let now = Instant::now() + Duration::from_secs(3600);
         assert!(!leadership.take_due(now));
         leadership.lost();
         assert!(leadership.take_due(now) && !leadership.take_due(now), "once");

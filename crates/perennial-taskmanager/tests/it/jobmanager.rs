@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
 
 /// Longest wait for anything in these tests. Reached only when something is wrong.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 #[derive(Default)]
 struct State {

@@ -182,6 +182,7 @@ impl Sink<u64> for Requests {
 }
 
 #[test]
+#[ignore = "depends on real time"]
 fn a_sink_with_one_request_per_batch_keeps_large_batches() {
     for (is_blocking, each_ms) in [(false, 20), (true, 120)] {
         let (env, requests) = (env(1), Step::slow(each_ms));

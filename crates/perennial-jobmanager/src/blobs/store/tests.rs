@@ -230,9 +230,9 @@ async fn a_disk_without_room_takes_nothing_and_says_so() {
 async fn a_file_goes_when_no_checkpoint_names_it_or_may_come_to_name_it() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), None);
+    let before = Instant::now() - Duration::from_secs(1);
     let file = put(&store, b"state").await;
     let mut wanted = Wanted { oldest: Some(3), newest: 3, ..Wanted::default() };
-    let before = Instant::now() - Duration::from_secs(1);
     let is_there = |wanted: &Wanted, heard| {
         store.sweep(wanted, heard);
         store.list() == [file]
