@@ -3,21 +3,35 @@
 //! `tests/released/` has a directory for each of them, named after its commit, with files that `tests/released/write` had it write. To keep the
 //! promise for a new release, run the script with its binary.
 
+#[cfg(feature = "sql")]
+mod catalog;
+#[cfg(feature = "sql")]
+mod change_capture;
+#[cfg(feature = "sql")]
+mod compacted;
 mod deployments;
 #[cfg(feature = "sql")]
+mod iceberg;
+#[cfg(feature = "sql")]
 mod sql;
+#[cfg(feature = "sql")]
+mod sql_job;
+mod takeover;
 
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use perennial_examples::{broadcast_rules, event_timers, running_sums, window_count};
-use perennial_tests::{Cluster, Submission, wait_for};
+use perennial_tests::{Cluster, ClusterBuilder, Submission, wait_for};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::golden::sorted_lines;
+use crate::programs::binary;
 use crate::{LIMIT, cluster, history_server};
 
 /// What a release has written.
@@ -27,7 +41,9 @@ struct Release(PathBuf);
 fn releases() -> Result<Vec<Release>> {
     let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released");
     let paths = fs::read_dir(all)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
-    let releases: Vec<_> = paths.into_iter().filter(|path| path.is_dir()).map(Release).collect();
+    let is_commit = |name: &OsStr| name.as_encoded_bytes().iter().all(u8::is_ascii_hexdigit);
+    let releases: Vec<_> =
+        paths.into_iter().filter(|path| path.file_name().is_some_and(is_commit)).map(Release).collect();
     ensure!(!releases.is_empty(), "there are no releases");
     Ok(releases)
 }
@@ -38,6 +54,14 @@ fn releases_with(file: &str) -> Result<Vec<Release>> {
     releases.retain(|release| release.0.join(file).exists());
     ensure!(!releases.is_empty(), "no release has {file}");
     Ok(releases)
+}
+
+fn newest_release() -> Result<Release> {
+    let mut by_version = BTreeMap::<[u32; 3], _>::new();
+    for release in releases_with("version.json")? {
+        by_version.insert(serde_json::from_value(release.said("version")?)?, release);
+    }
+    by_version.into_values().next_back().context("there are no releases")
 }
 
 impl Release {
@@ -77,10 +101,22 @@ fn items(list: &Value) -> Result<&Vec<Value>> {
     list.as_array().with_context(|| format!("{list} is no list"))
 }
 
+fn text_at(value: &Value, pointer: &str) -> Result<String> {
+    Ok(value.pointer(pointer).and_then(Value::as_str).with_context(|| format!("{value} lacks {pointer}"))?.to_owned())
+}
+
+fn cluster_in(data_dir: &Path) -> ClusterBuilder {
+    cluster().taskmanagers(1, 6).config("jobmanager.data-dir", &data_dir.display().to_string())
+}
+
 /// Starts the only JobManager and fails unless it lists all jobs as the release did. Returns those that had not ended.
 fn jobs_kept(cluster: &mut Cluster, release: &Release) -> Result<Vec<Submission>> {
     cluster.start_jobmanager(0)?;
     cluster.wait_ready()?;
+    compare_jobs(cluster, release)
+}
+
+fn compare_jobs(cluster: &Cluster, release: &Release) -> Result<Vec<Submission>> {
     let now: Value = serde_json::from_str(&cluster.run_cli(&["list", "-a", "-o", "json"])?)?;
     let (then, mut open) = (release.said("jobs")?, Vec::new());
     for then in items(&then)? {
@@ -100,9 +136,22 @@ fn jobs_kept(cluster: &mut Cluster, release: &Release) -> Result<Vec<Submission>
     Ok(open)
 }
 
+#[test]
+fn a_jobmanager_opens_the_data_directory_of_the_newest_release() -> Result<()> {
+    let _exclusive = crate::fast_tier();
+    let release = newest_release()?;
+    let data = release.unpacked("jobmanager")?;
+    let cluster = cluster_in(data.path()).taskmanagers(0, 1).start()?;
+    // On a busy machine, the command may reach its own timeout.
+    let running = wait_for("the jobs of the release", LIMIT, || compare_jobs(&cluster, &release))?;
+    ensure!(running.len() == 1, "{running:?}");
+    Ok(())
+}
+
 /// The directory of a JobManager that was killed: log, snapshot and state have every job, every leadership and who the members are.
 /// The job that ran waits with its checkpoints, and can be cancelled; the artifact it would run from is not among the files.
 #[test]
+#[ignore = "slow: real processes"]
 fn metadata_of_a_release_is_opened() -> Result<()> {
     for release in releases()? {
         let dir = release.unpacked("jobmanager")?;
@@ -134,6 +183,7 @@ fn metadata_of_a_release_is_opened() -> Result<()> {
 
 /// Another cluster begins with a file that `snapshot save` of the release has written.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_saved_snapshot_of_a_release_is_restored() -> Result<()> {
     for release in releases()? {
         let dir = tempfile::tempdir()?;
@@ -148,7 +198,7 @@ fn a_saved_snapshot_of_a_release_is_restored() -> Result<()> {
     Ok(())
 }
 
-/// A job, its arguments as `tests/released/write` has them, and its lines.
+/// A job, its arguments as `tests/released/writers/cluster` has them, and its lines.
 type Golden = (&'static str, &'static str, fn() -> Vec<String>);
 const JOBS: [Golden; 4] = [
     ("running_sums", "--keys 1200 --every 20 --count 24000", || {
@@ -165,6 +215,7 @@ const JOBS: [Golden; 4] = [
 /// The release has cut jobs before their first line: sums, windows, timers and broadcast state. Today's go on from there at another
 /// parallelism, and write every line there is.
 #[test]
+#[ignore = "slow: real processes"]
 fn jobs_go_on_from_savepoints_and_checkpoints_of_a_release() -> Result<()> {
     for release in releases()? {
         let state = release.unpacked("state")?;
@@ -193,6 +244,7 @@ fn jobs_go_on_from_savepoints_and_checkpoints_of_a_release() -> Result<()> {
 
 /// A savepoint in the JobManager's own store is still there, and a job continues from it. The first two releases had no such store.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_savepoint_in_the_cluster_of_a_release_is_restored() -> Result<()> {
     let [(name, arguments, expected), ..] = JOBS;
     for release in releases_with("cluster-savepoint.json")? {
@@ -227,12 +279,12 @@ fn checkpoint_in(of_job: &Path) -> Result<PathBuf> {
 
 /// The history server answers as the release has written it down, for every job and path.
 #[test]
+#[ignore = "slow: real processes"]
 fn archives_of_a_release_are_shown() -> Result<()> {
     for release in releases()? {
         let archives = release.unpacked("archives")?;
-        let binary = Path::new(env!("CARGO_BIN_EXE_perennial"));
         let log = tempfile::NamedTempFile::new()?;
-        let (_server, server_at) = history_server::serve(binary, &archives.path().display().to_string(), log.path())?;
+        let (_server, server_at) = history_server::serve(binary(), &archives.path().display().to_string(), log.path())?;
         let ask = |path: &str| -> Result<Value> {
             let (status, body) = server_at.request("GET", path, LIMIT)?;
             ensure!(status == 200, "{path}: {status} {body}");
@@ -262,6 +314,7 @@ fn archives_of_a_release_are_shown() -> Result<()> {
 /// Tokens are known again with their roles. The certificate may have expired, so it is renewed first: by the same CA, for the same
 /// key and names. A process starts with it, and clients that know the CA believe it.
 #[test]
+#[ignore = "slow: real processes"]
 fn tokens_and_certificates_of_a_release_are_read() -> Result<()> {
     for release in releases()? {
         let security = release.unpacked("security")?;

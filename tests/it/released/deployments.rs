@@ -5,20 +5,13 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, ClusterBuilder, Submission};
+use perennial_tests::{Cluster, Submission};
 use serde_json::{Value, json};
 
-use super::{JOBS, Release, ensure_kept, items, releases_with};
+use super::{JOBS, Release, cluster_in, ensure_kept, items, releases_with, text_at};
+use crate::LIMIT;
 use crate::golden::sorted_lines;
-use crate::{ARTIFACT, LIMIT, cluster};
-
-fn cluster_in(data_dir: &Path) -> ClusterBuilder {
-    cluster().taskmanagers(1, 6).config("jobmanager.data-dir", &data_dir.display().to_string())
-}
-
-fn text_at(value: &Value, pointer: &str) -> Result<String> {
-    Ok(value.pointer(pointer).and_then(Value::as_str).with_context(|| format!("{value} lacks {pointer}"))?.to_owned())
-}
+use crate::programs::artifact;
 
 fn deployment(cluster: &Cluster) -> Result<Value> {
     Ok(serde_json::from_str(&cluster.run_cli(&["deployment", "get", "sums", "-o", "json"])?)?)
@@ -68,7 +61,7 @@ fn continue_both(cluster: &mut Cluster, release: &Release) -> Result<()> {
     let words: Vec<&str> = arguments.split(' ').chain(["--out", directory.as_str()]).collect();
     let spec = format!(
         "name: sums\nartifact: {}\nentry: {name}\narguments: {}\nparallelism: 3\noptions:\n  execution.checkpointing.interval: 100ms\n",
-        json!(ARTIFACT),
+        json!(artifact()),
         json!(words)
     );
     fs::write(cluster.dir().join("sums.yaml"), spec)?;
@@ -82,6 +75,7 @@ fn continue_both(cluster: &mut Cluster, release: &Release) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn deployments_and_packs_of_a_release_are_continued() -> Result<()> {
     for release in releases_with("deployments.tar.gz")? {
         let data = release.unpacked("deployments")?;
@@ -91,6 +85,7 @@ fn deployments_and_packs_of_a_release_are_continued() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_backup_of_a_release_is_restored() -> Result<()> {
     for release in releases_with("backup.tar.gz")? {
         let (files, work) = (release.unpacked("backup")?, tempfile::tempdir()?);

@@ -1,18 +1,21 @@
-//! A release has stopped `tests/released/job.sql` with a savepoint after the first half of its input.
+//! A release has stopped `tests/released/job.sql` and `planner-2.sql` with a savepoint after the first half of their input.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use perennial_tests::{Process, wait_for};
 use rustix::process::Signal;
 
 use super::releases_with;
+use super::sql_job::{restore_locally, write_script};
 use crate::LIMIT;
 
 /// The only query whose sink has a primary key, the first column. Its lines are upserts.
 const UPSERTING: &str = "materialize";
+
+/// The input directory as the savepoints name it. Another path would be a changed query.
+const INPUT: (&str, &str) = ("${INPUT}", "/proc/self/cwd/input");
 
 /// Applies printed changes such as `top_n:2> +I[1, 24]`. Returns the sorted rows that remain of each query.
 fn final_rows(printed: &str) -> Result<BTreeMap<&str, Vec<&str>>> {
@@ -39,23 +42,18 @@ fn final_rows(printed: &str) -> Result<BTreeMap<&str, Vec<&str>>> {
 
 /// Today's build restores the savepoint at another parallelism, and reads the second half. Each query ends with the rows of an
 /// uninterrupted run of the release, which is impossible without its state.
-#[test]
-fn each_stateful_operator_continues_from_a_savepoint_of_a_release() -> Result<()> {
-    for release in releases_with("sql.tar.gz")? {
-        let files = release.unpacked("sql")?;
+fn continue_from(fixture: &str) -> Result<()> {
+    for release in releases_with(&format!("{fixture}.tar.gz"))? {
+        let files = release.unpacked(fixture)?;
         let read = |name: &str| fs::read_to_string(files.path().join(name));
-        let input = files.path().join("second").display().to_string();
-        fs::write(files.path().join("restored.sql"), read("job.sql")?.replace("${INPUT}", &input))?;
+        fs::rename(files.path().join("second"), files.path().join("input"))?;
+        write_script(files.path(), &[INPUT])?;
         let (before, whole) = (read("before.out")?, read("whole.out")?);
         let expected = final_rows(&whole)?;
         // With the smaller budget, the state goes to disk.
         for budget in ["256mb", "1kb"] {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_perennial"));
-            command
-                .current_dir(files.path())
-                .args(["sql", "--local", "-s", "savepoint", "-f", "restored.sql", "-D", "parallelism.default=3"])
-                .args(["-D", &format!("taskmanager.memory.managed.size={budget}")]);
-            let mut job = Process::start("sql", command, &files.path().join(format!("{budget}.log")))?;
+            let memory = format!("taskmanager.memory.managed.size={budget}");
+            let mut job = restore_locally(files.path(), budget, &["parallelism.default=3", &memory])?;
             let has_expected_rows = |job: &Process| {
                 let printed = before.clone() + &job.log();
                 let actual = final_rows(&printed)?;
@@ -74,6 +72,33 @@ fn each_stateful_operator_continues_from_a_savepoint_of_a_release() -> Result<()
             job.wait(LIMIT)?;
             has_expected_rows(&job)?;
         }
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: real processes"]
+fn each_stateful_operator_continues_from_a_savepoint_of_a_release() -> Result<()> {
+    continue_from("sql")
+}
+
+#[test]
+#[ignore = "slow: real processes"]
+fn plans_of_version_2_continue_from_a_savepoint_of_a_release() -> Result<()> {
+    continue_from("sql-planner-2")
+}
+
+/// Only the definitions in the savepoint have the old filter.
+#[test]
+#[ignore = "slow: real processes"]
+fn a_changed_query_is_compared_with_the_definitions_of_a_release() -> Result<()> {
+    for release in releases_with("sql-planner-2.tar.gz")? {
+        let files = release.unpacked("sql-planner-2")?;
+        fs::rename(files.path().join("second"), files.path().join("input"))?;
+        write_script(files.path(), &[INPUT, ("n < 1000", "n < 999")])?;
+        let mut job = restore_locally(files.path(), "changed", &[])?;
+        let (status, log) = (job.wait(LIMIT)?, job.log());
+        ensure!(!status.success() && log.contains("n < 1000") && log.contains("n < 999"), "{status}: {log}");
     }
     Ok(())
 }

@@ -6,6 +6,8 @@ mod login;
 mod pgoutput;
 mod publication;
 mod reader;
+#[cfg(test)]
+mod released;
 mod slot;
 mod snapshot;
 mod state;

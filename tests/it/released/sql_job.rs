@@ -1,0 +1,38 @@
+//! Runs the SQL jobs of fixtures. Their paths begin with `/proc/self/cwd`, so their files belong in the working directory of the process.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+use perennial_tests::{Cluster, Process};
+
+use crate::programs::binary;
+
+/// Fills in the `job.sql` of an unpacked fixture.
+pub(super) fn write_script(dir: &Path, replacements: &[(&str, &str)]) -> Result<()> {
+    let path = dir.join("job.sql");
+    let script = replacements.iter().fold(fs::read_to_string(&path)?, |script, (from, to)| script.replace(from, to));
+    Ok(fs::write(path, script)?)
+}
+
+/// Runs the `job.sql` of an unpacked fixture from its `savepoint`, without a cluster. Each run needs its own name.
+pub(super) fn restore_locally(dir: &Path, name: &str, options: &[&str]) -> Result<Process> {
+    let mut command = Command::new(binary());
+    command.current_dir(dir).args(["sql", "--local", "-s", "savepoint", "-f", "job.sql"]);
+    command.args(options.iter().flat_map(|&option| ["-D", option]));
+    Process::start(name, command, &dir.join(format!("{name}.log")))
+}
+
+/// Writes an input file for a job that will run in this directory.
+pub(super) fn write_input(dir: &Path, numbers: impl Iterator<Item = u32>) -> Result<()> {
+    fs::create_dir(dir.join("input"))?;
+    Ok(fs::write(dir.join("input/new"), String::from_iter(numbers.map(|number| format!("{number}\n"))))?)
+}
+
+/// The changes that a running job has printed on the first TaskManager, without the prefix of their subtask.
+pub(super) fn printed_changes(cluster: &Cluster, job: &str) -> Result<Vec<String>> {
+    let printed = fs::read_to_string(cluster.dir().join(format!("tm-1/executors/{job}/stdout")))?;
+    let changes = printed.lines().filter(|line| line.ends_with(']'));
+    Ok(changes.map(|line| line.split_once("> ").map_or(line, |(_, change)| change).to_owned()).collect())
+}
