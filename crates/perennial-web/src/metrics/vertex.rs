@@ -144,6 +144,8 @@ pub(crate) struct BackPressure {
 #[serde(rename_all = "camelCase")]
 struct OfSubtask {
     subtask: u32,
+    #[serde(rename = "attempt-number")]
+    attempt: u32,
     #[serde(rename = "backpressureLevel")]
     level: Level,
     ratio: f64,
@@ -189,6 +191,7 @@ pub(crate) async fn backpressure(
             worst = worst.max(ratio);
             told.push(OfSubtask {
                 subtask: execution.subtask,
+                attempt: execution.attempt,
                 level: Level::of(ratio),
                 ratio,
                 idle_ratio: share(metrics.recent.idle_ms),
