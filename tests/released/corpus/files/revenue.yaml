@@ -1,0 +1,5 @@
+name: revenue
+artifact: bin/perennial
+entry: sql
+files: [revenue.sql]
+arguments: [--file, revenue.sql]
