@@ -264,6 +264,11 @@
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # jobmanager.data-dir.min-free-space: 64 mb
 
+# If true, a deployment retains only the last checkpoint that a stateless upgrade or a restored savepoint has replaced,
+# and deletes the one before it. If false, it retains all of them.
+# Takes `true` or `false`.
+# jobmanager.deployments.prune-checkpoints: false
+
 # Timeout for a job's program to build its JobGraph.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # jobmanager.plan-timeout: 10 s
@@ -384,6 +389,10 @@
 # Takes `true` or `false`.
 # pipeline.operator-chaining.enabled: true
 
+# Whether all sources of a SQL job end. The job sets this option itself.
+# Takes `true` or `false`.
+# pipeline.sql.bounded: false
+
 # JSON array of the catalog's connections that a SQL job uses. It is set at submission, so that `ALTER CONNECTION` can
 # list the job.
 # Takes a string.
@@ -451,6 +460,13 @@
 # Maximum size of a job executable that can be uploaded, the job's attached files included.
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # rest.server.max-content-length: 256 mb
+
+# Restarts in a row that failed tasks may cause on a cluster; one more failure fails the job. A checkpoint that
+# completes at least 5 min after the last restart resets the count. Lost processes and machines do not count. The
+# default is 5 for a bounded SQL job without a checkpoint interval and without `restart-strategy` options; other jobs
+# have no limit.
+# Takes a whole number.
+# restart-strategy.attempts-without-progress: ~
 
 # Consecutive failures allowed with `exponential-delay`; one more fails the job.
 # Takes a whole number.

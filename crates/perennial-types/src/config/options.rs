@@ -82,6 +82,9 @@ options! {
         "Timeout for a job's program to build its JobGraph.";
     JOBSTORE_MAX_CAPACITY: u32 = "jobstore.max-capacity", "100",
         "Number of ended jobs that stay listed.";
+    DEPLOYMENTS_PRUNE_CHECKPOINTS: bool = "jobmanager.deployments.prune-checkpoints", "false",
+        "If true, a deployment retains only the last checkpoint that a stateless upgrade or a restored savepoint has \
+         replaced, and deletes the one before it. If false, it retains all of them.";
     JOBSTORE_EXPIRATION_TIME: Duration = "jobstore.expiration-time", "3600 s",
         "Time that an ended job stays listed.";
     SHUTDOWN_ON_APPLICATION_FINISH: bool = "execution.shutdown-on-application-finish", "true",
@@ -208,6 +211,8 @@ options! {
     PIPELINE_OBJECT_STORE: Option<String> = "pipeline.object-store", "",
         "An `s3://…` address that the job accesses, such as its input. The job sets this option itself. TaskManagers \
          then pass their `AWS_…` environment variables to the job's processes.";
+    PIPELINE_SQL_BOUNDED: bool = "pipeline.sql.bounded", "false",
+        "Whether all sources of a SQL job end. The job sets this option itself.";
     PIPELINE_SQL_CONNECTIONS: Option<String> = "pipeline.sql.connections", "",
         "JSON array of the catalog's connections that a SQL job uses. It is set at submission, so that `ALTER CONNECTION` \
          can list the job.";
@@ -329,6 +334,11 @@ options! {
         "Decides if and when a job restarts after a failure. If unset, a job with checkpoints restarts as with \
          `exponential-delay`, but usually at once if a process or machine was lost; a job without checkpoints \
          restarts only after such a loss, and fails if a task fails.";
+    RESTART_ATTEMPTS_WITHOUT_PROGRESS: Option<u32> = "restart-strategy.attempts-without-progress", "",
+        "Restarts in a row that failed tasks may cause on a cluster; one more failure fails the job. A checkpoint \
+         that completes at least 5 min after the last restart resets the count. Lost processes and machines do not \
+         count. The default is 5 for a bounded SQL job without a checkpoint interval and without `restart-strategy` \
+         options; other jobs have no limit.";
     RESTART_FIXED_DELAY_ATTEMPTS: u32 = "restart-strategy.fixed-delay.attempts", "1",
         "Restarts allowed with `fixed-delay`; the next failure fails the job.";
     RESTART_FIXED_DELAY_DELAY: Duration = "restart-strategy.fixed-delay.delay", "1 s",
