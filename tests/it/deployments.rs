@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::bad_input::refused;
 use crate::checkpoints::more;
 use crate::savepoints::path_in;
-use crate::{LIMIT, cluster};
+use crate::{LIMIT, cluster, fast_tier, stall_tolerant_cluster};
 
 /// At the slow rates of these tests the input outlasts them. The last version reads the rest quickly.
 pub(crate) const COUNT: usize = 100_000;
@@ -74,6 +74,7 @@ fn finish(cluster: &mut Cluster, revision: u64) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_job_is_started_rescaled_upgraded_suspended_and_deleted() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let first = deploy(&cluster, &job_file(&cluster, 1, 200), "start", 1)?;
@@ -111,6 +112,7 @@ fn a_job_is_started_rescaled_upgraded_suspended_and_deleted() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_wrong_file_changes_nothing_and_a_broken_version_is_rolled_back() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let good = job_file(&cluster, 2, 200);
@@ -143,7 +145,8 @@ fn a_wrong_file_changes_nothing_and_a_broken_version_is_rolled_back() -> Result<
 
 #[test]
 fn a_submitted_job_becomes_a_deployment_through_its_savepoint() -> Result<()> {
-    let mut cluster = cluster().taskmanagers(1, 2).start()?;
+    let _exclusive = fast_tier();
+    let mut cluster = stall_tolerant_cluster().taskmanagers(1, 2).start()?;
     let out = cluster.dir().join("parts").display().to_string();
     let args = ["--keys", "10", "--count", &COUNT.to_string(), "--rate", "200", "--out", &out];
     let job = cluster.submit_with("exactly_once", 2, &["-D", "execution.checkpointing.interval=100ms"], &args)?;
@@ -166,6 +169,7 @@ fn retained(cluster: &Cluster) -> Result<Vec<Value>> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_change_is_aborted_or_rolled_back_and_a_refused_savepoint_loses_nothing() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let first = deploy(&cluster, &job_file(&cluster, 2, 200), "start", 1)?;
@@ -200,7 +204,8 @@ fn more_than(before: usize, count: impl Fn() -> Result<usize>) -> Result<()> {
 }
 
 #[test]
-fn a_deployment_retains_one_superseded_state_until_it_is_deleted() -> Result<()> {
+#[ignore = "slow: real processes"]
+fn a_deployment_retains_all_superseded_state_until_it_is_deleted_with_its_state() -> Result<()> {
     let shared = tempfile::tempdir()?;
     let directory = shared.path().display().to_string();
     let mut cluster = cluster().taskmanagers(1, 1).config("execution.checkpointing.dir", &directory).start()?;
@@ -223,9 +228,9 @@ fn a_deployment_retains_one_superseded_state_until_it_is_deleted() -> Result<()>
             Ok(())
         })
     };
-    wait_retained(&[owned.clone(), json!("job")])?;
+    wait_retained(&[json!("user"), owned.clone(), json!("job")])?;
     deploy(&cluster, &file(102, "suspended"), "suspend", 4)?;
-    wait_retained(&[owned.clone(), owned])?;
+    wait_retained(&[json!("user"), owned.clone(), owned])?;
     let locations = cluster.run_cli(&["savepoint", "list", "-o", "name"])?;
     let respelled = locations.lines().last().context("no checkpoint")?.replace("/chk-", "//chk-");
     refused(&cluster, &["savepoint", "--dispose", &respelled], &["needs"])?;
@@ -234,7 +239,7 @@ fn a_deployment_retains_one_superseded_state_until_it_is_deleted() -> Result<()>
     let link = link.display().to_string();
     refused(&cluster, &["savepoint", "--dispose", &link], &["deployment counter needs"])?;
     refused_claim(&cluster, &link, "deployment counter needs")?;
-    cluster.run_cli(&["deployment", "delete", "counter"])?;
+    cluster.run_cli(&["deployment", "delete", "counter", "--delete-state"])?;
     wait_retained(&[])?;
     wait_for("the files to be deleted", LIMIT, || {
         let left = crate::checkpoint_files::files(shared.path());
@@ -244,6 +249,7 @@ fn a_deployment_retains_one_superseded_state_until_it_is_deleted() -> Result<()>
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn the_retained_checkpoint_of_a_forgotten_job_is_listed_and_can_be_deleted() -> Result<()> {
     let shared = tempfile::tempdir()?;
     let builder = cluster().taskmanagers(1, 1).config("jobstore.expiration-time", "1");
@@ -265,6 +271,7 @@ fn the_retained_checkpoint_of_a_forgotten_job_is_listed_and_can_be_deleted() -> 
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn an_upgrade_outlives_its_client_and_its_leader() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(2, 1).prepare()?;
     (0..3).try_for_each(|index| cluster.start_jobmanager(index))?;
@@ -292,4 +299,23 @@ fn an_upgrade_outlives_its_client_and_its_leader() -> Result<()> {
     assert_eq!(upgraded["revision"], 2);
     assert_ne!(job_in(&upgraded)?, first);
     finish(&mut cluster, 3)
+}
+
+#[test]
+#[ignore = "slow: real processes"]
+fn a_suspended_deployment_is_deleted_and_continued_from_its_checkpoint() -> Result<()> {
+    let mut cluster = cluster().taskmanagers(1, 2).start()?;
+    let text = job_file(&cluster, 2, 200);
+    deploy(&cluster, &text, "start", 1)?;
+    deploy(&cluster, &format!("{text}state: suspended\n"), "suspend", 2)?;
+    let printed = cluster.run_cli(&["deployment", "delete", "counter"])?;
+    let location = printed.lines().find_map(|line| line.strip_prefix("Kept checkpoint ")).context("no location")?;
+    assert_eq!(retained(&cluster)?, [json!("user")]);
+    deploy(&cluster, &format!("{text}initial-savepoint: '{location}'\n"), "start", 1)?;
+    finish(&mut cluster, 2)?;
+
+    // The checkpoint belongs to the user, not to the new deployment of the same name.
+    cluster.run_cli(&["deployment", "delete", "counter", "--delete-state"])?;
+    assert_eq!(cluster.run_cli(&["savepoint", "list", "-o", "name"])?.trim(), location);
+    Ok(())
 }

@@ -12,6 +12,7 @@ mod reconcile;
 #[cfg(test)]
 mod tests;
 
+use perennial_types::deployment::UpgradeMode;
 use perennial_types::deployment::record::{Deployment, RestorePoint};
 use perennial_types::{JobId, JobStatus, VertexParallelism};
 
@@ -60,4 +61,16 @@ impl JobState {
 pub fn latest_state(deployment: &Deployment, job: Option<&JobState>) -> Option<RestorePoint> {
     let own = job.and_then(|job| Some(RestorePoint { location: job.checkpoint.clone()?, job: Some(job.id) }));
     own.or_else(|| deployment.restore.clone())
+}
+
+/// Whether the jobs that the next step of a deployment unpins keep their checkpoints, because no job continues their state. With
+/// `prunes`, upgrades retain only the last such state, which stays pinned.
+pub fn retains_state(deployment: &Deployment, unpinned: &[JobId], prunes: bool) -> bool {
+    let target = deployment.rollout.as_ref().map(|rollout| &rollout.target);
+    if deployment.is_deleting {
+        // Dropping a materialized table deletes its state.
+        return deployment.current.iter().chain(target).all(|version| version.spec.table.is_none());
+    }
+    let is_stateless = target.is_some_and(|target| target.spec.upgrade_mode == UpgradeMode::Stateless);
+    !prunes && (is_stateless || deployment.superseded.is_some_and(|job| unpinned.contains(&job)))
 }

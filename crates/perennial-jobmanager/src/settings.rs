@@ -30,9 +30,10 @@ const COMMAND_MARGIN: Duration = Duration::from_secs(60);
 pub(crate) const STORE_OPTIONS: &str = "s3.";
 
 /// Prefixes of options that jobs are not given. A compiled job refuses to start with a key that its version does not know.
-const PROCESS_OPTIONS: [&str; 6] = [
+const PROCESS_OPTIONS: [&str; 7] = [
     STORE_OPTIONS,
     "jobmanager.backup.",
+    "jobmanager.deployments.",
     "resourcemanager.",
     "slotmanager.",
     "sql-gateway.",
@@ -67,6 +68,8 @@ pub(crate) struct Settings {
     pub(crate) checkpoint_dir: String,
     /// What was set for the cluster and concerns jobs: they see it below their own options.
     pub(crate) cluster_options: BTreeMap<String, String>,
+    /// Whether a deployment retains only the last checkpoint that no job has continued from.
+    pub(crate) prunes_deployment_checkpoints: bool,
     /// Where checkpoints and savepoints may lie.
     pub(crate) places: Places,
     /// The files of those that the cluster keeps.
@@ -105,6 +108,7 @@ impl Settings {
             artifact_bytes_max: config.get(&options::REST_MAX_CONTENT_LENGTH).0,
             checkpoint_dir: format!("file://{}", data_dir.join("checkpoints").display()),
             cluster_options: cluster_options(config),
+            prunes_deployment_checkpoints: config.get(&options::DEPLOYMENTS_PRUNE_CHECKPOINTS),
             places: Places::new(config).with_cluster(InCluster::new(state, blobs.clone())),
             blobs,
         }

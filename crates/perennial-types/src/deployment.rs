@@ -204,6 +204,9 @@ pub struct DeploymentStatus {
     /// The revisions that it can be rolled back to, oldest first.
     #[serde(default)]
     pub previous_revisions: Vec<u64>,
+    /// Its earlier jobs whose checkpoints may be retained.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_jobs: Vec<JobId>,
 }
 
 /// The answer to an applied spec or a dry run.

@@ -59,12 +59,15 @@ pub enum DeploymentCommand {
     },
     /// Deploy an earlier version again, with the latest state or from a savepoint
     Rollback(Rollback),
-    /// Cancel a deployment's job and remove the deployment. By default its checkpoints are deleted too; to keep its
-    /// state, `stop` the job first
+    /// Cancel a deployment's job and remove the deployment. The checkpoints of suspended, failed and replaced jobs
+    /// are kept; to keep the state of a running job, suspend or `stop` it first
     Delete {
         /// Name of the deployment
         #[arg(value_name = "NAME")]
         name: String,
+        /// Also delete all checkpoints that the deployment's jobs have retained. Savepoints are kept
+        #[arg(long)]
+        delete_state: bool,
     },
 }
 

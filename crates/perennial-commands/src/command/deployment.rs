@@ -1,5 +1,7 @@
 //! `perennial deployment`: lists, shows, aborts, rolls back and deletes what `perennial deploy` has created.
 
+mod delete;
+
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
@@ -35,7 +37,12 @@ pub(crate) async fn run(command: DeploymentCommand, global: &Global, config: &Co
         }
         DeploymentCommand::Abort { name } => abort(&client, &name, config.get(&options::CLIENT_TIMEOUT)).await?,
         DeploymentCommand::Rollback(options) => return deploy::roll_back(&client, options).await,
-        DeploymentCommand::Delete { name } => delete(&client, &name, config.get(&options::CLIENT_TIMEOUT)).await?,
+        DeploymentCommand::Delete { name, delete_state: false } => {
+            delete::keeping_state(&client, &name, config.get(&options::CLIENT_TIMEOUT)).await?;
+        }
+        DeploymentCommand::Delete { name, delete_state: true } => {
+            delete::with_state(&client, &name, config.get(&options::CLIENT_TIMEOUT)).await?;
+        }
     }
     Ok(Exit::Done)
 }
@@ -73,21 +80,6 @@ async fn abort(client: &Client, name: &str, timeout: Duration) -> Result<(), Fai
             _ => return output::line(format_args!("Aborted revision {number} of {name}.")),
         }
     }
-}
-
-async fn delete(client: &Client, name: &str, timeout: Duration) -> Result<(), Failure> {
-    // The response to a retried deletion cannot tell whether the deployment existed.
-    find(client, name).await?;
-    client.delete_deployment(name.to_owned()).await?;
-    let start = Instant::now();
-    while client.deployments().await?.iter().any(|status| status.name == name && status.is_deleting) {
-        if start.elapsed() > timeout {
-            let error = anyhow!("the job of deployment {name} has not ended yet");
-            return Err(Failure::new(Exit::TimedOut, error).hint("the deletion continues in the background"));
-        }
-        tokio::time::sleep(POLL).await;
-    }
-    output::line(format_args!("Deleted deployment {name}."))
 }
 
 fn overview(all: &[DeploymentStatus]) -> String {

@@ -93,7 +93,7 @@ pub fn reconcile(deployment: &Deployment, observed: &Observed) -> Step {
     if deployment.is_deleting {
         return match job.filter(|job| job.is_live()) {
             Some(job) => Step::Cancel { job: job.id, successor: None },
-            // Unpinning a job discards its checkpoints, unless its options retain them.
+            // The entry that unpins the jobs says whether their checkpoints are retained.
             None if deployment.pinned_jobs().next().is_some() => {
                 store(Deployment { job: None, restore: None, superseded: None, ..deployment.clone() })
             }

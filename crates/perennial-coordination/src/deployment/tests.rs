@@ -263,7 +263,7 @@ fn a_savepoint_is_restored_as_a_revision_that_can_be_rolled_back() {
 }
 
 #[test]
-fn only_the_last_superseded_state_and_the_last_versions_are_retained() {
+fn only_the_last_superseded_state_and_the_last_versions_are_pinned() {
     let mut world = running();
     for artifact in [2, 3, 4, 5, 3] {
         let old = world.deployment.job;
@@ -274,6 +274,19 @@ fn only_the_last_superseded_state_and_the_last_versions_are_retained() {
     let artifact = |revision| Some(earlier_version(&world.deployment, revision)?.spec.artifact.as_bytes()[0]);
     let revisions = [None, Some(1), Some(2), Some(3), Some(4), Some(6)];
     assert_eq!(revisions.map(artifact), [Some(5), None, Some(2), None, Some(4), Some(3)]);
+}
+
+#[test]
+fn state_that_no_job_continues_outlives_its_pin() {
+    let mut world = running();
+    world.apply(&spec(2, 2, Stateless));
+    world.settle();
+    let mut deployment = world.deployment;
+    let (superseded, latest) = ([deployment.superseded.unwrap()], [deployment.job.unwrap()]);
+    assert_eq!([false, true].map(|prunes| retains_state(&deployment, &superseded, prunes)), [true, false]);
+    assert!(!retains_state(&deployment, &latest, false));
+    deployment.is_deleting = true;
+    assert!(retains_state(&deployment, &latest, true));
 }
 
 #[test]

@@ -130,6 +130,15 @@ impl JobDirectory {
         location.strip_prefix(self.path.as_str()).is_some_and(|below| !self.path.is_empty() && below.starts_with('/'))
     }
 
+    /// Deletes the directory if it is this cluster's and has no checkpoint. Its job must have ended. Blocks.
+    pub(crate) fn delete_if_unused(&self) {
+        let names = self.places.open(&self.path).and_then(|storage| storage.list(""));
+        let is_unused = names.is_ok_and(|names| !names.iter().any(|name| name.starts_with("chk-")));
+        if is_unused && matches!(owner::check(&self.places, &self.path, self.cluster), Ok(true)) {
+            self.delete_orphans(&Kept { newest: CheckpointId(u64::MAX), ..Kept::default() });
+        }
+    }
+
     /// Deletes what is not kept here; with it the directory, if nothing is. What is in the way is left for the next time.
     fn delete_orphans(&self, kept: &Kept) {
         if Home::of(&self.path) == Home::Cluster {

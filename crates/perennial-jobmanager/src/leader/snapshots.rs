@@ -186,6 +186,7 @@ impl Leader {
                     return Err(refused(format!("a deployment or a job needs {location} to resume")));
                 }
                 delete_checkpoint(places, location)
+                    .inspect(|()| self.delete_empty_directory(found.metadata.job, location))
             }
             Ok(_) => {
                 return Err(refused(format!(
@@ -201,6 +202,13 @@ impl Leader {
             Err(error) => return Err(refused(error.to_string())),
         };
         deleted.map_err(|error| refused(format!("the savepoint at {location} was not deleted: {error}")))
+    }
+
+    /// Deletes the directory of an ended job, with this cluster's marker, if the deleted checkpoint was the last in it. Blocks.
+    fn delete_empty_directory(&self, job: JobId, deleted: &str) {
+        let Some((path, _)) = deleted.rsplit_once('/') else { return };
+        let places = self.settings.places.clone();
+        checkpoints::JobDirectory { job, cluster: self.cluster, path: path.to_owned(), places }.delete_if_unused();
     }
 
     /// Checks that this member can read the checkpoint or savepoint at a location.

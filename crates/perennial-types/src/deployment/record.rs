@@ -8,6 +8,9 @@ use super::{DeploymentSpec, DeploymentStatus, Revision, RolloutPhase};
 use crate::sql_catalog::Entry;
 use crate::{ArtifactDigest, ClusterId, JobGraph, JobId, JobStatus, RequestId, VertexParallelism};
 
+/// Limit for [`Deployment::retained_jobs`], which each step of a rollout writes to the log.
+const RETAINED_JOBS_MAX: usize = 1000;
+
 /// Everything that a new leader needs to continue with a deployment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deployment {
@@ -38,6 +41,10 @@ pub struct Deployment {
     /// The request with which the autoscaler has undone a scale-up of an earlier job. It encodes the decision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undone_scale_up: Option<RequestId>,
+    /// Jobs that kept their checkpoints when it unpinned them, oldest first. Members of older releases drop the field, so no command
+    /// of the log may depend on it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retained_jobs: Vec<JobId>,
 }
 
 /// A spec that can be started.
@@ -99,6 +106,12 @@ impl Deployment {
         self.job.into_iter().chain(self.restore.as_ref().and_then(|restore| restore.job)).chain(self.superseded)
     }
 
+    /// Records jobs whose checkpoints outlive their pin, so that a user can delete them with the deployment.
+    pub fn add_retained_jobs(&mut self, jobs: &[JobId]) {
+        self.retained_jobs.extend(jobs);
+        self.retained_jobs.drain(..self.retained_jobs.len().saturating_sub(RETAINED_JOBS_MAX));
+    }
+
     /// The artifacts that it may have to start.
     pub fn pinned_artifacts(&self) -> impl Iterator<Item = ArtifactDigest> {
         let target = self.rollout.as_ref().map(|rollout| &rollout.target);
@@ -118,7 +131,10 @@ impl Deployment {
 
     /// What users see of it. `parallelism` is that of its job, unless the job has ended.
     pub fn into_status(self, job_status: Option<JobStatus>, parallelism: Option<u32>) -> DeploymentStatus {
+        let pinned = self.pinned_jobs().filter(|job| Some(*job) != self.job);
+        let earlier_jobs = self.retained_jobs.iter().copied().chain(pinned).collect();
         DeploymentStatus {
+            earlier_jobs,
             parallelism,
             desired_parallelism: self.current.as_ref().map(|current| highest(&current.spec.graph.parallelism())),
             previous_revisions: self.previous.iter().map(|version| version.revision).collect(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use perennial_base::boxed;
 use perennial_coordination::checkpoint::CannotRestore;
-use perennial_coordination::deployment::{Step, reconcile, step_failed};
+use perennial_coordination::deployment::{Step, reconcile, retains_state, step_failed};
 use perennial_meta::{Command, DesiredState, ReadError};
 use perennial_rpc::dispatcher::{
     CancelJobError, DeploymentError, RequestSnapshotError, RescaleJobError, SubmitJobError, TakeSnapshot, Unavailable,
@@ -253,13 +253,16 @@ impl Reconciler {
     async fn store(
         &mut self,
         before: &Deployment,
-        next: Box<Deployment>,
+        mut next: Box<Deployment>,
         submit: Option<Box<Command>>,
     ) -> Result<(), StepError> {
         let submitted = next.job.filter(|_| submit.is_some());
         let unpinned: Vec<JobId> =
             before.pinned_jobs().filter(|job| next.pinned_jobs().all(|pinned| pinned != *job)).collect();
-        let retain = self.retains_checkpoints(&unpinned)?;
+        let retain = self.retains_checkpoints(before, &unpinned)?;
+        if retain {
+            next.add_retained_jobs(&unpinned);
+        }
         if !unpinned.is_empty() {
             self.leader.record_stop(before, &next).await?;
         }
@@ -298,13 +301,14 @@ impl Reconciler {
         self.leader.resources.transfer(job, successor).await;
     }
 
-    /// Whether replaced jobs retain their checkpoints: if their options say so, or if another job or deployment has started from one.
-    fn retains_checkpoints(&self, replaced: &[JobId]) -> Result<bool, ReadError> {
+    /// Whether replaced jobs retain their checkpoints: if no job continues their state, if their options say so, or if another job
+    /// or deployment has started from one.
+    fn retains_checkpoints(&self, deployment: &Deployment, replaced: &[JobId]) -> Result<bool, ReadError> {
         if replaced.is_empty() {
             return Ok(false);
         }
         let needed = self.leader.needed_locations(Some(&self.name))?;
-        let mut retains = false;
+        let mut retains = retains_state(deployment, replaced, self.leader.settings.prunes_deployment_checkpoints);
         for job in replaced {
             let directory = format!("/{job}/chk-");
             retains |= needed.iter().any(|needed| needed.contains(&directory));

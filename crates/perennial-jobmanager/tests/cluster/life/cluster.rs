@@ -80,6 +80,8 @@ impl Cluster {
     ) -> Checked<Self> {
         let has_provider = options.contains_key(PROVIDER);
         options.retain(|key, _| !key.starts_with("jobmanager.backup."));
+        // Pruning bounds the number of checkpoints, so a leak shows.
+        options.insert("jobmanager.deployments.prune-checkpoints", true.to_string());
         options.extend(backup.map(|backup| (RESTORE_FROM, backup.to_owned())));
         let mut this = Self {
             number,

@@ -13,7 +13,7 @@ use super::cluster::Cluster;
 use super::output::{Output, Task, Writer};
 
 /// Checkpoints that a deployment needs: the latest, the one being replaced, and the one before a stateless upgrade. Each lost cluster
-/// may leave as many behind.
+/// and each deleted deployment may leave as many behind.
 const CHECKPOINTS_MAX: usize = 3;
 
 /// An error is a difference that may still go away.
@@ -36,6 +36,8 @@ pub(super) struct Desired {
     pub(super) backups_fail: bool,
     /// Whether the operator has removed all causes for which a change may wait.
     pub(super) is_recovering: bool,
+    /// Requests to delete the deployment. Dropping a materialized table does not count, because it leaves no state.
+    pub(super) deletions: usize,
     restores: usize,
 }
 
@@ -191,7 +193,7 @@ impl Desired {
             checkpoints.filter(|checkpoint| checkpoint.join("_metadata").exists()).collect::<BTreeSet<PathBuf>>()
         };
         let before = stored();
-        let limit = CHECKPOINTS_MAX * (self.restores + usize::from(!actual.status.name.is_empty()));
+        let limit = CHECKPOINTS_MAX * (self.restores + self.deletions + usize::from(!actual.status.name.is_empty()));
         require(before.len() <= limit, &format!("too many checkpoints are retained: {before:?}"))?;
         let listed = cluster.dispatcher().retained_snapshots().await.ok().flatten().unwrap_or_default().snapshots;
         let is_listed = |checkpoint: &&PathBuf| listed.iter().any(|it| Path::new(&it.location) == *checkpoint);

@@ -217,6 +217,7 @@ impl Operator {
                     self.note(catalog::send(&self.cluster, sql_catalog::Change::Drop(catalog::name(NAME))).await);
                 } else {
                     self.note(self.cluster.dispatcher().delete_deployment(NAME.to_owned()).await);
+                    self.desired.deletions += 1;
                 }
                 self.deletions += 1;
                 self.version.program.output = self.deletions;

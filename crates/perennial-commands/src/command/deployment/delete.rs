@@ -1,0 +1,83 @@
+//! `perennial deployment delete`. The leader leaves retained checkpoints to the user, so `--delete-state` disposes of them afterwards.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::anyhow;
+use perennial_client::query::RetainedSnapshot;
+use perennial_client::{Client, DispatcherGateway, DisposeSavepointError};
+use perennial_types::JobId;
+use perennial_types::deployment::DeploymentStatus;
+
+use super::{POLL, find};
+use crate::failure::{Exit, Failure};
+use crate::output;
+
+const DISPOSE_HINT: &str =
+    "`perennial savepoint list` shows the retained checkpoints, and `perennial savepoint -d LOCATION` deletes one";
+
+pub(super) async fn keeping_state(client: &Client, name: &str, timeout: Duration) -> Result<(), Failure> {
+    let jobs = remove(client, name, timeout).await?;
+    // The deletion has succeeded, even if the list is unavailable.
+    let listed = client.retained_snapshots().await;
+    let listed = listed.inspect_err(|error| eprintln!("warning: cannot list the retained checkpoints: {error}"));
+    let kept = checkpoints_of(&jobs, listed.unwrap_or_default().unwrap_or_default().snapshots);
+    kept.iter().try_for_each(|location| output::line(format_args!("Kept checkpoint {location}")))?;
+    if !kept.is_empty() {
+        eprintln!("hint: {DISPOSE_HINT}");
+    }
+    Ok(())
+}
+
+pub(super) async fn with_state(client: &Client, name: &str, timeout: Duration) -> Result<(), Failure> {
+    let unsupported = || {
+        Failure::new(Exit::Refused, anyhow!("the cluster runs an older version, which cannot list its checkpoints"))
+            .hint("upgrade the JobManagers, or omit --delete-state")
+    };
+    client.retained_snapshots().await?.ok_or_else(unsupported)?;
+    let jobs = remove(client, name, timeout).await?;
+    let retained = client.retained_snapshots().await?.ok_or_else(unsupported)?;
+    let mut problems = retained.problems;
+    for location in checkpoints_of(&jobs, retained.snapshots) {
+        match client.dispose_savepoint(location.clone()).await {
+            Ok(()) | Err(DisposeSavepointError::Missing { .. }) => {
+                output::line(format_args!("Deleted checkpoint {location}"))?;
+            }
+            Err(DisposeSavepointError::Refused { reason }) => problems.push(reason),
+            Err(DisposeSavepointError::Unavailable(error)) => return Err(Failure::from(error).hint(DISPOSE_HINT)),
+        }
+    }
+    if problems.is_empty() {
+        return Ok(());
+    }
+    let error = anyhow!("checkpoints of the deployment {name} may be left: {}", problems.join("; "));
+    Err(Failure::new(Exit::Failed, error).hint(DISPOSE_HINT))
+}
+
+/// Deletes a deployment, waits until it is gone, and returns its jobs.
+async fn remove(client: &Client, name: &str, timeout: Duration) -> Result<BTreeSet<JobId>, Failure> {
+    // The response to a retried deletion cannot tell whether the deployment existed.
+    let mut jobs: BTreeSet<JobId> = jobs_of(find(client, name).await?).collect();
+    client.delete_deployment(name.to_owned()).await?;
+    let start = Instant::now();
+    while let Some(status) = client.deployments().await?.into_iter().find(|it| it.name == name && it.is_deleting) {
+        if start.elapsed() > timeout {
+            let error = anyhow!("the job of deployment {name} has not ended yet");
+            return Err(Failure::new(Exit::TimedOut, error)
+                .hint("the deletion continues in the background, and keeps the retained checkpoints"));
+        }
+        jobs.extend(jobs_of(status));
+        tokio::time::sleep(POLL).await;
+    }
+    output::line(format_args!("Deleted deployment {name}."))?;
+    Ok(jobs)
+}
+
+/// Only the history names the jobs that an older release has replaced.
+fn jobs_of(status: DeploymentStatus) -> impl Iterator<Item = JobId> {
+    status.history.into_iter().filter_map(|revision| revision.job).chain(status.earlier_jobs).chain(status.job)
+}
+
+fn checkpoints_of(jobs: &BTreeSet<JobId>, snapshots: Vec<RetainedSnapshot>) -> Vec<String> {
+    snapshots.into_iter().filter(|it| !it.is_savepoint && jobs.contains(&it.job)).map(|it| it.location).collect()
+}
