@@ -75,8 +75,12 @@ impl CommandLine {
         let words = with_job_output(with_ours(with_help_flag(arguments, &definition), commands()), &definition);
         let program = std::iter::once(OsString::from("perennial"));
         let matches = definition.try_get_matches_from_mut(program.chain(words.clone()))?;
-        unused::check(&matches, &words).map_err(|error| error.with_cmd(&definition))?;
         Ok(Self { matches, words })
+    }
+
+    /// A warning for each flag that the command ignores.
+    pub fn warnings(&self) -> Vec<String> {
+        unused::warnings(&self.matches, &self.words)
     }
 
     /// The options of `sql`, if that is the command.

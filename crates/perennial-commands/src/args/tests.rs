@@ -178,7 +178,8 @@ fn every_command_has_an_example_that_parses() {
         for line in lines {
             let line = line.strip_prefix("perennial ").unwrap();
             assert!(line.starts_with(path), "{path}: {line}");
-            read(line).unwrap_or_else(|error| panic!("{line}: {error}"));
+            let warnings = read(line).unwrap_or_else(|error| panic!("{line}: {error}")).warnings();
+            assert!(warnings.is_empty(), "{line}: {warnings:?}");
         }
     }
     for (name, _) in examples::EXAMPLES {
@@ -186,29 +187,25 @@ fn every_command_has_an_example_that_parses() {
     }
 }
 
-/// `tests/it/command_line.rs` checks that the accepted flags have an effect.
+/// `tests/it/command_line.rs` checks that the other flags have an effect.
 #[test]
-fn a_command_accepts_exactly_the_global_flags_that_its_help_shows() {
+fn a_command_accepts_all_global_flags_and_warns_of_those_that_its_help_hides() {
     for (path, command) in all_commands().iter().filter(|(_, command)| !command.is_subcommand_required_set()) {
         let Some(example) = examples(command).into_iter().next() else { continue };
         let rest = example.strip_prefix(&format!("perennial {path}")).unwrap();
         for (id, flag) in [("endpoints", "--endpoints"), ("config_dir", "--configDir"), ("options", "-D")] {
             let is_hidden = command.get_arguments().find(|argument| argument.get_id() == id).unwrap().is_hide_set();
             let rest = rest.replace("--configDir /etc/perennial", "");
-            match read(&format!("{path} {flag} a=b {rest}")) {
-                Ok(_) => assert!(!is_hidden, "{path} ignores {flag}"),
-                Err(error) => {
-                    let is_named = error.to_string().contains(&format!("does not take {flag}"));
-                    assert!(is_hidden && is_named && error.exit_code() == 2, "{path} {flag}: {error}");
-                }
-            }
+            let warnings = read(&format!("{path} {flag} a=b {rest}")).unwrap().warnings();
+            assert_eq!(warnings.len(), usize::from(is_hidden), "{path} {flag}: {warnings:?}");
+            assert!(warnings.iter().all(|it| it.contains(&format!("ignores {flag}"))), "{warnings:?}");
         }
     }
 }
 
 #[test]
-fn a_wrapper_can_put_global_flags_in_front_unless_they_would_mislead() {
-    for (line, is_accepted) in [
+fn global_flags_in_front_give_no_warning_unless_they_would_mislead() {
+    for (line, is_silent) in [
         ("-m h:1 --config c.yaml version", true),
         ("-m h:1 config show", true),
         ("version --config c.yaml", false),
@@ -217,7 +214,7 @@ fn a_wrapper_can_put_global_flags_in_front_unless_they_would_mislead() {
         ("-m h:1 chaos run", false),
         ("demo --input words.txt failover", false),
     ] {
-        assert_eq!(read(line).is_ok(), is_accepted, "{line}");
+        assert_eq!(read(line).unwrap().warnings().is_empty(), is_silent, "{line}");
     }
     let endpoints = |line| read(line).unwrap().into_cli().unwrap().global.endpoints;
     assert_eq!((endpoints("health -m h:1").len(), endpoints("-m h:1,h:2 health").len()), (1, 0));

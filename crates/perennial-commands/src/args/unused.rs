@@ -1,11 +1,11 @@
-//! The global flags that a command cannot honour. Its help hides them, and using one is an error.
+//! The global flags that a command cannot honour. Its help hides them, and using one gives a warning.
 //!
-//! They stay in the definition, so that the error can name an alternative. Their environment variables are meant for all
-//! commands, and are never an error.
+//! They stay in the definition, because scripts pass them. Their environment variables are meant for all commands, and
+//! give no warning.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 
-use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command};
 
@@ -17,12 +17,12 @@ struct Unused {
     commands: &'static [&'static str],
     flags: &'static [Flag],
     reason: &'static str,
-    /// Whether the flag is ignored in front of the command, where an alias or a wrapper script puts it for all commands. That is
+    /// Whether the flag gives no warning in front of the command, where an alias or a wrapper script puts it for all commands. That is
     /// only safe if the command starts no process.
-    is_ignored_in_front: bool,
+    is_silent_in_front: bool,
 }
 
-/// The id of an argument, and its names for the error.
+/// The id of an argument, and its names for the warning.
 type Flag = (&'static str, &'static str);
 
 const ENDPOINTS: &[Flag] = &[("endpoints", "--endpoints (-m, --jobmanager)")];
@@ -35,38 +35,38 @@ const UNUSED: [Unused; 10] = [
         flags: ENDPOINTS,
         reason: "a TaskManager registers at the RPC ports of the JobManagers\nhint: list their addresses with -D \
             taskmanager.jobmanagers=HOST:6123,…",
-        is_ignored_in_front: false,
+        is_silent_in_front: false,
     },
     Unused {
         commands: &["jobmanager", "standalone-job"],
         flags: ENDPOINTS,
         reason: "this command starts a JobManager\nhint: set its own address with --host and --webui-port, and its Raft \
              peers with -D jobmanager.raft.peers=…",
-        is_ignored_in_front: false,
+        is_silent_in_front: false,
     },
     Unused {
         commands: &["history-server"],
         flags: ENDPOINTS,
         reason: "this command reads archives and does not contact a cluster\nhint: set -D historyserver.archive.fs.dir=DIR",
-        is_ignored_in_front: false,
+        is_silent_in_front: false,
     },
     Unused {
         commands: &["chaos run"],
         flags: ENDPOINTS,
         reason: "this command starts its own cluster\nhint: test a running cluster with --cluster HOST:PORT,…",
-        is_ignored_in_front: false,
+        is_silent_in_front: false,
     },
     Unused {
         commands: &["demo", "chaos explore", "chaos replay"],
         flags: ENDPOINTS,
         reason: "this command starts its own cluster",
-        is_ignored_in_front: false,
+        is_silent_in_front: false,
     },
     Unused {
         commands: &["config"],
         flags: ENDPOINTS,
         reason: "this command reads the configuration of this machine\nhint: the web UI shows the configuration of a cluster",
-        is_ignored_in_front: true,
+        is_silent_in_front: true,
     },
     Unused {
         commands: &[
@@ -87,7 +87,7 @@ const UNUSED: [Unused; 10] = [
         ],
         flags: ENDPOINTS,
         reason: "this command does not contact a cluster",
-        is_ignored_in_front: true,
+        is_silent_in_front: true,
     },
     Unused {
         commands: &[
@@ -106,19 +106,19 @@ const UNUSED: [Unused; 10] = [
         ],
         flags: CONFIGURATION,
         reason: "this command does not depend on the configuration",
-        is_ignored_in_front: true,
+        is_silent_in_front: true,
     },
     Unused {
         commands: &["demo failover"],
         flags: &[("once", "--once")],
         reason: "this command kills the leader repeatedly\nhint: use --times 1 to kill it only once",
-        is_ignored_in_front: false,
+        is_silent_in_front: false,
     },
     Unused {
         commands: &["demo failover"],
         flags: &[("input", "--input")],
         reason: "this command generates its own input",
-        is_ignored_in_front: false,
+        is_silent_in_front: false,
     },
 ];
 
@@ -144,18 +144,19 @@ fn hide_in(command: Command, parent: &str, flags: &[Arg]) -> Command {
     command.mut_subcommands(|subcommand| hide_in(subcommand, &path, flags))
 }
 
-/// Rejects a flag that the command does not use. `matches` is the result of parsing `words`.
-pub(super) fn check(matches: &ArgMatches, words: &[OsString]) -> Result<(), clap::Error> {
+/// A warning for each flag that the command does not use. `matches` is the result of parsing `words`.
+pub(super) fn warnings(matches: &ArgMatches, words: &[OsString]) -> Vec<String> {
     let levels = || std::iter::successors(matches.subcommand(), |(_, matches)| matches.subcommand());
     let path = levels().map(|(name, _)| name).collect::<Vec<_>>().join(" ");
-    for ((id, names), row) in unused_by(&path) {
+    let mut seen = BTreeSet::new();
+    let mut warnings = Vec::new();
+    for ((id, names), row) in unused_by(&path).filter(|((id, _), _)| seen.insert(*id)) {
         let is_given = levels().any(|(_, matches)| is_on_command_line(matches, id));
-        if is_given && !(row.is_ignored_in_front && is_in_front(id, words)) {
-            let message = format!("`perennial {path}` does not take {names}: {}\n", row.reason);
-            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, message));
+        if is_given && !(row.is_silent_in_front && is_in_front(id, words)) {
+            warnings.push(format!("`perennial {path}` ignores {names}: {}", row.reason));
         }
     }
-    Ok(())
+    warnings
 }
 
 pub(super) fn is_on_command_line(matches: &ArgMatches, id: &str) -> bool {

@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use perennial_client::query::{ClusterHealth, StoredFiles, Verdict};
+use perennial_client::query::{ClusterHealth, Reason, ReasonKind, StoredFiles, Verdict};
 use perennial_client::rest::Member;
 use perennial_client::{Ask, Client, ClusterStatus, JobSummary, StateAge, TaskManagerSummary, Unavailable, query};
 use perennial_types::{ByteSize, Configuration, JobManagerId, JobStatus, format_duration};
@@ -29,12 +29,13 @@ pub(crate) async fn run(options: Status, global: &Global, config: &Configuration
         return watch(&client, options.stale, format, config).await;
     }
     let accepted = if options.wait_available.is_some() { Verdict::Degraded } else { Verdict::Healthy };
-    let seen = match options.wait_healthy.or(options.wait_available) {
+    let limit = options.wait_healthy.or(options.wait_available);
+    let seen = match limit {
         Some(limit) => wait(&client, options.stale, accepted, limit, config).await?,
         None => Seen::look(&client, options.stale, config).await?,
     };
     output::text(seen.render(format)?.as_bytes())?;
-    Ok(if seen.health.verdict() <= accepted { Exit::Done } else { Exit::Degraded })
+    Ok(if limit.is_some() || seen.health.verdict() == Verdict::Healthy { Exit::Done } else { Exit::Degraded })
 }
 
 /// Shows the cluster until Ctrl-C or until the reader closes the pipe: as a whole on a terminal, else a line each time.
@@ -62,7 +63,13 @@ async fn watch(client: &Client, stale: bool, format: Format, config: &Configurat
     }
 }
 
-/// Waits until the verdict is the accepted one or better.
+/// Whether the verdict is the accepted one or better. Failing backups do not count: scripts wait in order to submit a job or to restart
+/// the next process, and neither depends on a backup.
+fn is_ready(reasons: &[Reason], accepted: Verdict) -> bool {
+    reasons.iter().all(|reason| reason.kind == ReasonKind::Backup || reason.verdict <= accepted)
+}
+
+/// Waits until the cluster [is ready](is_ready).
 async fn wait(
     client: &Client,
     stale: bool,
@@ -74,7 +81,7 @@ async fn wait(
     let mut last = "no response yet".to_owned();
     loop {
         match tokio::time::timeout_at(deadline, Seen::look(client, stale, config)).await {
-            Ok(Ok(seen)) if seen.health.verdict() <= accepted => return Ok(seen),
+            Ok(Ok(seen)) if is_ready(&seen.health.reasons, accepted) => return Ok(seen),
             Ok(Ok(seen)) => last = seen.summary() + &verdict::details(&seen.health),
             Ok(Err(error)) => last = error.to_string(),
             Err(_) => {}
@@ -280,6 +287,15 @@ fn counts(jobs: &[JobSummary]) -> Vec<(&'static str, usize)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failing_backups_alone_do_not_block_a_wait() {
+        let reasons = [ReasonKind::Backup, ReasonKind::FilesUnderReplicated].map(|kind| Reason::new(kind, "", "fails"));
+        assert_eq!(reasons[0].verdict, Verdict::Degraded);
+        assert!(is_ready(&reasons[..1], Verdict::Healthy));
+        assert!(!is_ready(&reasons, Verdict::Healthy));
+        assert!(is_ready(&reasons, Verdict::Degraded));
+    }
 
     #[test]
     fn a_small_store_is_not_shown_as_empty() {

@@ -59,7 +59,10 @@ fn commands(text: &str) -> Vec<(usize, String)> {
 /// What the command line has against a command.
 fn refusal(command: &str) -> Option<String> {
     let Some(words) = words(command) else { return Some("a quote is not closed".to_owned()) };
-    let error = CommandLine::read(words).err()?;
+    let error = match CommandLine::read(words) {
+        Ok(line) => return line.warnings().pop(),
+        Err(error) => error,
+    };
     let is_answer = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
     let text = error.to_string();
     let problem = text.lines().take_while(|line| !line.is_empty()).map(str::trim);

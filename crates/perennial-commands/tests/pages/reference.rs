@@ -16,9 +16,9 @@ pub(crate) fn page() -> String {
          command shows what this page says.\n\n\
          {}\n\
          ## Global flags\n\n{}\n\
-         [Configuration](configuration.md) lists the keys for `-D`. A command rejects a global flag that it does not use, and its\n\
-         help omits the flag. Commands that start no process ignore such a flag in front of their name, where an alias puts it.\n\
-         Environment variables are never rejected.\n\n\
+         [Configuration](configuration.md) lists the keys for `-D`. A command warns about a global flag that it does not use, and its\n\
+         help omits the flag. Commands that start no process silently ignore such a flag in front of their name, where an alias puts it.\n\
+         Environment variables give no warning.\n\n\
          ## Output formats\n\n\
          Commands with `-o FORMAT`, or `--output FORMAT`, support these formats:\n\n{}\n\
          For `run`, the flag must precede the artifact. Verdicts and errors are coloured on a terminal, unless `NO_COLOR` is set.\n\n\
