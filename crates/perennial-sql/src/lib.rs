@@ -17,7 +17,7 @@ mod program;
 mod script;
 pub mod verify;
 
-pub use connect::{is_bounded, warnings};
+pub use connect::{interval_warnings, is_bounded, warnings};
 pub use local::{QueryResult, run_local, run_script};
 pub use program::SqlProgram;
 pub use script::{Error, describe_connector, execute, read_script};

@@ -1,7 +1,7 @@
 //! The warnings about a statement's job, for the shell and the SQL gateway.
 
 use perennial_commands::sql::warning_lines;
-use perennial_sql::{is_bounded, warnings};
+use perennial_sql::{interval_warnings, is_bounded, warnings};
 use perennial_sql_planner::Action;
 use perennial_sql_planner::physical::{Operator, Source};
 use perennial_types::Configuration;
@@ -27,6 +27,10 @@ pub(super) fn of(action: &Action, config: &Configuration) -> Vec<String> {
     let mut warnings = warnings(&job.plan);
     if matches!(action, Action::Materialize(..)) && is_bounded(&job.plan) {
         warnings.push(NOT_REFRESHED.to_owned());
+    }
+    // The interval of a materialized table is the freshness that its author has asked for.
+    if let Some(interval) = config.checkpointing_interval().filter(|_| !matches!(action, Action::Materialize(..))) {
+        warnings.extend(interval_warnings(&job.plan, interval));
     }
     warning_lines(&warnings, parallelism, &config)
 }

@@ -29,6 +29,9 @@ pub(super) enum RowError {
 /// The names of the PostgreSQL types, by column. A domain has the name of its base type.
 pub(super) type ColumnTypes = BTreeMap<String, String>;
 
+/// Stands for the type of a column whose string the statement casts to `json` or `jsonb`. Plain text has to be quoted for that cast.
+pub(super) const DOCUMENT_TEXT: &str = "text of a document";
+
 /// Which field each column takes. Matched again only when a record has other fields than the one before.
 #[derive(Debug, Default)]
 pub(super) struct FieldMapping {
@@ -91,6 +94,10 @@ impl FieldMapping {
 fn convert(value: &str, column_type: &str) -> serde_json::Result<Option<Box<RawValue>>> {
     match (column_type, value.as_bytes().first()) {
         ("json" | "jsonb", Some(b'"')) => Ok(document(&serde_json::from_str::<String>(value)?)),
+        (DOCUMENT_TEXT, Some(b'"')) => {
+            let is_plain = serde_json::from_str::<&RawValue>(&serde_json::from_str::<String>(value)?).is_err();
+            is_plain.then(|| to_raw_value(value)).transpose()
+        }
         ("smallint" | "integer" | "bigint", Some(_)) => Ok(whole_number(value)),
         // The server would store the characters of `[1,2]`.
         ("bytea", Some(b'[')) => to_raw_value(&hex(&serde_json::from_str::<Vec<u8>>(value)?)).map(Some),

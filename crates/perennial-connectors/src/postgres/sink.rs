@@ -13,7 +13,7 @@ use super::address::parse;
 use super::batch::Batch;
 use super::error::{Failure, PostgresError};
 use super::floats::AllFloats;
-use super::row::ColumnTypes;
+use super::row::{ColumnTypes, DOCUMENT_TEXT};
 use super::session::{Session, Transaction};
 use super::statement::Table;
 use crate::DeliveryGuarantee;
@@ -49,7 +49,15 @@ pub struct PostgresSink<T> {
     limits: BatchLimits,
     guarantee: DeliveryGuarantee,
     may_fall_back: bool,
-    has_documents_as_text: bool,
+    json_strings: JsonStrings,
+}
+
+/// Which strings are parsed as documents in a column of `json` or `jsonb`. The others are stored as JSON strings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum JsonStrings {
+    ObjectsAndArrays,
+    Valid,
+    All,
 }
 
 enum Target {
@@ -90,7 +98,7 @@ impl<T> PostgresSink<T> {
             limits: BatchLimits::default(),
             guarantee: DeliveryGuarantee::default(),
             may_fall_back: false,
-            has_documents_as_text: false,
+            json_strings: JsonStrings::ObjectsAndArrays,
         }
     }
 
@@ -130,12 +138,17 @@ impl<T> PostgresSink<T> {
 
     /// A string for a column of `json` or `jsonb` is always the text of a document, so `42` is a number and malformed JSON is refused.
     pub fn with_documents_as_text(self) -> Self {
-        Self { has_documents_as_text: true, ..self }
+        Self { json_strings: JsonStrings::All, ..self }
+    }
+
+    /// Like [`with_documents_as_text`](Self::with_documents_as_text), but a string that is not valid JSON is stored as a JSON string.
+    pub fn with_documents_or_plain_text(self) -> Self {
+        Self { json_strings: JsonStrings::Valid, ..self }
     }
 
     /// What the tasks work with, or what is wrong with it.
     pub(super) fn build(self) -> Result<Settings<T>, String> {
-        let Self { address, target, deletes, limits, guarantee, may_fall_back, has_documents_as_text } = self;
+        let Self { address, target, deletes, limits, guarantee, may_fall_back, json_strings } = self;
         let mut config = parse(&address).map_err(|error| error.to_string())?;
         // A standby accepts the login, and then refuses every write.
         if config.get_hosts().len() > 1 && config.get_target_session_attrs() == TargetSessionAttrs::Any {
@@ -172,7 +185,7 @@ impl<T> PostgresSink<T> {
             name,
             declared,
             opened: OnceLock::new(),
-            has_documents_as_text,
+            json_strings,
             deletes,
             limits,
             guarantee,
@@ -207,7 +220,7 @@ pub(super) struct Settings<T> {
     declared: Statements,
     /// For a table, once a subtask is open. The types are those of the columns whose values are converted here.
     opened: OnceLock<(Statements, ColumnTypes)>,
-    has_documents_as_text: bool,
+    json_strings: JsonStrings,
     deletes: Option<Deletes<T>>,
     pub(super) limits: BatchLimits,
     pub(super) guarantee: DeliveryGuarantee,
@@ -228,9 +241,12 @@ impl<T> Settings<T> {
             request.query::<Vec<String>>(COLUMN_TYPES, &[(&self.name, Type::TEXT)]).await
         })?;
         let columns = columns.into_iter().filter_map(|pair| <[String; 2]>::try_from(pair).ok()).map(Into::into);
-        let (documents, types) = columns.partition(|(_, ty): &(String, String)| {
-            self.has_documents_as_text && matches!(ty.as_str(), "json" | "jsonb")
+        let (documents, mut types): (ColumnTypes, ColumnTypes) = columns.partition(|(_, ty): &(String, String)| {
+            self.json_strings != JsonStrings::ObjectsAndArrays && matches!(ty.as_str(), "json" | "jsonb")
         });
+        if self.json_strings == JsonStrings::Valid {
+            types.extend(documents.keys().map(|column| (column.clone(), DOCUMENT_TEXT.to_owned())));
+        }
         let statements = Statements::of(Table { documents, ..table.clone() }, self.deletes.is_some());
         // Another subtask may have asked at the same time.
         let _ = self.opened.set((statements, types));

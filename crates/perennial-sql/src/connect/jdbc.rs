@@ -52,7 +52,8 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "table-name",
         "",
-        "Required: the table's name in the database, such as `visits` or `shop.\"Visits\"`",
+        "Required: the table's name in the database, such as `visits` or `shop.\"Visits\"`. A PostgreSQL source or \
+         lookup also takes a subquery, such as `(SELECT id FROM visits) AS v`",
     ),
     OptionSpec::new("username", "", "The database user"),
     OptionSpec::new("password", "", "The user's password"),
@@ -136,7 +137,17 @@ struct StoredColumn {
 }
 
 impl Database {
+    /// A table to write.
     pub(super) fn of(table: &Table, zone: &Zone) -> Result<Self, SqlError> {
+        let database = Self::for_reading(table, zone)?;
+        if matches!(database.server, Server::Postgres(_)) && !is_postgres_table_name(&database.table) {
+            return Err(invalid_name(&Options::new(table, "")));
+        }
+        Ok(database)
+    }
+
+    /// A table, or in PostgreSQL anything else that can follow `FROM`.
+    pub(super) fn for_reading(table: &Table, zone: &Zone) -> Result<Self, SqlError> {
         Self::with_columns(table, zone, &|_| true)
     }
 
@@ -158,12 +169,10 @@ impl Database {
         let name = options.require("table-name")?;
         let server = if let Some(location) = mysql_location {
             Server::MySql(mysql::table(&options, location, columns.iter().map(|column| column.name.clone()).collect())?)
-        } else if is_postgres_table_name(name) {
-            Server::Postgres(url::address(&options)?)
+        } else if ends_statement(name) {
+            return Err(invalid_name(&options));
         } else {
-            let error =
-                options.error("table-name", "must be a name such as visits, shop.visits or shop.\"Page views\"");
-            return Err(error.hint("to read a query, create a view of it in the database"));
+            Server::Postgres(url::address(&options)?)
         };
         Ok(Self {
             server,
@@ -174,6 +183,17 @@ impl Database {
             zone: zone.clone(),
         })
     }
+}
+
+/// Whether a semicolon precedes all quotes and comments. The server rejects any later one, because it prepares only single statements.
+fn ends_statement(name: &str) -> bool {
+    name.split(['\'', '"', '$', '-', '/']).next().is_some_and(|start| start.contains(';'))
+}
+
+fn invalid_name(options: &Options<'_>) -> SqlError {
+    options
+        .error("table-name", "must be a name such as visits, shop.visits or shop.\"Page views\"")
+        .hint("a table that is only read can also be one subquery, such as (SELECT id FROM visits) AS v")
 }
 
 /// A row as the server parses it.
@@ -223,7 +243,8 @@ fn sink(&Target { table, zone, needs_transactions }: &Target<'_>) -> Result<Tabl
         }
     };
     let Database { table: name, columns, zone, .. } = database;
-    let sink = PostgresSink::table(&address, &name, columns.iter().map(|column| &column.name)).with_documents_as_text();
+    let sink =
+        PostgresSink::table(&address, &name, columns.iter().map(|column| &column.name)).with_documents_or_plain_text();
     let mut sink = match guarantee {
         Some(guarantee) => sink.with_delivery_guarantee(guarantee),
         None if needs_transactions => sink.with_exactly_once_if_possible(),

@@ -32,7 +32,7 @@ use perennial_sql_planner::updates::{needs_transactions, splits_updates};
 pub(crate) use elasticsearch::is_index;
 pub(crate) use registry::shows_every_change;
 pub use registry::{CONNECTORS, ConnectorSpec, Offline, Registry};
-pub use warnings::warnings;
+pub use warnings::{interval_warnings, warnings};
 
 use crate::formats::NulledFields;
 use crate::formats::pruning::Predicate;

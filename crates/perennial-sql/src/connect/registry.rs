@@ -151,7 +151,7 @@ pub(super) fn lookup(table: &Table, zone: &Zone) -> Result<jdbc::Database, SqlEr
             "a lookup join needs a jdbc table; otherwise use a regular join, or join as of event time with a PRIMARY KEY and a WATERMARK",
         ));
     }
-    jdbc::Database::of(table, zone)
+    jdbc::Database::for_reading(table, zone)
 }
 
 /// `sink.delivery-guarantee`, if it is set. No sink is faster for giving less than at least once.

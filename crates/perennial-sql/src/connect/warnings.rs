@@ -1,12 +1,18 @@
 //! The warnings of a plan, with those that depend on its connectors.
 
+use std::time::Duration;
+
 use perennial_sql_planner::physical::{Join, JoinStrategy, Operator, Plan, Source, Step};
 use perennial_sql_planner::table::ColumnKind;
 use perennial_sql_planner::updates::needs_transactions;
+use perennial_types::format_duration;
 
 use super::registry::delivery_guarantee;
 use super::{elasticsearch, is_upsert_table, jdbc, kafka};
 use crate::options::Options;
+
+/// From this checkpoint interval on, a table that waits for checkpoints looks stalled.
+const LONG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What every way of running or explaining a plan shows.
 pub fn warnings(plan: &Plan) -> Vec<String> {
@@ -40,6 +46,28 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
     }
     warnings.extend(plan.steps.iter().filter_map(|step| tombstone_warning(plan, step)));
     warnings
+}
+
+/// The warnings that depend on a job's checkpoint interval: about PostgreSQL sinks that are exactly-once without being declared so.
+pub fn interval_warnings(plan: &Plan, interval: Duration) -> Vec<String> {
+    let warning = |step: &Step| {
+        let Operator::Sink(table) = &step.operator else { return None };
+        let options = Options::new(table, "");
+        let is_delayed = interval >= LONG_INTERVAL
+            && table.option("connector").is_some_and(|option| option.value == jdbc::JDBC.name)
+            && jdbc::mysql::location(&options).is_none()
+            && needs_transactions(&plan.steps, step)
+            && matches!(delivery_guarantee(&options), Ok(None));
+        is_delayed.then(|| {
+            format!(
+                "rows appear in `{}` only with each checkpoint, every {}, because this query needs exactly-once \
+                 writes; shorten execution.checkpointing.interval, or set the table's 'sink.delivery-guarantee'",
+                table.name,
+                format_duration(interval)
+            )
+        })
+    };
+    plan.steps.iter().filter_map(warning).collect()
 }
 
 /// A tombstone has no value, so it has an event time only if that comes from the record's timestamp or key.

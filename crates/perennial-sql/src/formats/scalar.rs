@@ -60,6 +60,9 @@ pub(super) fn invalid(input: &str, ty: &DataType) -> RowError {
             error.hint("for other patterns, declare a STRING and convert it with TO_DATE or TO_TIMESTAMP")
         }
         DataType::Bytes => error.hint("expected Base64"),
+        _ if ty.is_integer() && input.trim_ascii().parse::<f64>().is_ok_and(|number| number.fract().abs() > 0.0) => {
+            error.hint("declare the column as DOUBLE or DECIMAL to read a number with a fraction")
+        }
         _ => error,
     }
 }

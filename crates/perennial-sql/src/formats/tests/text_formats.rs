@@ -9,7 +9,7 @@ fn json_values() {
     for (ty, json, expected) in [
         (T::Int, r#"" 12""#, "(12)"),
         (T::Int, "-1.0e3", "(-1000)"),
-        (T::Int, "-1.5", "!INT"),
+        (T::Int, "-1.5", "!INT; declare the column as DOUBLE"),
         (T::Int, "2147483648.5", "!INT"),
         (T::Int, r#""1.5""#, "!column `a`: `1.5` is not a valid INT"),
         (T::TinyInt, "128", "!TINYINT"),

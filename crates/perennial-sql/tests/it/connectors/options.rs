@@ -1,6 +1,8 @@
 //! Tables that are refused when they are planned. `EXPLAIN` connects to nothing.
 
-use perennial_sql::{execute, warnings};
+use std::time::Duration;
+
+use perennial_sql::{execute, interval_warnings, warnings};
 use perennial_sql_planner::physical::Operator;
 use perennial_sql_planner::{Action, Job, Session};
 
@@ -102,6 +104,25 @@ fn what_can_go_wrong_later_gets_a_warning() {
     ] {
         let warnings = warnings(&explained(&format!("{tables} EXPLAIN {statement}")).plan);
         assert!(matches!(&warnings[..], [only] if only.contains(expected)), "{statement}: {warnings:?}");
+    }
+}
+
+#[test]
+fn a_sink_that_becomes_exactly_once_warns_of_a_long_interval() {
+    let join = "SELECT a.n FROM s a LEFT JOIN s b ON a.n = b.n + 1 WHERE b.n IS NULL";
+    for (option, query, seconds, count) in [
+        ("", join, 600, 1),
+        ("", join, 10, 0),
+        ("", "SELECT n FROM s", 600, 0),
+        (", 'sink.delivery-guarantee' = 'exactly-once'", join, 600, 0),
+    ] {
+        let job = explained(&format!(
+            "CREATE TABLE s (n INT) WITH ({DATAGEN});
+             CREATE TABLE t (n INT PRIMARY KEY NOT ENFORCED) WITH ({JDBC}, 'url' = 'jdbc:postgresql://127.0.0.1/shop'{option});
+             EXPLAIN INSERT INTO t {query}"
+        ));
+        let warnings = interval_warnings(&job.plan, Duration::from_secs(seconds));
+        assert_eq!(warnings.len(), count, "{option} {query} {seconds}: {warnings:?}");
     }
 }
 

@@ -20,6 +20,7 @@ fn tables_are_written_read_and_looked_up() {
     all_types_round_trip(&server);
     upserts_leave_the_final_rows(&server);
     lookups_use_all_keys(&server);
+    a_subquery_is_read_and_looked_up_but_not_written(&server);
     an_update_behind_a_join_deletes_no_row(&server);
     values_are_stored_as_their_columns_need(&server);
 }
@@ -49,7 +50,19 @@ fn values_are_stored_as_their_columns_need(server: &Server) {
     table(&format!(r#"{ddl} INSERT INTO t VALUES (1, '42'), (2, '"42"'), (3, '[1]')"#));
     let stored = server.sql("SELECT fields, jsonb_typeof(doc), unwritten FROM shop.odd ORDER BY 1");
     assert_eq!(stored, "1|number|x\n2|string|x\n3|array|x");
-    assert_fails(&format!("{ddl} INSERT INTO t VALUES (4, '{{')"), "json");
+    table(&format!(r#"{ddl} INSERT INTO t VALUES (4, '{{'), (5, 'say "hi"'), (6, '')"#));
+    let stored = server.sql("SELECT doc #>> '{}', jsonb_typeof(doc) FROM shop.odd WHERE fields > 3 ORDER BY fields");
+    assert_eq!(stored, "{|string\nsay \"hi\"|string\n|string");
+}
+
+fn a_subquery_is_read_and_looked_up_but_not_written(server: &Server) {
+    let subquery = "(SELECT n, n || '';'' AS s FROM generate_series(1, 2) AS n) AS q";
+    let ddl = format!("CREATE TABLE t (n INT, s STRING) WITH ({});", with(server, subquery));
+    assert_eq!(table(&format!("{ddl} SELECT * FROM t")), ["1|1;", "2|2;"]);
+    let lookup = "SELECT s FROM (SELECT k, PROCTIME() AS pt FROM (VALUES (2), (3)) AS v (k)) o
+        JOIN t FOR SYSTEM_TIME AS OF o.pt AS p ON o.k = p.n";
+    assert_eq!(table(&format!("{ddl} {lookup}")), ["2;"]);
+    assert_fails(&format!("{ddl} INSERT INTO t VALUES (1, 'a')"), "must be a name");
 }
 
 fn all_types_round_trip(server: &Server) {
