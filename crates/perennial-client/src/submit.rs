@@ -111,11 +111,13 @@ impl Prepared {
 
     /// The request that gives the plan which a savepoint needs, if `refusal` says that it has the state of an older SQL planner.
     pub fn request_for_older_plan(&self, refusal: &str) -> Option<PlanRequest> {
-        const ARGUMENTS: [&str; 2] = ["--planner", "1"];
+        const ARGUMENTS: [[&str; 2]; 2] = [["--planner", "1"], ["--parsed-time-digits", "3"]];
+        let [flag, value] =
+            ARGUMENTS.into_iter().find(|[flag, value]| refusal.contains(&format!("`{flag} {value}`")))?;
         let mut request = self.request.clone();
-        let is_new = !request.args.iter().any(|argument| argument == ARGUMENTS[0]);
-        request.args.extend(ARGUMENTS.map(str::to_owned));
-        (is_new && refusal.contains(&format!("`{}`", ARGUMENTS.join(" ")))).then_some(request)
+        let is_new = !request.args.iter().any(|argument| argument == flag);
+        request.args.extend([flag, value].map(str::to_owned));
+        is_new.then_some(request)
     }
 
     async fn under(path: &Path, request: PlanRequest, under: Conditions) -> Result<Self, PrepareError> {

@@ -84,6 +84,8 @@ pub struct Settings {
     pub has_repeated_changes: Option<bool>,
     /// `table.exec.mini-batch.enabled`: even sinks that show every change get only one for each key and batch.
     pub skips_shown_changes: bool,
+    /// Whether `TO_TIMESTAMP_LTZ` parses only milliseconds; `None` if no pattern has more digits.
+    pub truncates_parsed_times: Option<bool>,
 }
 
 /// An operator and its place in the graph.

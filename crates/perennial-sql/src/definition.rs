@@ -64,6 +64,9 @@ pub(crate) fn of(plan: &Plan) -> Vec<Option<Definition>> {
         definitions.push((!step.operator.is_stateless()).then(|| definition(step, &inputs, parts)));
         meanings.push(meaning);
     }
+    for definition in definitions.iter_mut().flatten() {
+        definition.truncates_parsed_times = plan.settings.truncates_parsed_times;
+    }
     definitions
 }
 

@@ -7,17 +7,19 @@ use perennial::{Args, JobError, StreamExecutionEnvironment};
 use perennial_sql_planner::physical::{Operator, Source, Step};
 use perennial_sql_planner::{Action, Job, Session, Span, SqlError, secrets};
 use perennial_types::config::options::{
-    AUTOSCALER_ENABLED, CHECKPOINTING_DIR, CHECKPOINTING_INTERVAL, PIPELINE_SQL_SCRIPT, PIPELINE_SQL_SECRETS,
-    RESTART_STRATEGY, SAVEPOINT_DIR, STATE_RECOVERY_PATH,
+    AUTOSCALER_ENABLED, CHECKPOINTING_DIR, CHECKPOINTING_INTERVAL, PIPELINE_SQL_BOUNDED, PIPELINE_SQL_SCRIPT,
+    PIPELINE_SQL_SECRETS, RESTART_STRATEGY, SAVEPOINT_DIR, STATE_RECOVERY_PATH,
 };
 use perennial_types::{PlanRequest, local_path};
 
-use crate::connect::Offline;
+use crate::connect::{Offline, is_bounded};
 use crate::verify::ChaosTest;
 use crate::{Error, gateway, graph, read_script};
 
 /// Builds the one `INSERT` or statement set of `--file NAME`, a file that came with the job, or of `--script TEXT`. `--planner 1`
-/// gives the plan that older savepoints need. With `--result gateway`, the script ends with a `SELECT` of the SQL gateway instead.
+/// and `--parsed-time-digits 3` give the plans that older savepoints need.
+///
+/// With `--result gateway`, the script ends with a `SELECT` of the SQL gateway instead.
 pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error> {
     let (name, text) = script(env, args)?;
     let values = env.option(PIPELINE_SQL_SECRETS.key).map_or(Ok(Vec::new()), |json| serde_json::from_str(&json));
@@ -30,7 +32,13 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error>
             return Err(usage("`--planner` takes only the value 1", "remove the flag to get the current planner"));
         }
     };
-    let mut session = Session::new();
+    let mut session = match args.get("parsed-time-digits") {
+        None => Session::new(),
+        Some("3") => Session::truncating_parsed_times(),
+        Some(_) => {
+            return Err(usage("`--parsed-time-digits` takes only the value 3", "remove the flag to parse all digits"));
+        }
+    };
     let built = secrets::insert(&text, &values).and_then(|text| {
         let mut job = only_job(&mut session, name, &text, args.get("result") == Some("gateway"))?;
         if needs_first_version {
@@ -44,6 +52,9 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error>
             }
         }
         env.set_job_name(&job.name).set_option(PIPELINE_SQL_SCRIPT.key, &secrets::redact(&job.script));
+        if is_bounded(&job.plan) {
+            env.set_option(PIPELINE_SQL_BOUNDED.key, "true");
+        }
         let result = match test {
             Some(test) => graph::build(env, &test.adapt(&job.plan), Some(&test)),
             None => graph::build(env, &job.plan, None),

@@ -14,6 +14,7 @@ use perennial_types::config::options::{
 };
 use perennial_types::error_chain;
 
+use crate::job::only_insert;
 use crate::{Error, execute, graph};
 
 /// Batches that wait for the reader of a result. A slow reader then slows the query down.
@@ -34,6 +35,7 @@ const RECOVERY_OPTIONS: [&str; 3] = ["execution.checkpointing.", "execution.stat
 
 /// What the refusal of a savepoint recommends if it has the state of an older plan.
 const FIRST_PLANNER: &str = "`--planner 1`";
+const TRUNCATED_TIMES: &str = "`--parsed-time-digits 3`";
 
 struct ResultSink(SyncSender<Vec<Row>>);
 
@@ -71,12 +73,20 @@ pub fn run_local(
     if job.result_columns().is_some() {
         remove_recovery_options(&mut options);
     }
-    match run_plan(job, &job.plan, &options, receive) {
-        Err(refusal) if options.contains_key(STATE_RECOVERY_PATH.key) && refusal.message.contains(FIRST_PLANNER) => {
-            run_plan(job, &job.plan.of_first_version(), &options, receive)
-        }
-        ended => ended,
+    let needs = |ended: &Result<(), SqlError>, argument: &str| {
+        options.contains_key(STATE_RECOVERY_PATH.key) && ended.as_ref().is_err_and(|it| it.message.contains(argument))
+    };
+    let mut plan = job.plan.clone();
+    let mut ended = run_plan(job, &plan, &options, receive);
+    if needs(&ended, TRUNCATED_TIMES) {
+        let planned = only_insert(&mut Session::truncating_parsed_times(), &job.name, &job.script);
+        plan = planned.map_err(|error| SqlError::new(job.span, error.message))?.plan;
+        ended = run_plan(job, &plan, &options, receive);
     }
+    if needs(&ended, FIRST_PLANNER) {
+        ended = run_plan(job, &plan.of_first_version(), &options, receive);
+    }
+    ended
 }
 
 fn run_plan(

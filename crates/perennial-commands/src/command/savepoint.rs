@@ -49,9 +49,15 @@ pub(super) async fn warn_of_differences(
 
 /// The graph with which a job would start from a savepoint.
 async fn graph_for(taken: &Taken<'_>, prepared: &Prepared, config: &Configuration) -> Result<JobGraph, Failure> {
-    let refusal = adapt(taken, &mut prepared.plan.graph.clone(), true).err().map(|error| error.to_string());
-    let older = with_older_plan(prepared, &refusal.unwrap_or_default(), config).await?;
-    Ok(older.as_ref().unwrap_or(prepared).plan.graph.clone())
+    let mut older = None;
+    loop {
+        let prepared = older.as_ref().unwrap_or(prepared);
+        let refusal = adapt(taken, &mut prepared.plan.graph.clone(), true).err().map(|error| error.to_string());
+        match with_older_plan(prepared, &refusal.unwrap_or_default(), config).await? {
+            Some(planned) => older = Some(planned),
+            None => return Ok(prepared.plan.graph.clone()),
+        }
+    }
 }
 
 fn warn(taken: &Taken<'_>, graph: &JobGraph) {

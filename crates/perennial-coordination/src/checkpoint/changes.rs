@@ -48,6 +48,16 @@ pub(super) fn needs_first_planner(metadata: &CheckpointMetadata, graph: &JobGrap
         && !stored.into_values().any(is_marked)
 }
 
+/// Whether the checkpoint has parsed times in milliseconds, where the job would parse more digits. Release 0.1.3, which stored no
+/// definitions, always truncated them.
+pub(super) fn needs_truncated_times(metadata: &CheckpointMetadata, graph: &JobGraph) -> bool {
+    let stored = stored(metadata);
+    let keeps_digits =
+        |now: &&OperatorInfo| now.definition().is_some_and(|it| it.truncates_parsed_times == Some(false));
+    let mut restored = defined(graph).filter(keeps_digits).filter_map(|now| stored.get(&now.id));
+    restored.any(|before| before.definition().is_none_or(|it| it.truncates_parsed_times == Some(true)))
+}
+
 /// The producer of an updating stream knows its consumers by their uids.
 fn can_move(operator: &OperatorInfo) -> bool {
     is_keyed(operator) && operator.definition().is_some_and(|it| it.retracting_sources.is_empty())

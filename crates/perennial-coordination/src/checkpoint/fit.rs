@@ -13,7 +13,7 @@ use perennial_types::{
 };
 
 use super::assign::taken_with;
-use super::changes::{Moves, compute_the_same, differences, needs_first_planner};
+use super::changes::{Moves, compute_the_same, differences, needs_first_planner, needs_truncated_times};
 
 /// Why a checkpoint cannot be restored into a job.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -141,6 +141,12 @@ pub enum CannotRestore {
          1` to keep that plan"
     )]
     OlderPlan,
+    /// The same for a query that parses times.
+    #[error(
+        "the snapshot holds the state of a plan in which TO_TIMESTAMP_LTZ parses only milliseconds; add the job \
+         argument `--parsed-time-digits 3` to keep that plan"
+    )]
+    TruncatedTimes,
     /// The metadata makes no sense.
     #[error("the snapshot's metadata has the invalid max parallelism {0}")]
     Nonsense(u32),
@@ -305,6 +311,9 @@ pub fn compare(checkpoint: &Taken<'_>, graph: &JobGraph) -> Vec<OperatorFit> {
 /// way.
 pub fn adapt(taken: &Taken<'_>, graph: &mut JobGraph, allow_non_restored: bool) -> Result<(), CannotRestore> {
     // Not even `allow_non_restored` accepts this: the user has not asked for another plan.
+    if needs_truncated_times(taken.metadata, graph) {
+        return Err(CannotRestore::TruncatedTimes);
+    }
     if needs_first_planner(taken.metadata, graph) {
         return Err(CannotRestore::OlderPlan);
     }

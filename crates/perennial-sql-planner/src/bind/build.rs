@@ -108,6 +108,12 @@ pub(super) fn field_for(expr: &Expr, input: &[Field]) -> Field {
     column.cloned().unwrap_or_else(|| Field::new(expr.display(input), expr.ty.clone()))
 }
 
+/// Whether this is a call of `TO_TIMESTAMP_LTZ` that parses more than three fractional digits.
+pub(crate) fn parses_submilliseconds(expr: &Expr) -> bool {
+    matches!(&expr.kind, ExprKind::Call("TO_TIMESTAMP_LTZ", operands) if operands.len() == 3)
+        && expr.ty != DataType::TimestampLtz(3)
+}
+
 /// Moves a relation out, to put an operation on top of it.
 pub(super) fn take(relation: &mut Relation) -> Relation {
     let empty =
@@ -121,7 +127,14 @@ impl Binder<'_> {
     }
 
     pub(super) fn call(self, name: &str, arguments: Vec<Expr>) -> Result<Expr> {
-        functions::call(name, arguments).map_err(|error| self.type_error(&error))
+        let mut call = functions::call(name, arguments).map_err(|error| self.type_error(&error))?;
+        if parses_submilliseconds(&call) {
+            self.catalog.parses_submilliseconds.set(true);
+            if self.catalog.truncates_parsed_times {
+                call.ty = DataType::TimestampLtz(3);
+            }
+        }
+        Ok(call)
     }
 
     pub(super) fn cast(self, expr: Expr, ty: &DataType) -> Result<Expr> {

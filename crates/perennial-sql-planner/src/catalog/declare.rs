@@ -125,14 +125,10 @@ fn columns(declaration: &Declaration, catalog: &Catalog) -> Result<Vec<Column>, 
 
 /// Limits the times that an event time parses to milliseconds, whatever their pattern: a watermark has no more digits.
 fn in_milliseconds(expr: Expr) -> Expr {
-    let parses = |part: &Expr| {
-        matches!(&part.kind, ExprKind::Call("TO_TIMESTAMP_LTZ", operands) if operands.len() == 3)
-            && part.ty != DataType::TimestampLtz(3)
-    };
     let mut has_more_digits = false;
-    expr.visit(&mut |part| has_more_digits |= parses(part));
+    expr.visit(&mut |part| has_more_digits |= bind::parses_submilliseconds(part));
     match expr.ty {
-        _ if parses(&expr) => Expr { ty: DataType::TimestampLtz(3), ..expr },
+        _ if bind::parses_submilliseconds(&expr) => Expr { ty: DataType::TimestampLtz(3), ..expr },
         DataType::TimestampLtz(4..) if has_more_digits => {
             Expr { kind: ExprKind::Call("CAST", vec![expr]), ty: DataType::TimestampLtz(3) }
         }

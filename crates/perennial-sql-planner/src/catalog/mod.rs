@@ -7,7 +7,7 @@ mod iceberg;
 mod namespaces;
 mod saved;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -84,6 +84,10 @@ pub(crate) struct Catalog {
     invalid: BTreeMap<(Path, bool), (Statement, String)>,
     /// The registered function behind each name from `CREATE FUNCTION`.
     function_aliases: BTreeMap<String, &'static str>,
+    /// Whether `TO_TIMESTAMP_LTZ` parses only milliseconds, whatever its pattern.
+    pub(crate) truncates_parsed_times: bool,
+    /// Whether any statement has called `TO_TIMESTAMP_LTZ` with a pattern that has more digits.
+    pub(crate) parses_submilliseconds: Cell<bool>,
 }
 
 impl Catalog {

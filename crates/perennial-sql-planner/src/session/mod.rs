@@ -126,6 +126,13 @@ impl Session {
         Self::default()
     }
 
+    /// A session in which `TO_TIMESTAMP_LTZ` parses only milliseconds, as the state of release 0.1.3 requires.
+    pub fn truncating_parsed_times() -> Self {
+        let mut session = Self::new();
+        session.catalog.truncates_parsed_times = true;
+        session
+    }
+
     /// Sets an option and the value that `RESET` gives it, before the first statement. Returns a warning, if any.
     pub fn configure(&mut self, key: &str, value: &str) -> Result<Option<String>, SqlError> {
         let warning = self.set(key, value)?;
@@ -287,7 +294,10 @@ impl Session {
         };
         let sinks: Vec<&str> = outputs.iter().filter_map(|output| Some(output.table.as_ref()?.name.as_str())).collect();
         let name = if sinks.is_empty() { "select".to_owned() } else { format!("insert-into_{}", sinks.join(",")) };
-        let plan = plan::plan(outputs, &self.options.settings(), connectors)?;
+        let mut settings = self.options.settings();
+        settings.truncates_parsed_times =
+            self.catalog.parses_submilliseconds.get().then_some(self.catalog.truncates_parsed_times);
+        let plan = plan::plan(outputs, &settings, connectors)?;
         if let Pipeline::Inserts(_) = pipeline {
             self.check_slots(&plan, span)?;
         }

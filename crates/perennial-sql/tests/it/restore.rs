@@ -158,14 +158,44 @@ fn no_flag_gives_the_state_of_the_first_planner_to_another_plan() {
     restore(query, false).unwrap();
 }
 
+#[test]
+fn a_job_with_truncated_times_keeps_them_across_savepoints() {
+    let directory = tempfile::tempdir().unwrap();
+    let query = "s STRING: SELECT COUNT(*) FROM b GROUP BY TO_TIMESTAMP_LTZ(s, 'yyyy-MM-dd HH:mm:ss.SSSSSS')";
+    let truncating = || planned_job(directory.path(), query, &["--parsed-time-digits=3"]);
+    let savepoint = TestJob::start(&truncating()).unwrap().stop().unwrap();
+    let refused = TestJob::start_from(&savepoint, &job(directory.path(), query)).unwrap().stop().map(drop);
+    let error = perennial_types::error_chain(&refused.unwrap_err());
+    assert!(error.contains("`--parsed-time-digits 3`"), "{error}");
+    TestJob::start_from(&savepoint, &truncating()).unwrap().stop().unwrap();
+}
+
+/// The keys in these savepoints have three and six fractional digits.
+#[test]
+fn parsed_times_in_a_key_are_restored_from_each_release() {
+    let stored = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/parsed-times"));
+    let script = std::fs::read_to_string(stored.join("job.sql")).unwrap();
+    for release in ["0.1.3", "0.1.4"] {
+        let savepoint = copy_of(&stored.join(release));
+        let script = format!("SET 'execution.state-recovery.path' = '{}'; {script}", savepoint.path().display());
+        perennial_sql::run_script(&script.replace("'rows-per-second' = '1'", "'rows-per-second' = '10000'"))
+            .expect(release);
+    }
+}
+
+fn copy_of(savepoint: &Path) -> tempfile::TempDir {
+    let copy = tempfile::tempdir().unwrap();
+    for file in savepoint.read_dir().unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
+    }
+    copy
+}
+
 /// Fails if a change to the planner alters uids or signatures, which users' savepoints depend on.
 #[test]
 fn a_savepoint_of_version_1_is_restored() {
     let stored = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/state-v1"));
-    let savepoint = tempfile::tempdir().unwrap();
-    for file in stored.join("savepoint").read_dir().unwrap().map(Result::unwrap) {
-        std::fs::copy(file.path(), savepoint.path().join(file.file_name())).unwrap();
-    }
+    let savepoint = copy_of(&stored.join("savepoint"));
     let script = std::fs::read_to_string(stored.join("job.sql")).unwrap();
     let resume = |script: &str| {
         let env = StreamExecutionEnvironment::local();

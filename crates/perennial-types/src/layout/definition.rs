@@ -27,6 +27,10 @@ pub struct Definition {
     /// What the planner has to tell whoever submits the job.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// Whether the job's `TO_TIMESTAMP_LTZ` parses only milliseconds; `None` if no pattern has more digits. It is not among the parts,
+    /// which must stay equal to those of release 0.1.4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub truncates_parsed_times: Option<bool>,
 }
 
 impl Definition {
