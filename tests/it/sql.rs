@@ -10,20 +10,19 @@ use perennial_tests::{ClusterBuilder, Process, wait_for};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::{LIMIT, stripped_binary};
-
-const BINARY: &str = env!("CARGO_BIN_EXE_perennial");
+use crate::{LIMIT, binary, fast_tier};
 
 const ENDLESS: &str = "CREATE TABLE numbers (n INT) WITH ('connector' = 'datagen', 'rows-per-second' = '100');";
 
 fn sql(directory: &Path) -> Command {
-    let mut command = Command::new(BINARY);
+    let mut command = Command::new(binary());
     command.env_clear().env("TMPDIR", directory).current_dir(directory).args(["sql", "--local", "-o", "json"]);
     command
 }
 
 #[test]
 fn a_script_runs_without_a_cluster_up_to_its_first_error() -> Result<()> {
+    let _exclusive = fast_tier();
     let directory = tempfile::tempdir()?;
     let path = |name| directory.path().join(name);
     let table = "CREATE TABLE t (n INT) WITH ('connector' = 'filesystem', 'path' = 'out', 'format' = 'csv')";
@@ -40,6 +39,7 @@ fn a_script_runs_without_a_cluster_up_to_its_first_error() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn only_a_parallel_source_gets_the_warning_about_idle_subtasks() -> Result<()> {
     let directory = tempfile::tempdir()?;
     for (setting, option, is_warned) in
@@ -58,6 +58,7 @@ fn only_a_parallel_source_gets_the_warning_about_idle_subtasks() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn an_endless_query_stops_at_an_interrupt_or_when_its_reader_leaves() -> Result<()> {
     let directory = tempfile::tempdir()?;
     for (signal, code) in [(Some(Signal::INT), 130), (None, 0)] {
@@ -77,6 +78,7 @@ fn an_endless_query_stops_at_an_interrupt_or_when_its_reader_leaves() -> Result<
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn endless_inserts_run_side_by_side_and_a_limit_ends_a_query() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let insert = |name| {
@@ -101,8 +103,9 @@ fn endless_inserts_run_side_by_side_and_a_limit_ends_a_query() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn an_insert_is_a_job_that_shows_its_sql_without_passwords_and_resumes_from_a_file() -> Result<()> {
-    let binary = stripped_binary()?.display().to_string();
+    let binary = binary().display().to_string();
     let archive = tempfile::tempdir()?;
     let cluster =
         ClusterBuilder::new(&binary).config("jobmanager.archive.fs.dir", &archive.path().display().to_string());
@@ -147,8 +150,9 @@ fn an_insert_is_a_job_that_shows_its_sql_without_passwords_and_resumes_from_a_fi
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_job_with_the_state_of_the_first_planner_keeps_its_plan() -> Result<()> {
-    let binary = stripped_binary()?.display().to_string();
+    let binary = binary().display().to_string();
     let cluster = ClusterBuilder::new(&binary).jobmanagers(1).taskmanagers(1, 2).start()?;
     let sink = "CREATE TABLE large (n INT) WITH ('connector' = 'blackhole');";
     let insert = "INSERT INTO large SELECT n FROM numbers WHERE n > (SELECT MAX(n) - 1 FROM numbers);";
@@ -174,4 +178,31 @@ fn a_job_with_the_state_of_the_first_planner_keeps_its_plan() -> Result<()> {
     ensure!(has_new_plan(&deploy("sql: large.sql\nupgrade-mode: stateless\n")?)?);
     ensure!(!has_new_plan(&field(&["sql", "-s", &savepoint, "-f", "large.sql"], "job")?)?);
     Ok(())
+}
+
+#[test]
+#[ignore = "slow: real processes"]
+fn a_failing_insert_ends_only_if_it_is_bounded() -> Result<()> {
+    let cluster = ClusterBuilder::new(binary()).jobmanagers(1).taskmanagers(1, 2).start()?;
+    // No directory can be created below a file, but a restart might find it removed.
+    let file = cluster.dir().join("file");
+    fs::write(&file, "")?;
+    let sink = format!(
+        "CREATE TABLE o (n INT) WITH ('connector' = 'filesystem', 'path' = '{}/out', 'format' = 'csv');",
+        file.display()
+    );
+    let endless = format!("{ENDLESS} {sink} INSERT INTO o SELECT n FROM numbers");
+    let submitted: Value = serde_json::from_str(&cluster.run_cli(&["sql", "-o", "json", "--execute", &endless])?)?;
+    let endless = submitted.get("job").and_then(Value::as_str).context("no job")?;
+
+    let command = cluster.cli(&["sql", "--wait", "--execute", &format!("{sink} INSERT INTO o VALUES (1)")]);
+    let mut bounded = Process::start("sql", command, &cluster.dir().join("sql.out"))?;
+    ensure!(bounded.wait(2 * LIMIT)?.code() == Some(8), "{}", bounded.log());
+    ensure!(bounded.log().contains("attempts-without-progress"), "{}", bounded.log());
+    wait_for("more restarts than a bounded job gets", LIMIT, || {
+        let history = cluster.rest(&format!("/jobs/{endless}/exceptions"))?;
+        let failures = history.pointer("/exceptionHistory/entries").and_then(Value::as_array).map_or(0, Vec::len);
+        ensure!(failures > 6, "{failures} failures");
+        Ok(())
+    })
 }

@@ -10,6 +10,10 @@ use perennial_types::{Configuration, RestartMemory};
 /// anew after a change of leader.
 const REMEMBERED_MAX: usize = 256;
 
+/// A checkpoint counts as progress only this long after a restart. Checkpoints also complete while a lookup waits for a database that
+/// is down, by default for up to three minutes.
+const PROGRESS_AFTER_MS: u64 = 300_000;
+
 /// What kind of failure asks for a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureKind {
@@ -139,6 +143,9 @@ pub struct RestartStrategy {
     memory: RestartMemory,
     /// Whether the job has come as far as a checkpoint since the last failure, or had none. A new leader takes it to be so.
     calm: bool,
+    /// Restarts after failures of tasks since the last progress. A new leader counts from 0.
+    attempts_without_progress: u32,
+    attempts_without_progress_max: Option<u32>,
     seed: u64,
 }
 
@@ -146,12 +153,20 @@ impl RestartStrategy {
     /// A strategy that goes on from what one under an earlier leader remembered. `seed` takes the place of randomness: jobs with
     /// different seeds wait for slightly different times.
     pub fn new(policy: Policy, memory: RestartMemory, seed: u64) -> Self {
-        Self { policy, memory, calm: true, seed }
+        Self { policy, memory, calm: true, attempts_without_progress: 0, attempts_without_progress_max: None, seed }
+    }
+
+    /// Limits the restarts after failures of tasks while the job makes no progress, whatever the policy allows.
+    pub fn with_attempts_without_progress(self, max: Option<u32>) -> Self {
+        Self { attempts_without_progress_max: max, ..self }
     }
 
     /// A checkpoint was completed.
-    pub fn calm_down(&mut self) {
+    pub fn calm_down(&mut self, now_ms: u64) {
         self.calm = true;
+        if self.memory.restart_ms.is_none_or(|at| now_ms.saturating_sub(at) >= PROGRESS_AFTER_MS) {
+            self.attempts_without_progress = 0;
+        }
     }
 
     /// Decides about a failure at `now_ms`, and remembers it.
@@ -161,6 +176,15 @@ impl RestartStrategy {
         }
         if kind == FailureKind::Move {
             return Decision::Restart { after: Duration::ZERO };
+        }
+        // Tasks that fail during the delay of a restart belong to the same attempt.
+        if kind == FailureKind::Task && self.remaining(now_ms).is_zero() {
+            if let Some(max) = self.attempts_without_progress_max.filter(|max| self.attempts_without_progress >= *max) {
+                let key = options::RESTART_ATTEMPTS_WITHOUT_PROGRESS.key;
+                let reason = format!("Recovery is suppressed after {max} restarts without progress ({key})");
+                return Decision::Suppress { reason };
+            }
+            self.attempts_without_progress = self.attempts_without_progress.saturating_add(1);
         }
         let calm = std::mem::replace(&mut self.calm, false);
         let after = match self.policy.clone() {
@@ -330,6 +354,22 @@ mod tests {
     }
 
     #[test]
+    fn failures_of_tasks_are_limited_until_a_checkpoint_completes_long_after_a_restart() {
+        use FailureKind::{Loss, Move, Task};
+        let mut strategy = RestartStrategy::new(Policy::LossesAtOnce(backoff()), RestartMemory::default(), 7)
+            .with_attempts_without_progress(Some(2));
+        for start_s in [0, 1000] {
+            strategy.calm_down(start_s * 1000);
+            for (kind, at_s) in [(Task, 0), (Task, 0), (Loss, 100), (Task, 200), (Move, 300), (Loss, 400)] {
+                let decision = strategy.decide(kind, (start_s + at_s) * 1000);
+                assert!(matches!(decision, Decision::Restart { .. }), "{kind:?} at {at_s}: {decision:?}");
+            }
+        }
+        strategy.calm_down(1_500_000);
+        assert!(matches!(strategy.decide(Task, 2_000_000), Decision::Suppress { .. }));
+    }
+
+    #[test]
     fn failure_rate_looks_back_over_its_interval_only() {
         let policy = Policy::FailureRate { max_failures: 2, interval: 60 * SECOND, delay: 3 * SECOND };
         let expect = [Some(3000), Some(3000), None, Some(3000)];
@@ -364,7 +404,7 @@ mod tests {
         let mut waits = |calm: bool, kind| {
             now_ms += 10_000;
             if calm {
-                strategy.calm_down();
+                strategy.calm_down(0);
             }
             match strategy.decide(kind, now_ms) {
                 Decision::Restart { after } => after.as_millis(),

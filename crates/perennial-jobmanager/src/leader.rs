@@ -14,6 +14,7 @@ mod recover;
 mod rescale;
 mod retained;
 mod snapshots;
+mod sql_defaults;
 pub(crate) mod sql_gateway;
 mod takeover;
 

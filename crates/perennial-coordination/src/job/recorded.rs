@@ -40,7 +40,7 @@ impl Job {
             (IntentKind::ReserveCheckpoint(checkpoint), _) => self.on_reserved(checkpoint, out),
             (IntentKind::CompleteCheckpoint(checkpoint), _) => {
                 self.coordinate(checkpoint::Event::Completed(checkpoint), out);
-                self.strategy.calm_down();
+                self.strategy.calm_down(now_ms);
                 self.cancel_all_if_ending(now_ms, out);
             }
             (IntentKind::AbortCheckpoint(checkpoint), _) => {

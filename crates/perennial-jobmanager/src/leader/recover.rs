@@ -23,12 +23,10 @@ use tracing::{error, warn};
 use super::Leader;
 use super::deployments::unverified_jobs;
 use super::history::Awaited;
+use super::sql_defaults;
 use crate::checkpoints::{self, CannotRecover, JobDirectory};
 use crate::job_master::{About, JobMaster};
 use crate::settings::{checkpointing, default_to_incremental, needs_backed_up_checkpoint, restart_policy};
-
-/// The same as with `perennial sql --local`.
-const SQL_CHECKPOINT_INTERVAL: &str = "10 s";
 
 /// Time for an object store to complete the requests that an executor had sent when it ended.
 const LATE_UPLOADS: Duration = Duration::from_secs(10);
@@ -116,14 +114,14 @@ impl Leader {
         config
     }
 
-    /// Gives a SQL job checkpoints, unless it or the cluster sets an interval. The job stores the option, so every leader agrees on it.
-    pub(super) fn default_to_checkpoints(&self, plan: &PlanRequest, graph: &mut JobGraph) {
-        let key = options::CHECKPOINTING_INTERVAL.key;
-        if graph.config.contains_key(options::PIPELINE_SQL_SCRIPT.key)
-            && !self.effective_config(plan, graph).contains_key(key)
-        {
-            graph.config.insert(key.to_owned(), SQL_CHECKPOINT_INTERVAL.to_owned());
-        }
+    /// Gives a SQL job checkpoints, unless it or the cluster sets an interval. The job stores the options, so every leader agrees on it.
+    pub(super) fn default_to_checkpoints(
+        &self,
+        plan: &PlanRequest,
+        graph: &mut JobGraph,
+        origin: sql_defaults::Origin,
+    ) {
+        sql_defaults::apply(&self.effective_config(plan, graph), graph, origin);
     }
 
     /// The external directory of all jobs' checkpoints that the options of a job name, if they name one.
@@ -202,7 +200,8 @@ impl Leader {
         config.insert(options::CHECKPOINTING_DIR.key.to_owned(), checkpointing.directory.clone());
         let seed = u64::from_le_bytes(*job_id.as_bytes().first_chunk().unwrap_or(&[0; 8]));
         let policy = restart_policy(&config, checkpointing.when.interval.is_some());
-        let strategy = RestartStrategy::new(policy, exceptions.memory, seed);
+        let strategy = RestartStrategy::new(policy, exceptions.memory, seed)
+            .with_attempts_without_progress(sql_defaults::attempts_without_progress(&config, &record.graph));
         let job = Job::recover(record.graph, self.settings.patience, strategy, checkpointing.when, known);
         let mut job = job.with_exceptions(exceptions.entries, self.settings.exceptions_kept as usize);
         if unverified.contains(&job_id) {
