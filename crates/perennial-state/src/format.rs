@@ -31,6 +31,7 @@
 //! runs and pages is written in version 1 or 3.
 
 pub(crate) mod packing;
+mod plain;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -44,6 +45,7 @@ use perennial_types::{
 };
 use serde::{Deserialize, Serialize};
 
+pub(crate) use plain::PlainFileWriter;
 pub use read::{Block, StateFileReader};
 pub use write::{EntryOrder, KeyedState, WrittenFile, write_state_file};
 

@@ -8,6 +8,7 @@ mod background;
 mod budget;
 mod compaction;
 mod copy;
+mod downgrade;
 mod entries;
 mod format;
 mod kept;
@@ -28,6 +29,7 @@ mod time_queue;
 pub use budget::{Budget, StateHome, StateMeter};
 pub use compaction::{Compactor, Flushed};
 pub use copy::{as_savepoint, copy_as_savepoint, copy_files, note_output, stand_alone};
+pub use downgrade::{Downgrade, DowngradeError, LegacyFormat};
 pub use entries::{Entries, EntryBuffer};
 pub use format::{
     Block, EntryOrder, KeyedState, RunHeader, STATE_FILE_VERSION, StateFileError, StateFileHeader, StateFileReader,

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use perennial_types::pages::{Page, PageCall, PageId, PageList, PageReader};
-use perennial_types::{Key, Record, error_chain};
+use perennial_types::{DecodeError, Key, Record, error_chain};
 
 use crate::{KeyedStore, StateFileError, StateHome};
 
@@ -25,6 +25,12 @@ pub struct Pages {
 }
 
 impl Pages {
+    /// Name of the state with the pages of a window or join, with the version of its format.
+    pub const RECORDS: &str = "pages of records v1";
+
+    /// Name of an interval join's state. Its lists are sorted by time unless they have pages.
+    pub const INTERVAL_JOIN_STATE: &str = "records";
+
     /// With the pages that a checkpoint has, if it has any.
     pub fn new(home: &StateHome, restored: Option<PageStore>) -> Self {
         Self { home: home.clone(), calls: restored.map(Calls::new) }
@@ -38,6 +44,21 @@ impl Pages {
     /// Whether the state of this name has pages.
     pub fn is_name(name: &str) -> bool {
         name.starts_with(NAME)
+    }
+
+    /// Whether [`name`](Self::name) returns this name for some type.
+    pub(crate) fn is_name_for_collections(name: &str) -> bool {
+        name.strip_prefix(NAME).is_some_and(|count| count.parse::<usize>().is_ok())
+    }
+
+    /// All pages of a window's or join's list, in order. `list` has the first page of each extent, and `notes` start with their lengths.
+    pub fn record_ids(list: &PageList, mut notes: &[u8]) -> Result<Vec<PageId>, DecodeError> {
+        let mut ids = Vec::new();
+        for first in list.ids() {
+            let count = u64::from(u32::decode(&mut notes)?);
+            ids.extend((0..count).map(|index| PageId { number: first.number.wrapping_add(index), ..first }));
+        }
+        Ok(ids)
     }
 
     /// Reads the pages of a checkpoint.

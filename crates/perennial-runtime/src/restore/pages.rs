@@ -176,7 +176,7 @@ impl<R: PageReader> PageReader for ByExtents<R> {
     }
 
     fn ids(&self, list: &PageList, notes: &[u8]) -> Result<Vec<PageId>, DecodeError> {
-        RecordPages::ids(list, notes)
+        Pages::record_ids(list, notes)
     }
 }
 

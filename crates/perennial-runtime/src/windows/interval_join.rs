@@ -1,6 +1,6 @@
 //! Pairs of records whose times are close to each other.
 
-use perennial_state::{KeySelector, KeyedStore, TimeQueue};
+use perennial_state::{KeySelector, KeyedStore, Pages, TimeQueue};
 use perennial_types::layout::{Shape, StateLayout, Types, kept};
 use perennial_types::{DecodeError, Key, Record};
 
@@ -14,7 +14,7 @@ use crate::operators::{Collector, OutputTag, SideOutputs};
 use crate::{ChainEvent, Output, StateContext, TaskError, UserError, pacing};
 
 /// Name of the state that holds the records of each key that may still find another.
-const RECORDS: &str = "records";
+const RECORDS: &str = Pages::INTERVAL_JOIN_STATE;
 
 /// What an interval join is made of, besides its function.
 pub struct IntervalJoinSetup<A, B> {

@@ -6,9 +6,9 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use perennial_state::{KeyedStore, PageStore, StateHome};
+use perennial_state::{KeyedStore, PageStore, Pages, StateHome};
 use perennial_types::layout::decoded;
-use perennial_types::pages::{Page, PageId, PageList};
+use perennial_types::pages::{Page, PageId};
 use perennial_types::{DecodeError, Key, Record};
 
 use super::extent::Extent;
@@ -52,17 +52,12 @@ pub struct RecordPages {
 
 impl RecordPages {
     /// Name of the state, with the version of its format.
-    pub(crate) const STATE: &str = "pages of records v1";
+    pub(crate) const STATE: &str = Pages::RECORDS;
 
     pub(crate) fn new(home: &StateHome, restored: Option<PageStore>) -> Self {
         let is_paging = restored.as_ref().is_some_and(KeyedStore::has_spilled);
         let source = PageSource(restored.map(|store| Arc::new(Mutex::new(store))));
         Self { home: home.clone(), source, is_paging }
-    }
-
-    /// All pages of an encoded list, in order.
-    pub(crate) fn ids(list: &PageList, mut notes: &[u8]) -> Result<Vec<PageId>, DecodeError> {
-        Ok(Extent::decode_all(list, &mut notes)?.into_iter().flat_map(Extent::pages).collect())
     }
 
     /// Starts paging once `values` have spilled. Called for each batch.

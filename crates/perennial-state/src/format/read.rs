@@ -83,6 +83,11 @@ impl StateFileReader {
         &self.header
     }
 
+    /// Whether its version predates runs and pages.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.version <= PACKED_VERSION
+    }
+
     /// The blocks of a state of its header that have entries of these key groups, in order of key group, each read when it is its turn.
     ///
     /// A key group may have several blocks, or none, or be in blocks with others.

@@ -14,7 +14,7 @@ use crate::spool::{Held, SPOOLED_BYTES_MIN};
 use crate::{Frozen, Storage};
 
 /// Payload after which a block ends and the next of its key group begins.
-const BLOCK_BYTES: usize = 1 << 20;
+pub(super) const BLOCK_BYTES: usize = 1 << 20;
 
 /// Payload of the open blocks of all key groups together, when the others wait in a spool. Beyond 256 key groups each has 8 KiB.
 const OPEN_BYTES: usize = 2 << 20;
@@ -115,8 +115,19 @@ pub fn write_state_file(
     }
     let is_on_disk = header.states.iter().any(|state| !state.runs.is_empty() || crate::Pages::is_name(&state.name));
     let version = if is_on_disk { STATE_FILE_VERSION } else { order.version() };
+    write_blocks(storage, path, &header, version, blocks)
+}
+
+/// Writes a file with the blocks that `header` describes.
+pub(super) fn write_blocks(
+    storage: &dyn Storage,
+    path: &str,
+    header: &StateFileHeader,
+    version: u32,
+    mut blocks: VecDeque<GroupBlock>,
+) -> io::Result<WrittenFile> {
     let entries = header.states.iter().map(|state| state.entries).sum();
-    let seam = encode_header(&header, version)?;
+    let seam = encode_header(header, version)?;
     let mut file = Pieces { version, bytes: 0, crc: crc32fast::Hasher::new(), index: Vec::new(), seam };
     let (mut payload, mut ended, mut failed) = (None, false, None);
     let pieces = std::iter::from_fn(|| {
@@ -197,16 +208,16 @@ impl Pieces {
 
 /// Entries, cut into blocks.
 #[derive(Default)]
-struct Blocks {
-    blocks: Vec<GroupBlock>,
-    count: u64,
-    bytes: u64,
+pub(super) struct Blocks {
+    pub(super) blocks: Vec<GroupBlock>,
+    pub(super) count: u64,
+    pub(super) bytes: u64,
 }
 
-struct GroupBlock {
-    group: KeyGroup,
-    entries: u32,
-    payload: Held,
+pub(super) struct GroupBlock {
+    pub(super) group: KeyGroup,
+    pub(super) entries: u32,
+    pub(super) payload: Held,
 }
 
 /// The block of a key group that takes its next entries.
