@@ -5,12 +5,14 @@
 //!            /chk-<number>/<name>    as an executor has written it, or as it was fetched for one
 //!            /shared/<name>
 //!            /offered/<digest>       files of a job that this one may replace
+//!            /downgraded-<number>/   a checkpoint, rewritten for an executor of an older release
 //! ```
 //! An executor writes to this directory and no other place. What it says of its snapshot waits until every file that the snapshot names is in the
 //! cluster's store, or in the report itself if it is small. The files of the newest checkpoint stay, so that a task which starts here again reads them at once.
 
 mod batch;
 mod damage;
+mod downgrade;
 mod extract;
 mod handover;
 mod pack;
@@ -40,6 +42,7 @@ use tokio_util::io::ReaderStream;
 use tracing::{info, warn};
 
 use self::batch::Batches;
+pub(crate) use self::downgrade::legacy_format;
 use self::extract::Member;
 pub(crate) use self::relay::Relay;
 use crate::artifacts::{Refused, digest_of, write};
@@ -520,7 +523,8 @@ impl Courier {
         // Nobody waits for it, and what is left is looked at again with the next checkpoint.
         drop(spawn_blocking(move || {
             for name in names(&of_job) {
-                let number = name.strip_prefix("chk-").and_then(|number| number.parse().ok()).map(CheckpointId);
+                let number = name.strip_prefix("chk-").or_else(|| name.strip_prefix(downgrade::DIRECTORY_PREFIX));
+                let number = number.and_then(|number| number.parse().ok()).map(CheckpointId);
                 if number.is_some_and(|number| number < newest) {
                     remove(&of_job.join(name));
                 }

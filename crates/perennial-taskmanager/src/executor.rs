@@ -27,6 +27,7 @@ use perennial_rpc::executor::{ExecutorAction, ExecutorSpec, Hello, JobNames};
 use perennial_rpc::taskmanager::{
     CheckpointReport, CommandError, ExecutionReport, GroupWatermark, StartExecutor, TaskProgress,
 };
+use perennial_state::LegacyFormat;
 use perennial_types::config::{Origin as ConfigOrigin, options};
 use perennial_types::planted::Bug;
 use perennial_types::{ClusterId, Configuration, Fence, JobId, ProtocolRange, TaskManagerId};
@@ -95,6 +96,8 @@ pub(crate) enum ExecutorEvent {
         names: JobNames,
         /// Which runs it fetches by itself.
         lazy_runs: LazyRuns,
+        /// Which state it can read; none if it reads all.
+        legacy_format: Option<LegacyFormat>,
     },
     /// It has answered an order.
     Answer {

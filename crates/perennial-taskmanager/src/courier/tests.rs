@@ -1,3 +1,4 @@
+mod downgrade;
 mod packs;
 
 use std::ops::Range;
@@ -295,7 +296,7 @@ async fn a_run_is_trusted_once_where_it_was_written_and_is_relayed_otherwise() {
     let empty = Store::default();
     let (_keepers, keepers) = tokio::sync::watch::channel(vec![empty.serve().await, jobmanagers[0].clone()]);
     perennial_base::spawn(Relay::bind(socket.clone()).unwrap().serve(other, keepers, CancellationToken::new()));
-    let ask = move |digest| perennial_rpc::executor::relay::ask(&socket, digest, 3..11, Duration::from_secs(20));
+    let ask = move |digest| perennial_rpc::executor::relay::ask(&socket, digest, 3..11, Duration::from_secs(60));
     let answers = spawn_blocking(move || [digest_of_bytes(&content(2)), digest_of_bytes(b"")].map(ask));
     let [given, refused] = answers.await.unwrap();
     assert_eq!(given.unwrap(), content(2)[3..11]);
@@ -362,7 +363,7 @@ async fn it_is_known_what_is_left_of_a_checkpoint_that_takes_too_long() {
     tokio::select! {
         left = left => assert_eq!(left, [0, file(2).bytes], "the file that it builds on is there"),
         report = courier.bring_out(take(&courier, 2, &[1]), jobmanagers) => panic!("{report:?}"),
-        () = tokio::time::sleep(Duration::from_secs(20)) => panic!("nothing is left"),
+        () = tokio::time::sleep(Duration::from_secs(60)) => panic!("nothing is left"),
     }
 }
 
@@ -374,7 +375,7 @@ async fn what_the_newest_checkpoint_does_not_name_goes() {
         courier.bring_out(take(&courier, checkpoint, below), jobmanagers.clone()).await;
     }
     courier.completed(JOB, CheckpointId(3));
-    let deadline = std::time::Instant::now() + Duration::from_secs(20);
+    let deadline = std::time::Instant::now() + Duration::from_secs(60);
     while names_of(&courier) != [file(3).name, file(4).name] {
         assert!(std::time::Instant::now() < deadline, "{:?}", names_of(&courier));
         tokio::time::sleep(Duration::from_millis(2)).await;

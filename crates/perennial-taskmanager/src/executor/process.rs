@@ -38,6 +38,12 @@ const STORE_VARIABLES: [&str; 5] = ["AWS_", "HTTPS_PROXY", "NO_PROXY", "https_pr
 /// The variable by which an executor knows the REST port of a JobManager that keeps its checkpoints, if they share no directory.
 const KEEPER_VARIABLE: &str = "PERENNIAL_CHECKPOINT_KEEPER";
 
+/// The value of [`KEEPER_VARIABLE`] for a job with these options.
+pub(super) fn keeper_address(config: &BTreeMap<String, String>) -> Option<String> {
+    let port = config.get(options::REST_PORT.key).map_or(options::REST_PORT.default, String::as_str);
+    config.get(options::JOBMANAGER_RPC_ADDRESS.key).map(|host| with_port(host, port))
+}
+
 /// What an executor of a job with these options has for an environment.
 pub(crate) fn environment(config: &BTreeMap<String, String>) -> Vec<(OsString, OsString)> {
     let has_store = config.values().any(|value| value.starts_with("s3://"));
@@ -51,10 +57,7 @@ pub(crate) fn environment(config: &BTreeMap<String, String>) -> Vec<(OsString, O
     // A panic shows its trace. Errors have none unless that is asked for: one costs more than many a record.
     let traces =
         [("RUST_BACKTRACE", "1"), ("RUST_LIB_BACKTRACE", "0")].map(|(name, value)| (name.into(), value.into()));
-    let keeper = config.get(options::JOBMANAGER_RPC_ADDRESS.key).map(|host| {
-        let port = config.get(options::REST_PORT.key).map_or(options::REST_PORT.default, String::as_str);
-        (KEEPER_VARIABLE.into(), with_port(host, port).into())
-    });
+    let keeper = keeper_address(config).map(|address| (KEEPER_VARIABLE.into(), address.into()));
     // Of two with one name the last one counts.
     traces.into_iter().chain(own).chain(keeper).collect()
 }

@@ -17,7 +17,7 @@ use super::output::Output;
 use super::process::{Ended, Process};
 use super::{ADOPT_TIMEOUT, ExecutorEvent, KILL_TIMEOUT, ORDERS_MAX, Order, Sink, Supervisor, check};
 use crate::artifacts::Artifact;
-use crate::courier::LazyRuns;
+use crate::courier::{LazyRuns, legacy_format};
 
 /// Shortest silence after which an executor is taken for one that stands still: it says something once a second.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
@@ -128,12 +128,14 @@ impl Running {
                     (true, false) => LazyRuns::Unshared,
                     (true, true) => LazyRuns::All,
                 };
+                let legacy_format = legacy_format(&hello);
                 let Hello { pid, data_port, fence, executions, stale_commands, names, beats, .. } = hello;
                 (self.beats, self.unheard) = (beats, 0);
                 self.fence = self.fence.max(fence);
                 self.refused(supervisor, stale_commands).await;
                 let executions = self.ours(executions);
-                supervisor.events.tell(ExecutorEvent::Ready { data_port, executions, pid, names, lazy_runs }).await;
+                let ready = ExecutorEvent::Ready { data_port, executions, pid, names, lazy_runs, legacy_format };
+                supervisor.events.tell(ready).await;
             }
             match self.next_wake(supervisor, &mut heartbeat).await {
                 Wake::Leave => return End::Left,

@@ -237,7 +237,10 @@ impl Owner {
         else {
             return Some(command);
         };
-        if !Courier::has_to_fetch(deploy) {
+        let legacy_format = self.executors.get(&job).and_then(|executor| executor.legacy_format);
+        let restores = deploy.tasks.iter().any(|task| task.restore.is_some());
+        let legacy = legacy_format.filter(|_| restores).map(|format| (format, self.files(job)));
+        if legacy.is_none() && !Courier::has_to_fetch(deploy) {
             return Some(command);
         }
         let executor = self.executors.get(&job).filter(|_| self.carrying.has_relay());
@@ -247,8 +250,11 @@ impl Owner {
         let (number, deploy) = (self.carrying.fetches, deploy.clone());
         let (courier, keepers, events) = (self.courier.clone(), self.keepers(), self.events.clone());
         let fetching = perennial_base::spawn(async move {
-            let deploy = courier.bring_in(job, cluster, deploy, lazy_runs, keepers).await.map(Box::new);
-            events.tell(Event::BroughtIn { job, number, deploy }).await;
+            let deploy = match (courier.bring_in(job, cluster, deploy, lazy_runs, keepers.clone()).await, legacy) {
+                (Ok(deploy), Some(legacy)) => courier.downgrade(job, cluster, deploy, legacy, keepers).await,
+                (result, _) => result,
+            };
+            events.tell(Event::BroughtIn { job, number, deploy: deploy.map(Box::new) }).await;
         });
         let (then, task) = (VecDeque::new(), AbortOnDropHandle::new(fetching));
         self.carrying.fetching.insert(job, Fetching { number, stream, deploy: command, then, _task: task });
@@ -264,7 +270,13 @@ impl Owner {
         }
         let Fetching { stream, deploy: Command { fence, id, .. }, then, .. } = fetching;
         match deploy {
-            Ok(deploy) => self.command(stream, Command { fence, id, job, action: Action::Deploy(*deploy) }),
+            Ok(deploy) => {
+                let command = Command { fence, id, job, action: Action::Deploy(*deploy) };
+                // The leader may have changed during the download.
+                if self.admit(stream, &command) {
+                    self.execute(stream, command);
+                }
+            }
             Err(reason) => {
                 warn!(%job, reason, "cannot deploy the job's tasks on this TaskManager");
                 self.answer(ReplyTo { stream, id }, Err(CommandError::Failed(reason)));

@@ -47,17 +47,32 @@ fn failed<T>(reason: impl Into<String>) -> Result<T, CommandError> {
 
 impl Owner {
     pub(super) fn command(&mut self, stream: StreamId, command: Command) {
-        let Command { fence, id, job, .. } = command;
+        if self.admit(stream, &command)
+            && let Some(command) = self.hold_back(stream, command)
+        {
+            self.execute(stream, command);
+        }
+    }
+
+    /// Whether the fence of a command is current. A stale command is answered here.
+    pub(super) fn admit(&mut self, stream: StreamId, command: &Command) -> bool {
+        let Command { fence, id, job, .. } = *command;
         let reply = ReplyTo { stream, id };
         if !self.fence.admit(fence) && !Bug::FenceIgnored.is_planted() {
             self.stale_commands += 1;
             let (seen, jobmanager) = (self.fence, self.address(stream));
             warn!(%job, jobmanager, %fence, %seen, total = self.stale_commands, "refused a command from a JobManager \
                 that is no longer the leader");
-            return self.answer(reply, Err(CommandError::Stale { seen }));
+            self.answer(reply, Err(CommandError::Stale { seen }));
+            return false;
         }
         debug!(%job, %fence, id, "command");
-        let Some(Command { action, .. }) = self.hold_back(stream, command) else { return };
+        true
+    }
+
+    /// Executes a command that was admitted and waits for no files.
+    pub(super) fn execute(&mut self, stream: StreamId, Command { fence, id, job, action }: Command) {
+        let reply = ReplyTo { stream, id };
         let done = match action {
             Action::StartExecutor(start) => self.start_executor(job, start, reply),
             Action::Deploy(deploy) => self.deploy(job, fence, deploy, reply),

@@ -6,6 +6,7 @@ use perennial_base::OnError;
 use perennial_rpc::taskmanager::{
     CheckpointReport, CommandDone, CommandError, ExecutionReport, FromTaskManager, Registrar, StartExecutor,
 };
+use perennial_state::LegacyFormat;
 use perennial_types::{ArtifactDigest, Fence, JobId, with_port};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -34,6 +35,8 @@ pub(super) struct Executor {
     pub(super) measured: Option<MeasuredExecutor>,
     /// Which runs it fetches by itself.
     pub(super) lazy_runs: LazyRuns,
+    /// Which state it can read; none if it reads all.
+    pub(super) legacy_format: Option<LegacyFormat>,
     /// Whether this process has started it and has not given it tasks yet.
     pub(super) is_standby: bool,
 }
@@ -84,6 +87,7 @@ impl Owner {
                 data_port,
                 measured: None,
                 lazy_runs: LazyRuns::None,
+                legacy_format: None,
                 is_standby: true,
             },
         );
@@ -175,6 +179,7 @@ impl Owner {
                     data_port: 0,
                     measured: None,
                     lazy_runs: LazyRuns::None,
+                    legacy_format: None,
                     is_standby: false,
                 },
             );
@@ -188,10 +193,11 @@ impl Owner {
 
     pub(super) fn executor(&mut self, job: JobId, event: ExecutorEvent) {
         match event {
-            ExecutorEvent::Ready { data_port, executions, pid, names, lazy_runs } => {
+            ExecutorEvent::Ready { data_port, executions, pid, names, lazy_runs, legacy_format } => {
                 if let Some(executor) = self.executors.get_mut(&job) {
                     executor.measured = Some(MeasuredExecutor::new(pid, names));
                     executor.lazy_runs = lazy_runs;
+                    executor.legacy_format = legacy_format;
                 }
                 self.ready(job, data_port, executions);
             }
