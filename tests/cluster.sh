@@ -3,8 +3,6 @@
 # shellcheck shell=bash disable=SC2154 # of the binary
 dir=$(mktemp -d)
 processes=()
-# Options that say where checkpoints lie. Without any, the cluster keeps them.
-storage=(-D "execution.checkpointing.dir=$dir/checkpoints")
 finish() {
   local code=$? process executors
   # Executors outlive their TaskManager. Nothing may write to the directory while it is removed.
@@ -40,15 +38,15 @@ print(*[x.getsockname()[1] for x in s])' $((2 * jobmanagers)))
   done
   options=(-D "jobmanager.raft.peers=${peers:1}" -D "client.endpoints=${endpoints:1}" -D rest.bind-address=127.0.0.1
     -D jobmanager.bind-host=127.0.0.1 -D taskmanager.bind-host=127.0.0.1
-    -D taskmanager.host=127.0.0.1 -D taskmanager.numberOfTaskSlots=4 "${storage[@]}" "${@:3}")
+    -D taskmanager.host=127.0.0.1 -D taskmanager.numberOfTaskSlots=4 "${@:3}")
   for ((number = 1; number <= jobmanagers; number++)); do
     start jobmanager "jm-$number" -D "rest.port=${rests[number - 1]}"
   done
   for ((number = 1; number <= taskmanagers; number++)); do start taskmanager "tm-$number"; done
   export PERENNIAL_ENDPOINTS=${endpoints:1}
   "$binary" status --wait-healthy 30s >/dev/null
-  # An artifact is hashed whenever it is planned or run, so the small one of the tests' build is preferred.
-  local artifact=${binary%/*}/perennial-test-artifact
+  # An artifact is hashed whenever it is planned or run, so the small one that tests/run builds is preferred.
+  local artifact=${binary%/*}/perennial-examples
   [[ -x $artifact ]] || artifact=$binary
   strip -o "$dir/perennial" "$artifact"
 }

@@ -6,7 +6,6 @@ cluster:
   taskmanagers: 3
   slots: 1
   latency: 75ms
-  options: {resourcemanager.suspicion-timeout: 400ms}
 load:
   rate: 1000
   clients: false

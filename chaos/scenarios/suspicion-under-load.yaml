@@ -5,7 +5,6 @@ needs: [processes]
 cluster:
   taskmanagers: 3
   slots: 1
-  options: {resourcemanager.suspicion-timeout: 400ms}
 load:
   rate: 1000
   clients: false

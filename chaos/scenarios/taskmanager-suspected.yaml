@@ -3,7 +3,6 @@ needs: [processes]
 cluster:
   taskmanagers: 3
   slots: 1
-  options: {resourcemanager.suspicion-timeout: 400ms}
 steps:
   - pause machine for 2s
   - wait restart

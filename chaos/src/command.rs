@@ -235,6 +235,9 @@ fn run_all(
         if !is_single {
             eprintln!("running {}, seed {seed}", scenario.name);
         }
+        if seed == first {
+            print_overrides(scenario, &options);
+        }
         let report = runner.run(scenario, seed, is_single)?;
         if !is_single {
             announce(format, &report.headline());
@@ -244,6 +247,16 @@ fn run_all(
     runner.shut_down();
     let reports = write_junit(reports, &options.out)?;
     conclude(&reports, format).map(|exit| if console::is_interrupted() { Exit::Interrupted } else { exit })
+}
+
+/// A verdict holds for the configuration that was tested, so the user sees each option that is not a default.
+fn print_overrides(scenario: &Scenario, options: &ChaosRun) {
+    let Scenario { name, file, .. } = scenario;
+    // An existing cluster or a compose file has its own configuration.
+    if options.cluster.is_empty() && options.compose.is_none() {
+        eprintln!("{name} sets for the cluster: {}", scenario::describe_options(&file.cluster.process_options()));
+    }
+    eprintln!("{name} sets for the job: {}", scenario::describe_options(&file.load.job_options()));
 }
 
 /// Says what will happen to a cluster that already runs, and asks.

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod lint;
+mod overrides;
 mod step;
 mod values;
 
@@ -14,6 +15,7 @@ use serde::Deserialize;
 
 pub(crate) use self::catalog::{BUILT_IN, find, of_faults};
 pub(crate) use self::lint::CHECKPOINT_POINTS;
+pub(crate) use self::overrides::describe_options;
 use self::step::Written;
 pub(crate) use self::step::{Change, Condition, DiskFault, Fault, Link, Step, Target};
 pub(crate) use self::values::{Count, Size, Span};

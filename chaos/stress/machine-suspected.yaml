@@ -5,7 +5,6 @@ timeout: 10min
 cluster:
   taskmanagers: 3
   slots: 1
-  options: {resourcemanager.suspicion-timeout: 400ms}
 load:
   rate: 25000
   parallelism: 2

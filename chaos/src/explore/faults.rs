@@ -40,7 +40,7 @@ pub(super) struct Cluster {
     pub(super) has_external_storage: bool,
     pub(super) has_neighbour: bool,
     pub(super) autoscales: bool,
-    /// Whether `resourcemanager.suspicion-timeout` is set.
+    /// Whether `resourcemanager.suspicion-timeout` has its default. Otherwise the case turns suspicion off.
     pub(super) suspects: bool,
 }
 

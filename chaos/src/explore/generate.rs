@@ -126,8 +126,8 @@ fn options(random: &mut Random, space: &Space, cluster: &Cluster, has_large_stat
     if cluster.has_external_storage {
         parts.push(setting(ClusterOptions, "execution.checkpointing.dir", "$DIR/external"));
     }
-    if cluster.suspects {
-        parts.push(setting(ClusterOptions, "resourcemanager.suspicion-timeout", "400ms"));
+    if !cluster.suspects {
+        parts.push(setting(ClusterOptions, "resourcemanager.suspicion-timeout", "0ms"));
     }
     parts
 }
@@ -222,10 +222,11 @@ mod tests {
     fn cases_include_suspicion_drains_and_large_state() {
         let texts = Vec::from_iter((0..200).map(|seed| case(seed, &space(false)).to_string()));
         for part in
-            ["suspicion-timeout: 400ms", "for 300ms..800ms", "tm drain", "large-state", "turns-slow", "commit-pause: "]
+            ["suspicion-timeout: 0ms", "for 300ms..800ms", "tm drain", "large-state", "turns-slow", "commit-pause: "]
         {
             assert!(texts.iter().any(|text| text.contains(part)), "{part}");
         }
+        assert!(texts.iter().any(|text| !text.contains("suspicion-timeout")), "no case has the default");
     }
 
     #[test]

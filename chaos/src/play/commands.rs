@@ -18,9 +18,6 @@ use crate::parts;
 use crate::scenario::Fault;
 use crate::shell::Program;
 
-/// Options of a job that neither the scenario nor the job sets.
-const OPTIONS: [(&str, &str); 1] = [("execution.checkpointing.interval", "250ms")];
-
 /// Time to cancel a job when a run ends early.
 const CANCEL_LIMIT: Duration = Duration::from_secs(60);
 
@@ -148,12 +145,6 @@ impl Play<'_> {
         Ok(())
     }
 
-    pub(super) fn job_options(&self) -> BTreeMap<String, String> {
-        let mut options = BTreeMap::from(OPTIONS.map(|(key, value)| (key.to_owned(), value.to_owned())));
-        options.extend(self.load.options.clone());
-        options
-    }
-
     fn run_detached(
         &mut self,
         artifact: &Path,
@@ -163,7 +154,7 @@ impl Play<'_> {
     ) -> Result<JobId, Stop> {
         let mut command = self.perennial();
         command.args(["run", "-d", "-c", name, "-p", &self.load.parallelism.to_string()]);
-        let options = self.job_options();
+        let options = self.load.job_options();
         command.args(options.iter().flat_map(|(key, value)| ["-D".to_owned(), format!("{key}={value}")]));
         command.args(savepoint.into_iter().flat_map(|path| ["-s", path])).arg(artifact).arg("--").args(args);
         let said = match self.run(&mut command)? {

@@ -108,7 +108,7 @@ impl Play<'_> {
             let [_, address] = self.store.arguments();
             arguments.iter_mut().filter(|it| **it == address).for_each(|it| *it = "broken".to_owned());
         }
-        let mut options = self.job_options();
+        let mut options = self.load.job_options();
         options.insert("pipeline.name".to_owned(), format!("{}-{}", job.name(&self.load), self.rollout.version));
         let needs_savepoint = self.armed.as_ref().is_some_and(|point| point.starts_with("deploy-savepoint"));
         let file = json!({

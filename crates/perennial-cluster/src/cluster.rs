@@ -6,7 +6,6 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -18,7 +17,7 @@ use crate::endpoint::JSON;
 use crate::{Clocks, Endpoint, Process, Proxy, wait_for};
 
 /// Longest wait for a cluster to be ready, on a busy machine.
-const START_LIMIT: Duration = Duration::from_secs(30);
+const START_LIMIT: Duration = Duration::from_secs(120);
 /// Longest wait for killed executors to exit.
 const EXIT_LIMIT: Duration = Duration::from_secs(5);
 
@@ -37,19 +36,6 @@ const CONFIGURING: [&str; 5] = [
     "PERENNIAL_CONF_DIR",
 ];
 
-/// Off unless a cluster sets it. All processes share one machine here, so a false suspicion would move tasks that no fault has hit.
-const SUSPICION_TIMEOUT: &str = options::SUSPICION_TIMEOUT.key;
-
-/// Whether a binary accepts an option. A released one refuses those that came later.
-fn knows_option(binary: &Path, key: &'static str) -> bool {
-    static KNOWN: Mutex<BTreeMap<(PathBuf, &str), bool>> = Mutex::new(BTreeMap::new());
-    *KNOWN.lock().unwrap_or_else(PoisonError::into_inner).entry((binary.to_owned(), key)).or_insert_with(|| {
-        let mut show = Command::new(binary);
-        show.args(["config", "show", "-D", &format!("{key}=0")]).env("PERENNIAL_CONFIG", "/dev/null");
-        show.output().is_ok_and(|output| output.status.success())
-    })
-}
-
 /// The `perennial` binary a program measures: the one named, else the one beside the program.
 pub fn binary_under_test(named: Option<PathBuf>) -> Result<PathBuf> {
     let binary = match named {
@@ -61,7 +47,7 @@ pub fn binary_under_test(named: Option<PathBuf>) -> Result<PathBuf> {
     })
 }
 
-/// What a cluster is made of.
+/// What a cluster is made of. Its processes have the product's defaults, apart from names, addresses, directories and what the caller sets.
 pub struct ClusterBuilder {
     binary: PathBuf,
     artifact: Option<PathBuf>,
@@ -152,7 +138,7 @@ impl ClusterBuilder {
     /// end with the thread that starts them, even if the command is killed.
     pub fn attended(mut self) -> Self {
         self.attended = true;
-        self.config("executor.orphan-timeout", "10 s")
+        self
     }
 
     /// Gives each machine a clock that [`Cluster::set_clock`] sets.
@@ -345,9 +331,6 @@ impl Cluster {
         ];
         for key in ["jobmanager.bind-host", "taskmanager.bind-host", "rest.bind-address", "jobmanager.rpc.address"] {
             options.push((key.to_owned(), "127.0.0.1".to_owned()));
-        }
-        if knows_option(&self.binary, SUSPICION_TIMEOUT) {
-            options.push((SUSPICION_TIMEOUT.to_owned(), "0".to_owned()));
         }
         options.extend(self.config.clone());
         for (key, value) in options {
@@ -610,5 +593,21 @@ impl Drop for Cluster {
         } else if self.is_temporary {
             let _ = fs::remove_dir_all(&self.dir);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_gets_only_its_name_addresses_directory_and_slots() -> Result<()> {
+        let cluster = ClusterBuilder::new("true").attended().prepare()?;
+        let command = cluster.command("taskmanager", "tm-1")?;
+        let keys = command.get_args().filter_map(|argument| Some(argument.to_str()?.split_once('=')?.0));
+        let allowed = [".resource-id", "host", "address", ".peers", ".working-dir", ".numberOfTaskSlots"];
+        let (expected, others): (Vec<_>, Vec<_>) = keys.partition(|key| allowed.iter().any(|end| key.ends_with(end)));
+        assert!(!expected.is_empty() && others.is_empty(), "{others:?}");
+        Ok(())
     }
 }
