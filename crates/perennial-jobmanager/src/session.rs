@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use perennial_coordination::job::CommandKind;
 use perennial_rpc::taskmanager::{Action, Command, Finding, Hardware, Inquiry, NotifyCheckpoint, ToTaskManager};
-use perennial_types::{Fence, Home, Incarnation, JobId, LeaderEpoch, ProcessMetrics, TaskManagerId};
+use perennial_types::{Fence, Incarnation, JobId, LeaderEpoch, ProcessMetrics, TaskManagerId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::warn;
@@ -25,12 +25,13 @@ const FETCHED_PER_SECOND: u64 = 10 << 20;
 /// session before, and such an answer must not be taken for that of another job's command.
 static NEXT_COMMAND: AtomicU64 = AtomicU64::new(1);
 
-/// Time that the files take which the cluster keeps and tasks of a deployment start from.
+/// Time to download the files that tasks start from. Files in external storage count too: for a job of an old release, the TaskManager
+/// rewrites them before it responds.
 fn fetch_time(action: &Action) -> Duration {
     let Action::Deploy(deploy) = action else { return Duration::ZERO };
     let operators = deploy.tasks.iter().flat_map(|task| &task.restore).flat_map(|restore| &restore.operators);
-    let kept = operators.flat_map(|operator| &operator.keyed).filter(|(at, _)| Home::of(at) == Home::Cluster);
-    Duration::from_secs(kept.map(|(_, file)| file.bytes).sum::<u64>() / FETCHED_PER_SECOND)
+    let files = operators.flat_map(|operator| &operator.keyed);
+    Duration::from_secs(files.map(|(_, file)| file.bytes).sum::<u64>() / FETCHED_PER_SECOND)
 }
 
 /// One registration of a TaskManager over one stream.

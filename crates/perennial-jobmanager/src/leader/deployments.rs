@@ -31,6 +31,7 @@ use super::Leader;
 use super::jobs::{to_the_end, unexpected, unreadable, unwritten};
 use crate::checkpoints::{self, CannotStart, Check, Fit};
 use crate::job_master::crash_points;
+use crate::leader::sql_defaults;
 use crate::settings::{autoscaling, checkpointing};
 
 pub(super) use observe::unverified_jobs;
@@ -64,7 +65,7 @@ impl Leader {
         self: &Arc<Self>,
         mut apply: ApplyDeployment,
     ) -> Result<DeploymentPlan, DeploymentError> {
-        self.default_to_checkpoints(&apply.spec.plan, &mut apply.spec.graph);
+        self.default_to_checkpoints(&apply.spec.plan, &mut apply.spec.graph, sql_defaults::Origin::Deployment);
         let this = Arc::clone(self);
         to_the_end(boxed(async move {
             this.meta.read_barrier().await.map_err(unwritten)?;

@@ -19,6 +19,7 @@ use tracing::warn;
 
 use super::Leader;
 use crate::checkpoints::{self, CannotClaim};
+use crate::leader::sql_defaults;
 use crate::masters::Mail;
 use crate::settings::{STORE_OPTIONS, checkpointing};
 
@@ -88,7 +89,7 @@ impl Leader {
             None => None,
         };
         self.drop_cluster_directory(&mut submit.plan);
-        self.default_to_checkpoints(&submit.plan, &mut submit.graph);
+        self.default_to_checkpoints(&submit.plan, &mut submit.graph, sql_defaults::Origin::Submission);
         // Its first checkpoint may be due before a member that is down has failed to answer.
         self.cluster_places.known().await;
         let job = submit.job.unwrap_or_else(JobId::random);

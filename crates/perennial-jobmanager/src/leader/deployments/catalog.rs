@@ -14,6 +14,7 @@ use perennial_types::sql_catalog::{Catalog, Change, Entry, Kind, Name};
 use perennial_types::{JobId, RequestId};
 
 use super::{Leader, refused, to_the_end, unexpected, unreadable, unwritten};
+use crate::leader::sql_defaults;
 
 /// Every statement is planned against the whole catalog.
 const ENTRIES_MAX: usize = 1000;
@@ -122,7 +123,7 @@ impl Leader {
                     // A suspended table stays suspended.
                     spec.state = current.spec.state;
                 }
-                self.default_to_checkpoints(&spec.plan, &mut spec.graph);
+                self.default_to_checkpoints(&spec.plan, &mut spec.graph, sql_defaults::Origin::Deployment);
                 (name, *spec)
             }
             Change::SetState(name, state) => {
