@@ -1,4 +1,4 @@
-# Runs .ci/run as root on Debian 12. That script defines all checks.
+# Runs the parts of .ci/run as parallel jobs, as root on Debian 12. That script defines all checks.
 name: CI
 
 on:
@@ -6,18 +6,29 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+  schedule:
+    - cron: '17 2 * * *'
 
 permissions:
   contents: read
 
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
   checks:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        part: >-
+          ${{ fromJSON(github.event_name == 'schedule'
+          && '["nightly scenarios", "nightly long-scenarios", "nightly planted-bugs", "nightly simulations properties"]'
+          || '["fast", "crates", "clusters", "scripts", "docs"]') }}
+    timeout-minutes: ${{ github.event_name == 'schedule' && 360 || 90 }}
+    env:
+      PERENNIAL_TEST_MISSING: kubernetes
     container:
       image: rust:1.95-bookworm
       # Tests mount disks, create network namespaces and start a Docker engine. The init process reaps orphaned executors.
@@ -44,7 +55,8 @@ jobs:
           path: |
             ~/.cache/perennial-*
             /usr/local/cargo/registry
-          key: ci-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'tests/run', '.github/workflows/ci.yml') }}
+          key: ci-${{ matrix.part }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'tests/programs.sh') }}-${{ github.sha }}
+          restore-keys: ci-${{ matrix.part }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'tests/programs.sh') }}-
 
       - uses: taiki-e/install-action@v2
         with:
@@ -55,4 +67,11 @@ jobs:
         with:
           init-shell: none
 
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.part }}
+
+      - name: Keep the evidence of failed scenarios
+        if: failure() && github.event_name == 'schedule'
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.part }}
+          path: ~/.cache/perennial-ci/target/nightly

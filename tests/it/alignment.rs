@@ -8,6 +8,7 @@ use crate::{LIMIT, cluster};
 
 /// Each source has a TaskManager of its own, so only the leader can tell one how far the other is.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_source_waits_for_one_on_another_taskmanager() -> Result<()> {
     let cluster = cluster().taskmanagers(2, 1).start()?;
     let job = cluster.submit("aligned", 1, &[])?;

@@ -8,7 +8,7 @@ use perennial_tests::{Cluster, ClusterBuilder, verify_exactly_once, wait_for};
 use serde_json::Value;
 
 use crate::checkpoints::kill_executor;
-use crate::{ARTIFACT, LIMIT, cluster};
+use crate::{LIMIT, artifact, cluster};
 
 /// What REST says of the application's only job, when it is there.
 fn only_job(cluster: &Cluster) -> Result<(String, String)> {
@@ -34,6 +34,7 @@ pub(crate) fn run_to_end(builder: ClusterBuilder, words: &[&str]) -> Result<()> 
 /// how. A member that is started again finds the end in its log and runs nothing, alone or with all others. A file that comes with the job is
 /// there for whoever leads and for each executor.
 #[test]
+#[ignore = "slow: real processes"]
 fn an_application_runs_once_whoever_leads_and_its_cluster_ends_with_it() -> Result<()> {
     let out = std::env::temp_dir().join(format!("perennial-application-{}", std::process::id()));
     let out_text = out.display().to_string();
@@ -42,7 +43,7 @@ fn an_application_runs_once_whoever_leads_and_its_cluster_ends_with_it() -> Resu
     let words = [
         "--job-classname=exactly_once",
         "--jars",
-        &format!("{ARTIFACT},file://{}", skipped.display()),
+        &format!("{},file://{}", artifact(), skipped.display()),
         "--skip",
         &skipped.file_name().context("it has one")?.to_string_lossy(),
         "--keys",
@@ -104,13 +105,14 @@ fn an_application_runs_once_whoever_leads_and_its_cluster_ends_with_it() -> Resu
 /// Service managers start what has ended, and so would have its cluster end again and again. Words and options are those of Flink's
 /// operator, which looks for the job under an id of its own choice.
 #[test]
+#[ignore = "slow: real processes"]
 fn an_application_may_stay_when_it_has_ended_and_does_not_run_again() -> Result<()> {
     const ID: &str = "0123456789abcdef0123456789abcdef";
     let builder = cluster()
         .taskmanagers(1, 1)
         .config("execution.shutdown-on-application-finish", "false")
         .config("$internal.pipeline.job-id", ID)
-        .config("pipeline.classpaths", &format!("file://{ARTIFACT}"));
+        .config("pipeline.classpaths", &format!("file://{}", artifact()));
     let mut cluster = builder.application(&["--job-classname", "trivial", "--allowNonRestoredState"]).start()?;
     for starts in 1..=2 {
         wait_for("the JobManager to stay", LIMIT, || {
@@ -133,8 +135,9 @@ fn an_application_may_stay_when_it_has_ended_and_does_not_run_again() -> Result<
 
 /// An application that cannot be planned ends its JobManager, with the builder's words.
 #[test]
+#[ignore = "slow: real processes"]
 fn an_application_that_cannot_be_planned_ends_with_the_reason() -> Result<()> {
-    let words = ["--job-classname", "no_such_job", "--jars", ARTIFACT];
+    let words = ["--job-classname", "no_such_job", "--jars", artifact()];
     let mut cluster = cluster().application(&words).prepare()?;
     cluster.start_jobmanager(0)?;
     let ended = cluster.jobmanager(0)?.wait(LIMIT)?;
@@ -145,10 +148,11 @@ fn an_application_that_cannot_be_planned_ends_with_the_reason() -> Result<()> {
 
 /// The program of an application may lie at an address; nothing of it stays beside the artifact store.
 #[test]
+#[ignore = "slow: real processes"]
 fn an_application_is_fetched_from_an_http_address() -> Result<()> {
     let server = TcpListener::bind("127.0.0.1:0")?;
     let address = format!("http://{}/apps/job", server.local_addr()?);
-    let program = std::fs::read(ARTIFACT)?;
+    let program = std::fs::read(artifact())?;
     std::thread::spawn(move || -> Result<()> {
         let (mut stream, _) = server.accept()?;
         let mut request = [0; 4096];

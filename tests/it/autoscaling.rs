@@ -29,6 +29,7 @@ fn first_scale_up(cluster: &Cluster, job: &Submission) -> Result<Value> {
 
 /// The sink takes the same number of records at any parallelism.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_scale_up_that_does_not_help_is_undone_and_remembered_across_a_failover() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 8).start()?;
     let flags: Vec<&str> = OPTIONS.into_iter().flat_map(|option| ["-D", option]).collect();

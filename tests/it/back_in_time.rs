@@ -75,6 +75,7 @@ fn executor_starts(cluster: &mut Cluster) -> Result<Vec<Duration>> {
 
 /// All JobManagers are lost, and last night's backup names a checkpoint that was deleted since.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_restored_backup_goes_on_from_the_newest_checkpoint() -> Result<()> {
     let shared = tempfile::tempdir()?;
     let mut cluster = with_checkpoints_at(&shared.path().join("checkpoints")).start()?;
@@ -103,6 +104,7 @@ fn a_restored_backup_goes_on_from_the_newest_checkpoint() -> Result<()> {
 /// Somebody tries the backup out while its cluster lives. There not a file is touched, and the copy says why its job does not run. When production is
 /// gone for good, an operator says so, and the copy takes over.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_backup_that_is_tried_out_leaves_production_alone() -> Result<()> {
     let shared = tempfile::tempdir()?;
     let checkpoints = shared.path().join("checkpoints");
@@ -156,6 +158,7 @@ fn a_backup_that_is_tried_out_leaves_production_alone() -> Result<()> {
 /// The machine of the only JobManager is put back to a snapshot, while TaskManagers and tasks run on. It had started more often since than it
 /// remembers.
 #[test]
+#[ignore = "slow: real processes"]
 fn the_only_jobmanager_is_put_back_to_a_snapshot() -> Result<()> {
     let shared = tempfile::tempdir()?;
     let mut cluster = with_checkpoints_at(&shared.path().join("checkpoints")).start()?;
@@ -185,6 +188,7 @@ fn the_only_jobmanager_is_put_back_to_a_snapshot() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn an_outdated_log_waits_for_a_newer_checkpoint_that_cannot_be_read() -> Result<()> {
     let shared = tempfile::tempdir()?;
     let (checkpoints, out) = (shared.path().join("checkpoints"), shared.path().join("out"));
@@ -211,6 +215,7 @@ fn an_outdated_log_waits_for_a_newer_checkpoint_that_cannot_be_read() -> Result<
 
 /// One of three is put back: it does not vote a second time, and the others go on with all they have.
 #[test]
+#[ignore = "slow: real processes"]
 fn one_of_three_jobmanagers_is_put_back_to_a_snapshot() -> Result<()> {
     let shared = tempfile::tempdir()?;
     let mut cluster = with_checkpoints_at(&shared.path().join("checkpoints")).jobmanagers(3).start()?;

@@ -70,6 +70,7 @@ fn fails(mut command: Command, code: i32, text: &str) -> Result<()> {
 
 /// The only step of each restore is to start the cluster with one more option.
 #[test]
+#[ignore = "slow: real processes"]
 fn after_total_loss_a_job_resumes_from_the_backup_unless_its_output_is_ahead() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 2).start()?;
     let backups = path(&cluster, "backups");
@@ -106,6 +107,7 @@ fn after_total_loss_a_job_resumes_from_the_backup_unless_its_output_is_ahead() -
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn jobs_whose_state_is_not_in_the_backup_resume_from_their_directory_or_say_what_to_do() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 3).prepare()?;
     let [data, backups, snapshot] = ["jm-1/data", "backups", "snapshot"].map(|name| path(&cluster, name));
@@ -159,6 +161,7 @@ fn jobs_whose_state_is_not_in_the_backup_resume_from_their_directory_or_say_what
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_damaged_backup_starts_no_jobmanager_and_the_restore_can_be_repeated() -> Result<()> {
     let mut cluster = cluster().taskmanagers(0, 1).start()?;
     let [home, data, backups] = ["home", "home/data", "backups"].map(|name| path(&cluster, name));
@@ -191,6 +194,7 @@ fn a_damaged_backup_starts_no_jobmanager_and_the_restore_can_be_repeated() -> Re
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn each_leader_writes_scheduled_backups_and_reports_failures() -> Result<()> {
     let ports = free_ports(2)?;
     let mut cluster = cluster().jobmanagers(2).taskmanagers(0, 1).prepare()?;

@@ -23,6 +23,7 @@ pub(crate) fn refused(cluster: &Cluster, args: &[&str], parts: &[&str]) -> Resul
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn artifacts_that_cannot_run_are_refused_before_submission() -> Result<()> {
     let cluster = cluster().start()?;
     let path = |name: &str| cluster.dir().join(name).display().to_string();
@@ -52,6 +53,7 @@ fn artifacts_that_cannot_run_are_refused_before_submission() -> Result<()> {
 
 /// More parallelism than slots is said at once, with the TaskManagers, and said again when the wait is over.
 #[test]
+#[ignore = "slow: real processes"]
 fn missing_slots_are_named_at_once_and_at_the_end() -> Result<()> {
     let mut cluster = cluster().taskmanagers(2, 2).config("slot.request.timeout", "1 s").start()?;
     let job = cluster.submit("idle", 8, &[])?;
@@ -64,6 +66,7 @@ fn missing_slots_are_named_at_once_and_at_the_end() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn unreachable_jobmanagers_are_listed_with_their_reasons() -> Result<()> {
     let cluster = cluster().prepare()?;
     let endpoints = cluster.endpoints();
@@ -73,6 +76,7 @@ fn unreachable_jobmanagers_are_listed_with_their_reasons() -> Result<()> {
 /// A place that is none for this build is refused before the job runs without checkpoints, and so are options of stores: a secret among them
 /// would be in the log, and is in no answer.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_job_cannot_bring_its_own_way_to_a_store() -> Result<()> {
     let cluster = cluster().start()?;
     let artifact = cluster.artifact().display().to_string();
@@ -90,6 +94,7 @@ fn a_job_cannot_bring_its_own_way_to_a_store() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_port_in_use_is_named_with_its_option() -> Result<()> {
     let mut cluster = cluster().prepare()?;
     let port = cluster.endpoints().rsplit(':').next().unwrap().to_owned();
@@ -105,6 +110,7 @@ fn a_port_in_use_is_named_with_its_option() -> Result<()> {
 
 /// A JobManager whose directory is damaged or of another member says so and ends, and leaves the directory as it is.
 #[test]
+#[ignore = "slow: real processes"]
 fn unreadable_options_and_directories_are_refused() -> Result<()> {
     let cluster = cluster().prepare()?;
     refused(&cluster, &["jobmanager", "-D", "rest.prot=1"], &["rest.prot", "rest.port"])?;

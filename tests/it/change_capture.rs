@@ -15,7 +15,7 @@ use fastrand::Rng;
 use perennial_tests::{Cluster, ClusterBuilder, wait_for};
 use serde_json::Value;
 
-use crate::stripped_binary;
+use crate::binary;
 
 /// Also covers the snapshot of the long form in an unoptimized build.
 const LIMIT: Duration = Duration::from_secs(300);
@@ -141,7 +141,7 @@ fn stays_exact_under_faults(mut database: impl Database) -> Result<()> {
         database
             .sql(&format!("INSERT INTO items VALUES {}", Vec::from_iter((first..first + 10_000).map(row)).join(",")));
     }
-    let mut cluster = ClusterBuilder::new(stripped_binary()?).jobmanagers(3).taskmanagers(2, 3).start()?;
+    let mut cluster = ClusterBuilder::new(binary()).jobmanagers(3).taskmanagers(2, 3).start()?;
     let changes = cluster.dir().join("changes");
     fs::write(cluster.dir().join("totals.sql"), script(&database, &changes))?;
     let database = Mutex::new(database);

@@ -8,7 +8,7 @@ use perennial_tests::{Cluster, Submission, remove_directory, verify_exactly_once
 use serde_json::Value;
 
 use crate::checkpoints::{kill_executor, more, submit_with};
-use crate::{ARTIFACT, LIMIT, cluster};
+use crate::{LIMIT, artifact, cluster};
 
 const KEYS: u64 = 1000;
 const INTERVAL: &str = "execution.checkpointing.interval=200ms";
@@ -50,12 +50,13 @@ fn wait_gone(directory: &Path) -> Result<()> {
 /// Two applications with one job id and one directory: the second is refused, its cluster ends and says why, and of the first not a file
 /// is touched. It goes on, and takes its files with it.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_checkpoint_directory_of_another_cluster_is_refused_and_left_alone() -> Result<()> {
     let job = "00000000000000000000000000000abc";
     let shared = tempfile::tempdir()?;
     let directory = shared.path().join("checkpoints");
     let out = shared.path().join("out").display().to_string();
-    let of_job = ["--job-id", job, "--job-classname=exactly_once", "--jars", ARTIFACT];
+    let of_job = ["--job-id", job, "--job-classname=exactly_once", "--jars", artifact()];
     let words = [&of_job[..], &["--keys", "10", "--rate", "20000", "--out", &out]].concat();
     let build = || {
         let builder = cluster().taskmanagers(1, 1).config("execution.checkpointing.interval", "200ms");
@@ -89,6 +90,7 @@ fn a_checkpoint_directory_of_another_cluster_is_refused_and_left_alone() -> Resu
 /// A cancelled job leaves its newest checkpoint and nothing else. Another job that claims it goes on from it exactly, and deletes it
 /// with its shared files once it has one of its own; cancelled itself, without retention, it leaves nothing.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_retained_checkpoint_starts_a_job_that_claims_it() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let (out, all) = (cluster.dir().join("out"), cluster.dir().join("checkpoints"));
@@ -147,6 +149,7 @@ fn a_retained_checkpoint_starts_a_job_that_claims_it() -> Result<()> {
 
 /// What a user keeps for himself: a job that is started from it without claiming neither touches it nor needs it for long.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_checkpoint_that_is_not_claimed_stays_as_it_is_and_is_needed_until_the_first_of_the_job() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let (out, all) = (cluster.dir().join("out"), cluster.dir().join("checkpoints"));
@@ -177,6 +180,7 @@ fn a_checkpoint_that_is_not_claimed_stays_as_it_is_and_is_needed_until_the_first
 
 /// A leader dies between the end of a job and the deletion of its checkpoints: the next one deletes them.
 #[test]
+#[ignore = "slow: real processes"]
 fn what_a_dead_leader_has_left_is_deleted_by_the_next() -> Result<()> {
     let points = tempfile::tempdir()?;
     let mut cluster = cluster().taskmanagers(1, 2).environment("PERENNIAL_CRASH_POINTS", points.path()).start()?;

@@ -110,6 +110,7 @@ fn a_full_or_read_only_store_fails_checkpoints_and_not_the_job() -> Result<()> {
 /// Somebody removes the directory under a job. A checkpoint that builds on a file which is gone fails, and the next one builds on none:
 /// what is complete is whole, so an executor that dies then loses nothing.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_directory_that_is_removed_under_a_job_comes_again() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let (out, directory) = (cluster.dir().join("out"), cluster.dir().join("checkpoints"));
@@ -135,6 +136,7 @@ fn a_directory_that_is_removed_under_a_job_comes_again() -> Result<()> {
 /// A cleaner removes files of older checkpoints that the newest ones build on. No checkpoint of this job may fail, and it does not restart:
 /// its tasks write their state anew, and the log says why.
 #[test]
+#[ignore = "slow: real processes"]
 fn files_that_a_cleaner_removes_stop_no_job() -> Result<()> {
     let mut cluster = cluster().taskmanagers(2, 1).start()?;
     let (out, directory) = (cluster.dir().join("out"), cluster.dir().join("checkpoints"));
@@ -167,6 +169,7 @@ fn files_that_a_cleaner_removes_stop_no_job() -> Result<()> {
 
 /// A directory that can never be made: each checkpoint says so, and the job goes on until it has lost too many.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_store_that_is_not_there_is_named_and_ends_the_job_after_what_it_tolerates() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let out = cluster.dir().join("out");
@@ -188,6 +191,7 @@ fn a_store_that_is_not_there_is_named_and_ends_the_job_after_what_it_tolerates()
 /// Another server is to have the checkpoints of a cluster: the option is changed and the JobManager started anew. The job goes on, its next
 /// checkpoint is on the new server and whole, and nothing of it is left on the old one.
 #[test]
+#[ignore = "slow: real processes"]
 fn checkpoints_follow_the_cluster_to_another_directory() -> Result<()> {
     let (option, shared) = ("execution.checkpointing.dir", tempfile::tempdir()?);
     let (old, new) = (shared.path().join("old"), shared.path().join("new"));

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 
 use crate::golden::sorted_lines;
 use crate::taskmanagers::subtasks;
-use crate::{LIMIT, cluster};
+use crate::{LIMIT, cluster, fast_tier, stall_tolerant_cluster, sustainable_rate};
 
 const KEYS: u64 = 1000;
 
@@ -23,7 +23,7 @@ pub(crate) fn submit(cluster: &Cluster, out: &Path, options: &[&str]) -> Result<
 pub(crate) fn submit_with(cluster: &Cluster, out: &Path, options: &[&str], keys: u64) -> Result<Submission> {
     let out = out.display().to_string();
     let keys = keys.to_string();
-    cluster.submit_with("exactly_once", 2, options, &["--keys", &keys, "--rate", "20000", "--out", &out])
+    cluster.submit_with("exactly_once", 2, options, &["--keys", &keys, "--rate", sustainable_rate(), "--out", &out])
 }
 
 /// Numbers of the checkpoints that some JobManager has completed, each once, in order.
@@ -93,6 +93,7 @@ pub(crate) fn judge_keys(cluster: &mut Cluster, job: &Submission, out: &Path, ke
 /// The executor is killed, its tasks run again from the newest checkpoint, and of all that is finished every count of every key
 /// is there once.
 #[test]
+#[ignore = "slow: real processes"]
 fn an_executor_that_is_killed_loses_and_repeats_nothing() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let out = cluster.dir().join("out");
@@ -110,6 +111,7 @@ fn an_executor_that_is_killed_loses_and_repeats_nothing() -> Result<()> {
 /// Checkpoints that have what has changed: their bytes follow the change, what is restored is all there was, and the directory holds
 /// what the newest needs and little more, though an executor dies in the middle of it.
 #[test]
+#[ignore = "slow: real processes"]
 fn incremental_checkpoints_are_small_and_whole() -> Result<()> {
     const KEYS: u64 = 20_000;
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
@@ -151,6 +153,7 @@ fn incremental_checkpoints_are_small_and_whole() -> Result<()> {
 /// The state is ten times as large as its memory. It goes through checkpoints that the cluster keeps, the loss of its executor, and a savepoint
 /// into a job of another parallelism.
 #[test]
+#[ignore = "slow: real processes"]
 fn state_larger_than_memory_loses_and_repeats_nothing() -> Result<()> {
     const KEYS: u64 = 20_000;
     let mut cluster = cluster().taskmanagers(1, 3).config("taskmanager.memory.managed.size", "60 kb").start()?;
@@ -187,6 +190,7 @@ fn state_larger_than_memory_loses_and_repeats_nothing() -> Result<()> {
 
 /// The other machine has none of the runs. Its tasks read them through their TaskManager, and then take checkpoints of their own.
 #[test]
+#[ignore = "slow: real processes"]
 fn state_on_disk_goes_on_at_another_machine() -> Result<()> {
     const KEYS: u64 = 130_000;
     let mut cluster = cluster().taskmanagers(2, 2).config("taskmanager.memory.managed.size", "300 kb").start()?;
@@ -214,6 +218,7 @@ fn state_on_disk_goes_on_at_another_machine() -> Result<()> {
 
 /// Watermarks and checkpoints come while the timers of a restore are still being read. So do a savepoint, a stop and the end of the input.
 #[test]
+#[ignore = "slow: real processes"]
 fn timers_and_sessions_on_disk_fire_once_through_restores() -> Result<()> {
     const COUNT: u64 = 400_000;
     const KEYS: u64 = 100_000;
@@ -250,7 +255,8 @@ fn timers_and_sessions_on_disk_fire_once_through_restores() -> Result<()> {
 /// that is killed later goes on from a checkpoint of either.
 #[test]
 fn checkpoints_go_on_under_the_next_leader() -> Result<()> {
-    let mut cluster = cluster().jobmanagers(3).taskmanagers(2, 2).start()?;
+    let _exclusive = fast_tier();
+    let mut cluster = stall_tolerant_cluster().jobmanagers(3).taskmanagers(2, 2).start()?;
     let out = cluster.dir().join("out");
     let job = submit(&cluster, &out, &["-D", "execution.checkpointing.interval=200ms"])?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
@@ -272,6 +278,7 @@ fn checkpoints_go_on_under_the_next_leader() -> Result<()> {
 /// Each subtask is a region. When the executor of one is killed, that one runs again from the newest checkpoint; the other one
 /// stays at its first attempt, and what both have written is exact.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_region_starts_again_from_a_checkpoint_and_the_others_do_not_notice() -> Result<()> {
     let mut cluster = cluster().taskmanagers(2, 1).start()?;
     let out = cluster.dir().join("out");
@@ -307,6 +314,7 @@ fn a_region_starts_again_from_a_checkpoint_and_the_others_do_not_notice() -> Res
 /// Everything that is written has to be committed by a checkpoint, the last of it too: it is taken as soon as all inputs have ended,
 /// however long the interval is. Killed and led anew meanwhile, the job still ends by itself with all of it, once.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_bounded_job_ends_with_a_last_checkpoint_and_all_of_its_output() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(2, 2).start()?;
     let submit = |cluster: &Cluster, name: &str, interval: &str, count: u64, more: &[&str]| -> Result<_> {
@@ -354,6 +362,7 @@ fn furthest(out: &Path) -> Result<[u64; 2]> {
 /// one's source will never come, and nobody is there to say so: the tasks go on all the same, and when there is a leader again so
 /// do the checkpoints.
 #[test]
+#[ignore = "slow: real processes"]
 fn tasks_without_a_leader_do_not_wait_for_a_checkpoint_it_began() -> Result<()> {
     let points = tempfile::tempdir()?;
     let mut cluster = cluster()
@@ -416,8 +425,10 @@ fn finished(out: &Path) -> Result<BTreeSet<u64>> {
 /// Barriers hold nobody up: one TaskManager of two does not hear that a checkpoint is to be taken, and the records of both sources are
 /// counted all the same. After a kill nothing is lost, though some may be counted twice.
 #[test]
+#[ignore = "slow: real processes"]
 fn at_least_once_nobody_waits_for_barriers_and_nothing_is_lost() -> Result<()> {
     const COUNT: u64 = 300_000;
+    // The TaskManager that hears no trigger must stay registered.
     let (timeout, mode) = (("heartbeat.timeout", "1min"), "execution.checkpointing.mode=AT_LEAST_ONCE");
     let mut cluster = cluster().taskmanagers(2, 1).config(timeout.0, timeout.1).proxied().start()?;
     let out = cluster.dir().join("out");

@@ -11,13 +11,11 @@ use serde_json::Value;
 
 use crate::bad_input::refused;
 use crate::savepoints::path_in;
-use crate::{ARTIFACT, LIMIT, cluster};
-
-const BINARY: &str = env!("CARGO_BIN_EXE_perennial");
+use crate::{LIMIT, artifact, binary, cluster};
 
 /// Runs a job attached, and interrupts the command once the job runs. Gives what it said.
 fn interrupted(cluster: &mut Cluster, flags: &[&str]) -> Result<(Submission, String)> {
-    let command: Command = cluster.cli(&[&["run", "-c", "idle"], flags, &[ARTIFACT]].concat());
+    let command: Command = cluster.cli(&[&["run", "-c", "idle"], flags, &[artifact()]].concat());
     let log = tempfile::NamedTempFile::new()?;
     let mut process = Process::start("run", command, log.path())?;
     let job = wait_for("the job to run", LIMIT, || {
@@ -32,6 +30,7 @@ fn interrupted(cluster: &mut Cluster, flags: &[&str]) -> Result<(Submission, Str
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn an_interrupted_run_leaves_its_job_and_says_how_to_follow_it() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let (job, said) = interrupted(&mut cluster, &[])?;
@@ -86,6 +85,7 @@ fn shown_in_every_form(cluster: &Cluster, job: &Submission) -> Result<()> {
 
 /// As they stand in scripts for Flink.
 #[test]
+#[ignore = "slow: real processes"]
 fn flinks_command_lines_are_taken() -> Result<()> {
     let savepoints = tempfile::tempdir()?;
     let directory = savepoints.path().display().to_string();
@@ -94,7 +94,7 @@ fn flinks_command_lines_are_taken() -> Result<()> {
     let binary = cluster.binary().display().to_string();
     let out = cluster.dir().join("out").display().to_string();
     let mut start = |options: &[&str]| -> Result<Submission> {
-        let flags = [&["run", "-m", &endpoint, "-d", "-c", "exactly_once"], options, &[ARTIFACT]].concat();
+        let flags = [&["run", "-m", &endpoint, "-d", "-c", "exactly_once"], options, &[artifact()]].concat();
         // The job's arguments follow the artifact.
         let mut command = Command::new(&binary);
         command.args(flags).args(["--keys", "9", "--rate", "1000", "--out", &out]).stdin(Stdio::null());
@@ -138,6 +138,7 @@ fn flinks_command_lines_are_taken() -> Result<()> {
 
 /// Runs the example of every command that offers `--endpoints`, with an invalid address: a command that uses the flag reports it.
 #[test]
+#[ignore = "slow: real processes"]
 fn every_command_that_offers_endpoints_uses_them() -> Result<()> {
     let directory = tempfile::tempdir()?;
     std::fs::write(directory.path().join("job.yaml"), "name: a\nsql: revenue.sql\n")?;
@@ -155,7 +156,7 @@ fn every_command_that_offers_endpoints_uses_them() -> Result<()> {
         let mut words: Vec<&str> = example.split(' ').skip(1).collect();
         let name = words.iter().position(|word| *word == command.get_name()).context("no command")?;
         words.insert(name + 1, "--endpoints=no address");
-        let output = Command::new(BINARY).env_clear().current_dir(&directory).args(words).output()?;
+        let output = Command::new(binary()).env_clear().current_dir(&directory).args(words).output()?;
         let text = String::from_utf8_lossy(&output.stderr);
         ensure!(
             output.status.code() == Some(2) && text.contains("`no address` is not an address"),
@@ -166,6 +167,7 @@ fn every_command_that_offers_endpoints_uses_them() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_missing_file_has_one_exit_code() -> Result<()> {
     let directory = tempfile::tempdir()?;
     for line in [
@@ -186,7 +188,7 @@ fn a_missing_file_has_one_exit_code() -> Result<()> {
         "chaos replay missing",
     ] {
         // The variable is no error for the commands that do not use it.
-        let mut command = Command::new(BINARY);
+        let mut command = Command::new(binary());
         command.env_clear().env("PERENNIAL_ENDPOINTS", "127.0.0.1:0").env("TMPDIR", directory.path());
         let output = command.current_dir(&directory).args(line.split(' ')).output()?;
         ensure!(output.status.code() == Some(5) && output.stderr.starts_with(b"error: "), "{line}: {output:?}");
@@ -195,6 +197,7 @@ fn a_missing_file_has_one_exit_code() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn scripts_get_json_and_can_close_the_pipe() -> Result<()> {
     let cluster = cluster().taskmanagers(1, 2).start()?;
     let json = |line: &[&str], code| -> Result<Value> {
@@ -202,14 +205,14 @@ fn scripts_get_json_and_can_close_the_pipe() -> Result<()> {
         ensure!(output.status.code() == Some(code), "{output:?}");
         Ok(serde_json::from_slice(&output.stdout)?)
     };
-    let finished = json(&["run", "-o", "json", "-c", "trivial", ARTIFACT], 0)?;
+    let finished = json(&["run", "-o", "json", "-c", "trivial", artifact()], 0)?;
     ensure!(finished.get("state") == Some(&"FINISHED".into()), "{finished}");
     let failing =
-        ["run", "-o", "json", "-D", "restart-strategy.type=none", "-c", "failing", ARTIFACT, "--how", "error"];
+        ["run", "-o", "json", "-D", "restart-strategy.type=none", "-c", "failing", artifact(), "--how", "error"];
     let failed = json(&failing, 8)?;
     ensure!(failed.get("failure").is_some_and(Value::is_string), "{failed}");
 
-    let submitted = json(&["run", "-d", "-o", "json", "-c", "idle", ARTIFACT], 0)?;
+    let submitted = json(&["run", "-d", "-o", "json", "-c", "idle", artifact()], 0)?;
     let job = submitted.get("job").and_then(Value::as_str).context("no job id")?;
     let savepoints = cluster.dir().join("savepoints").display().to_string();
     let cancelled = json(&["cancel", "-o", "json", "-s", &savepoints, job], 0)?;

@@ -207,6 +207,7 @@ fn number(variable: &str, default: u64) -> Result<u64> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn damage_to_one_copy_is_counted_and_repaired_and_the_output_is_exact() -> Result<()> {
     let metrics_ports = free_ports(JOBMANAGERS + 1)?;
     let ports = Vec::from_iter(metrics_ports.iter().map(u16::to_string)).join(",");

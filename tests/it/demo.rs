@@ -8,15 +8,15 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use perennial_tests::{Process, descendants, runs, wait_for};
 
-use crate::{LIMIT, stripped_binary};
+use crate::{LIMIT, binary};
 
 /// Longest demonstration: it kills a leader and lets its job run to the end.
 const DEMO_LIMIT: Duration = Duration::from_secs(180);
 
-fn demo(args: &[&str]) -> Result<Command> {
-    let mut command = Command::new(stripped_binary()?);
+fn demo(args: &[&str]) -> Command {
+    let mut command = Command::new(binary());
     command.arg("demo").args(args);
-    Ok(command)
+    command
 }
 
 /// A directory that is removed when the test is done.
@@ -42,10 +42,11 @@ impl Drop for Directory {
 
 /// The leader dies, no task notices, every record is counted once, and the exit code says so.
 #[test]
+#[ignore = "slow: real processes"]
 fn the_demonstration_ends_well_by_itself() -> Result<()> {
     let dir = Directory::new("once")?;
     let log = dir.path().join("output");
-    let mut process = Process::start("demo", demo(&["--once"])?, &log)?;
+    let mut process = Process::start("demo", demo(&["--once"]), &log)?;
     let status = process.wait(DEMO_LIMIT)?;
     let output = process.log();
     ensure!(status.success(), "{status}\n{output}");
@@ -63,10 +64,11 @@ fn the_demonstration_ends_well_by_itself() -> Result<()> {
 
 /// Killed again and again: a line each time, and a table at the end.
 #[test]
+#[ignore = "slow: real processes"]
 fn failover_shows_what_every_kill_cost() -> Result<()> {
     let dir = Directory::new("failover")?;
     let log = dir.path().join("output");
-    let mut process = Process::start("demo", demo(&["failover", "--times", "2"])?, &log)?;
+    let mut process = Process::start("demo", demo(&["failover", "--times", "2"]), &log)?;
     let status = process.wait(DEMO_LIMIT)?;
     let output = process.log();
     ensure!(status.success(), "{status}\n{output}");
@@ -78,12 +80,13 @@ fn failover_shows_what_every_kill_cost() -> Result<()> {
 
 /// The words of a text are still counted, and the counts compared.
 #[test]
+#[ignore = "slow: real processes"]
 fn words_of_a_text_are_counted() -> Result<()> {
     let dir = Directory::new("words")?;
     let (log, text) = (dir.path().join("output"), dir.path().join("text"));
     fs::write(&text, "to be or not to be\n")?;
     let text = text.display().to_string();
-    let mut process = Process::start("demo", demo(&["--once", "--jobmanagers", "1", "--input", &text])?, &log)?;
+    let mut process = Process::start("demo", demo(&["--once", "--jobmanagers", "1", "--input", &text]), &log)?;
     let status = process.wait(DEMO_LIMIT)?;
     let output = process.log();
     ensure!(status.success(), "{status}\n{output}");
@@ -93,11 +96,12 @@ fn words_of_a_text_are_counted() -> Result<()> {
 
 /// Killed with `-9` it cannot end its processes; they end by themselves, executors included.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_killed_demonstration_leaves_no_process_behind() -> Result<()> {
     let dir = Directory::new("killed")?;
     let log = fs::File::create(dir.path().join("output"))?;
     let keep = dir.path().join("keep");
-    let mut command = demo(&["--jobmanagers", "1", "--taskmanagers", "1", "--keep"])?;
+    let mut command = demo(&["--jobmanagers", "1", "--taskmanagers", "1", "--keep"]);
     let mut child: Child = command.arg(&keep).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
     let mut started = Vec::new();
     let up = wait_for("an executor to run", LIMIT, || {

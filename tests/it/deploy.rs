@@ -10,9 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use perennial_tests::Process;
 use serde_json::Value;
 
-use crate::{LIMIT, cluster};
-
-const BINARY: &str = env!("CARGO_BIN_EXE_perennial");
+use crate::{LIMIT, binary, cluster};
 
 fn deploy() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy")
@@ -43,7 +41,7 @@ struct Options(BTreeMap<String, String>);
 impl Options {
     /// With this environment and no configuration file. Nothing may be warned of.
     fn of(environment: &[(String, String)]) -> Result<Self> {
-        let mut command = Command::new(BINARY);
+        let mut command = Command::new(binary());
         command.env_clear().envs(environment.iter().cloned()).current_dir("/").args(["config", "show", "-o", "json"]);
         let output = command.output()?;
         let stderr = String::from_utf8_lossy(&output.stderr);
@@ -107,6 +105,7 @@ fn check_service(file: &Value, name: &str, service: &Value) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn compose_files_refer_to_what_is_there_and_their_options_are_known() -> Result<()> {
     for name in ["session.yml", "ha.yml", "application.yml"] {
         let [file] = &documents(&deploy().join("compose").join(name))?[..] else { bail!("{name}: one document") };
@@ -246,6 +245,7 @@ fn check_volumes(workload: &Value, container: &Value) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn kubernetes_manifests_refer_to_what_is_there_and_their_options_are_known() -> Result<()> {
     let objects = objects()?;
     let mut pods = Vec::new();
@@ -309,6 +309,7 @@ fn the_provisioning_overlay_names_the_deployment_that_its_role_may_scale() -> Re
 
 /// The units, with the binary under test in the place of the installed one.
 #[test]
+#[ignore = "slow: real processes"]
 fn systemd_units_are_valid_and_their_commands_are_understood() -> Result<()> {
     let dir = std::env::temp_dir().join(format!("perennial-units-{}", std::process::id()));
     fs::create_dir_all(&dir)?;
@@ -321,16 +322,16 @@ fn systemd_units_are_valid_and_their_commands_are_understood() -> Result<()> {
         }
         units += 1;
         let name = path.file_name().context("a file has a name")?.to_string_lossy().into_owned();
-        let unit = fs::read_to_string(&path)?.replace("/usr/bin/perennial", BINARY);
+        let unit = fs::read_to_string(&path)?.replace("/usr/bin/perennial", &binary().to_string_lossy());
         fs::write(dir.join(&name), &unit)?;
         let command = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).context("no ExecStart")?;
         let words: Vec<&str> = command.split(' ').collect();
-        let [binary, verb, "--configDir", "/etc/perennial", options @ ..] = &words[..] else { bail!("{command}") };
-        ensure!(*binary == BINARY && unit.contains("Type=notify"), "{name}");
+        let [program, verb, "--configDir", "/etc/perennial", options @ ..] = &words[..] else { bail!("{command}") };
+        ensure!(binary().as_os_str() == *program && unit.contains("Type=notify"), "{name}");
         // After five starts in ten seconds systemd would leave it down for good.
         ensure!(unit.lines().any(|line| line == "StartLimitIntervalSec=0"), "{name}");
         check_verb(verb)?;
-        let shown = Command::new(BINARY).args(["config", "show", "--configDir"]).arg(&dir).args(options).output()?;
+        let shown = Command::new(binary()).args(["config", "show", "--configDir"]).arg(&dir).args(options).output()?;
         ensure!(shown.status.success(), "{name}: {}", String::from_utf8_lossy(&shown.stderr));
         let verified = Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(dir.join(&name)).output();
         // Where there is no systemd nobody can tell.
@@ -346,6 +347,7 @@ fn systemd_units_are_valid_and_their_commands_are_understood() -> Result<()> {
 
 /// A TaskManager tells the service manager that started it, and health checks ask the JobManager of their machine.
 #[test]
+#[ignore = "slow: real processes"]
 fn service_managers_and_health_checks_hear_how_it_is() -> Result<()> {
     let mut cluster = cluster().taskmanagers(0, 1).start()?;
     let socket = cluster.dir().join("notify");

@@ -23,6 +23,7 @@ fn text<'a>(entry: &'a Value, field: &str) -> &'a str {
 /// Whatever user code does to itself, its task failed with the cause, and a job beside it on the same TaskManager does not
 /// notice: its output is exact and it was never restarted.
 #[test]
+#[ignore = "slow: real processes"]
 fn however_code_dies_its_cause_is_told_and_the_job_beside_it_does_not_notice() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let out = cluster.dir().join("out");
@@ -68,6 +69,7 @@ fn however_code_dies_its_cause_is_told_and_the_job_beside_it_does_not_notice() -
 
 /// A process killed from outside is a loss: it runs again, and who did it is told as far as it can be known.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_kill_from_outside_is_told_apart_from_a_fault_of_the_code() -> Result<()> {
     let mut cluster = cluster().start()?;
     let job = cluster.submit("idle", 1, &[])?;
@@ -98,6 +100,7 @@ fn a_kill_from_outside_is_told_apart_from_a_fault_of_the_code() -> Result<()> {
 /// The leader is killed while a job fails again and again. The next one has what was remembered, and grants no more attempts
 /// than are left; when it is killed too, the one after it still tells why the job has ended.
 #[test]
+#[ignore = "slow: real processes"]
 fn attempts_and_causes_survive_the_leaders() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).start()?;
     let options = [

@@ -24,6 +24,7 @@ const ODD: [Odd; 10] = [
 ];
 
 #[test]
+#[ignore = "slow: real processes"]
 fn odd_jobs_say_what_is_wrong_with_them() -> Result<()> {
     let cluster = cluster().taskmanagers(1, 16).start()?;
     let mut jobs = Vec::new();

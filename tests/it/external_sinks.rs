@@ -10,7 +10,7 @@ use perennial_test_servers::opensearch::Server;
 use perennial_tests::{Cluster, ClusterBuilder, wait_for};
 use serde_json::{Value, json};
 
-use crate::stripped_binary;
+use crate::binary;
 
 /// Covers the sinks' back-off after a server's restart.
 const LIMIT: Duration = Duration::from_secs(180);
@@ -103,7 +103,7 @@ fn await_totals(search: &Server, rows: u64) -> Result<()> {
 fn iceberg_and_opensearch_equal_the_input_after_faults() -> Result<()> {
     let rounds = if env::var_os("PERENNIAL_SINKS_FULL").is_some() { 20 } else { 1 };
     let (catalog, mut search) = (Catalog::start(), Server::start());
-    let mut cluster = ClusterBuilder::new(stripped_binary()?).jobmanagers(3).taskmanagers(2, 3).start()?;
+    let mut cluster = ClusterBuilder::new(binary()).jobmanagers(3).taskmanagers(2, 3).start()?;
     fs::create_dir(cluster.dir().join("input"))?;
     fs::write(cluster.dir().join("job.sql"), script(&cluster, &catalog, &search))?;
     catalog.require_token("hunter2");

@@ -48,6 +48,7 @@ pub(crate) fn kill_an_executor(cluster: &Cluster, job: &Submission, restarts: u6
 /// Parts go on over checkpoints, in buckets. Whoever dies meanwhile, executor or leader, each record is in a finished part once; and at the
 /// end of an input nothing is left that is not finished.
 #[test]
+#[ignore = "slow: real processes"]
 fn parts_that_go_on_over_checkpoints_have_each_record_once() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(2, 2).start()?;
     let submit = |cluster: &Cluster, out: &Path, more: &[&str]| {
@@ -133,6 +134,7 @@ impl Incoming {
 /// Files appear while executors and leaders die, and later at another parallelism; each line of each is written once. What is written
 /// to a file later is not read.
 #[test]
+#[ignore = "slow: real processes"]
 fn files_that_appear_are_read_once_whoever_dies() -> Result<()> {
     let kept = tempfile::tempdir()?;
     let (out, checkpoints) = (kept.path().join("out"), |run: u32| kept.path().join(format!("checkpoints-{run}")));
@@ -175,6 +177,7 @@ fn files_that_appear_are_read_once_whoever_dies() -> Result<()> {
 /// A compressed file has no place to go on from but its beginning. A task that dies in the middle of it reads each line once all the same. A
 /// line that is no text fails the job at once, since it would be there after each restart.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_compressed_file_is_read_once_whoever_dies() -> Result<()> {
     const LINES: u64 = 3_000_000;
     let cluster = cluster().taskmanagers(1, 2).start()?;
@@ -241,6 +244,7 @@ fn newest_checkpoint(directory: &Path) -> Result<PathBuf> {
 
 /// What Flink prints is a path, and no job ends with its output nowhere.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_place_that_only_seems_to_be_a_file_is_refused_where_it_is_said() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 1).start()?;
     let submit = |cluster: &Cluster, to: &str| {
@@ -259,6 +263,7 @@ fn a_place_that_only_seems_to_be_a_file_is_refused_where_it_is_said() -> Result<
 
 /// Only the configuration of the cluster says that checkpoints are taken; whoever builds the job does not know.
 #[test]
+#[ignore = "slow: real processes"]
 fn checkpoints_of_the_clusters_own_configuration_make_output_whole() -> Result<()> {
     const COUNT: usize = 60_000;
     let mut cluster = cluster().taskmanagers(1, 2).config("execution.checkpointing.interval", "100 ms").start()?;
@@ -281,6 +286,7 @@ fn checkpoints_of_the_clusters_own_configuration_make_output_whole() -> Result<(
 /// A job without regular checkpoints writes in sight. One that somebody asks for is gone on from after a loss, and so is a savepoint, in the same
 /// directory.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_job_without_regular_checkpoints_goes_on_where_it_was() -> Result<()> {
     const COUNT: usize = 100_000;
     let mut cluster = cluster().taskmanagers(1, 3).start()?;

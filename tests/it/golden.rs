@@ -56,6 +56,7 @@ fn checkpoints(all: &Path) -> Result<Vec<(u64, PathBuf)>> {
 /// Timers, broadcast state, windows and joins, from checkpoint to checkpoint: at parallelism 1 until everything is killed, then at 3 with no memory for
 /// state until everything is killed, then at 2 to the end. The files together have every line once.
 #[test]
+#[ignore = "slow: real processes"]
 fn golden_jobs_go_on_at_other_parallelisms() -> Result<()> {
     let kept = tempfile::tempdir()?;
     let place = |what: &str, job: &str| kept.path().join(format!("{what}-{job}"));

@@ -7,7 +7,7 @@ use perennial_tests::{Cluster, wait_for};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::{LIMIT, cluster};
+use crate::{LIMIT, cluster, fast_tier, stall_tolerant_cluster};
 
 /// Index of the JobManager that leads, as member `asked` sees it.
 pub(crate) fn leader(cluster: &Cluster, asked: usize) -> Result<usize> {
@@ -20,6 +20,7 @@ pub(crate) fn leader(cluster: &Cluster, asked: usize) -> Result<usize> {
 
 /// Three JobManagers started in any order bootstrap one cluster; each of them takes a job, whoever leads.
 #[test]
+#[ignore = "slow: real processes"]
 fn any_member_accepts_a_job_whatever_the_start_order() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 2).prepare()?;
     cluster.start_taskmanager(0)?;
@@ -40,6 +41,7 @@ fn any_member_accepts_a_job_whatever_the_start_order() -> Result<()> {
 
 /// The leader is killed while a job runs: the next leader adopts it, no executor is touched and it can be cancelled.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_job_outlives_its_leader() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(2, 1).start()?;
     let job = cluster.submit("idle", 2, &[])?;
@@ -78,7 +80,8 @@ fn a_job_outlives_its_leader() -> Result<()> {
 /// A single JobManager killed with `-9` finds its jobs again in its own directory.
 #[test]
 fn a_restarted_group_of_one_knows_its_jobs() -> Result<()> {
-    let mut cluster = cluster().taskmanagers(1, 1).start()?;
+    let _exclusive = fast_tier();
+    let mut cluster = stall_tolerant_cluster().taskmanagers(1, 1).start()?;
     let job = cluster.submit("trivial", 1, &[])?;
     cluster.wait_state(&job, "FINISHED", LIMIT)?;
     cluster.jobmanager(0)?.kill()?;
@@ -91,6 +94,7 @@ fn a_restarted_group_of_one_knows_its_jobs() -> Result<()> {
 
 /// SIGTERM ends both roles with exit code 0, quickly.
 #[test]
+#[ignore = "slow: real processes"]
 fn sigterm_ends_processes_cleanly() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 1).start()?;
     let limit = Duration::from_secs(10);
@@ -104,6 +108,7 @@ fn sigterm_ends_processes_cleanly() -> Result<()> {
 
 /// A member without its quorum tells what it last heard, with its age; who wants to know for sure is refused and told what to do. So does the command line.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_member_cut_off_from_the_quorum_answers_only_stale_reads() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 1).start()?;
     let job = cluster.submit("idle", 1, &[])?;

@@ -17,6 +17,7 @@ fn history(cluster: &Cluster, asked: usize) -> Result<Vec<Value>> {
 /// The leader is killed while a job runs: the next one's take-over is on record with its cause and its phases in order,
 /// and any member and the command line show it.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_take_over_is_on_record_with_its_cause_and_phases() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(2, 1).start()?;
     let job = cluster.submit("idle", 2, &[])?;
@@ -55,6 +56,7 @@ fn a_take_over_is_on_record_with_its_cause_and_phases() -> Result<()> {
 
 /// How the tasks of an ended job went, and how many checkpoints there were of one that runs, is known whoever leads.
 #[test]
+#[ignore = "slow: real processes"]
 fn what_happened_is_known_to_the_next_leader() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 4).start()?;
     let ended = cluster.submit("trivial", 2, &[])?;

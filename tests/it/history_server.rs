@@ -50,6 +50,7 @@ pub(crate) fn serve(binary: &Path, archives: &str, log: &Path) -> Result<(Proces
 /// One job ends, the leader dies, another job ends under the next one: both are archived once, and answered for as before when no process of the
 /// cluster is left.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_history_server_shows_jobs_whose_cluster_is_gone() -> Result<()> {
     let archives = tempfile::tempdir()?;
     let place = archives.path().display().to_string();
@@ -132,6 +133,7 @@ fn a_history_server_shows_jobs_whose_cluster_is_gone() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_history_server_without_archives_says_what_to_set() -> Result<()> {
     let cluster = cluster().prepare()?;
     refused(&cluster, &["history-server"], &["historyserver.archive.fs.dir is not set", "hint:"])?;

@@ -7,7 +7,7 @@ use perennial_tests::openapi::Document;
 use perennial_tests::{Cluster, wait_for};
 use serde_json::{Value, json};
 
-use crate::{ARTIFACT, LIMIT, cluster, rest};
+use crate::{LIMIT, artifact, cluster, rest};
 
 /// An answer that has the document's status code and schema.
 fn checked(document: &Document, method: &str, path: &str, (status, body): (u16, String)) -> Result<Value> {
@@ -30,10 +30,11 @@ fn jars(cluster: &Cluster, jobmanager: usize) -> Result<Vec<String>> {
 /// Uploaded to a member that does not lead, an artifact is planned and run by every other one, also after the leader was killed; a
 /// job that was run from it goes on when it is removed.
 #[test]
+#[ignore = "slow: real processes"]
 fn an_uploaded_artifact_survives_the_leader_and_is_run_by_any_member() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 2).start()?;
     let document = rest::document()?;
-    let artifact = std::fs::read(ARTIFACT)?;
+    let artifact = std::fs::read(artifact())?;
     let (leader, _) = cluster.leader(LIMIT)?;
     let asked = (leader + 1) % 3;
     let answer = cluster.endpoint(asked)?.upload("/jars/upload", "jobs.jar", &artifact, LIMIT)?;

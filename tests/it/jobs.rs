@@ -7,12 +7,13 @@ use perennial_tests::{verify_exactly_once, wait_for};
 use serde_json::Value;
 
 use crate::bad_input::refused;
-use crate::{LIMIT, cluster};
+use crate::{LIMIT, cluster, fast_tier, stall_tolerant_cluster};
 
 /// A cancelled job ends CANCELED, its executors are gone and its slots are free.
 #[test]
 fn cancel_frees_slots_and_ends_executors() -> Result<()> {
-    let mut cluster = cluster().taskmanagers(2, 1).start()?;
+    let _exclusive = fast_tier();
+    let mut cluster = stall_tolerant_cluster().taskmanagers(2, 1).start()?;
     let job = cluster.submit("idle", 2, &[])?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     let output = cluster.run_cli(&["cancel", &job.job])?;
@@ -29,6 +30,7 @@ fn cancel_frees_slots_and_ends_executors() -> Result<()> {
 
 /// A job with many subtasks keeps its JobMaster busy, so that it hears late of the cancellation.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_read_after_an_acknowledged_cancellation_shows_it() -> Result<()> {
     let cluster = cluster().start()?;
     for _ in 0..3 {
@@ -45,7 +47,8 @@ fn a_read_after_an_acknowledged_cancellation_shows_it() -> Result<()> {
 /// A user's error fails the job with its message, in the job's REST answer and on the attached command line (exit code 8).
 #[test]
 fn a_users_error_is_what_the_user_sees() -> Result<()> {
-    let cluster = cluster().start()?;
+    let _exclusive = fast_tier();
+    let cluster = stall_tolerant_cluster().start()?;
     let artifact = cluster.artifact().display().to_string();
     let output = cluster.cli(&["run", "--job-classname", "failing", &artifact]).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
@@ -56,6 +59,7 @@ fn a_users_error_is_what_the_user_sees() -> Result<()> {
 
 /// A job finds the files that `run --files` names, when it is planned and where it runs. Without them it is refused, with how to send them.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_job_finds_the_files_that_were_sent_with_it() -> Result<()> {
     let cluster = cluster().start()?;
     let [skipped, out] = ["skipped", "out"].map(|name| cluster.dir().join(name));
@@ -72,6 +76,7 @@ fn a_job_finds_the_files_that_were_sent_with_it() -> Result<()> {
 
 /// A panic in user code fails its job with the panic's message; the TaskManager and another job go on.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_panic_fails_one_job_only() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let bystander = cluster.submit("idle", 1, &[])?;
@@ -87,6 +92,7 @@ fn a_panic_fails_one_job_only() -> Result<()> {
 
 /// What `print()` prints is in the TaskManager's log.
 #[test]
+#[ignore = "slow: real processes"]
 fn printed_records_reach_the_taskmanagers_log() -> Result<()> {
     let mut cluster = cluster().start()?;
     let input = cluster.dir().join("input.txt");
@@ -102,6 +108,7 @@ fn printed_records_reach_the_taskmanagers_log() -> Result<()> {
 
 /// Two jobs of one artifact run side by side, and both are listed, as a table and as JSON.
 #[test]
+#[ignore = "slow: real processes"]
 fn listings_show_running_and_ended_jobs() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let running = cluster.submit("idle", 1, &[])?;

@@ -39,6 +39,7 @@ fn wait_restored(cluster: &Cluster, job: &Submission, newest: u64) -> Result<()>
 /// A machine with a TaskManager and one with a JobManager burn in turn, the leader's among them, then all lose power at once. Each time the job
 /// goes on from its newest checkpoint, and its output is exact.
 #[test]
+#[ignore = "slow: real processes"]
 fn any_machine_may_be_lost_with_its_disk() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(2, 1).start()?;
     let out = cluster.dir().join("out");
@@ -91,6 +92,7 @@ fn any_machine_may_be_lost_with_its_disk() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_checkpoint_stores_one_pack_for_each_taskmanager_and_survives_them_all() -> Result<()> {
     const KEYS: u64 = 3000;
     let mut cluster = cluster().taskmanagers(2, 3).start()?;
@@ -158,6 +160,7 @@ fn a_checkpoint_stores_one_pack_for_each_taskmanager_and_survives_them_all() -> 
 /// The cluster is to do without its shared directory: the option is removed and the JobManager started anew. The job goes on, the cluster keeps its
 /// next checkpoint, which is whole, and nothing of it is left in the directory.
 #[test]
+#[ignore = "slow: real processes"]
 fn checkpoints_in_a_directory_go_to_the_cluster_when_nobody_names_one() -> Result<()> {
     let (option, shared) = ("execution.checkpointing.dir", tempfile::tempdir()?);
     let mut cluster = cluster().taskmanagers(1, 2).config(option, &shared.path().display().to_string()).start()?;
@@ -195,6 +198,7 @@ fn place(printed: &str) -> Result<String> {
 /// A savepoint without a place is kept by the cluster, and its job listed, until somebody disposes of it. It starts a job here, and, copied to a
 /// directory of the user's, one of another cluster whose JobManager does not see that directory.
 #[test]
+#[ignore = "slow: real processes"]
 fn savepoints_are_kept_copied_and_brought_to_another_cluster() -> Result<()> {
     let build = || cluster().taskmanagers(1, 2).config("jobstore.max-capacity", "0");
     let mut first = build().start()?;
@@ -250,6 +254,7 @@ fn savepoints_are_kept_copied_and_brought_to_another_cluster() -> Result<()> {
 /// A JobManager starts without its data directory, while the disk of its checkpoint files is there. It refuses, as often as it is
 /// started. With its data directory it has the savepoint again.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_jobmanager_without_its_data_directory_deletes_no_savepoint() -> Result<()> {
     let disk = tempfile::tempdir()?;
     let blobs = disk.path().display().to_string();

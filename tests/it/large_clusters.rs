@@ -11,6 +11,7 @@ use crate::{LIMIT, cluster};
 
 /// A TaskManager with the default timeout is the clock: it gives up a paused JobManager, and then fails to attach again.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_raised_heartbeat_timeout_keeps_silent_connections() -> Result<()> {
     let mut cluster = cluster().taskmanagers(2, 1).prepare()?;
     cluster.start_taskmanager(0)?;
@@ -27,6 +28,7 @@ fn a_raised_heartbeat_timeout_keeps_silent_connections() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn every_process_raises_its_soft_limit_of_open_files() -> Result<()> {
     const LIMITED: &str = "ulimit -Sn 200 && ulimit -Hn 1000 && exec \"$0\" \"$@\"";
     let mut cluster = cluster().taskmanagers(0, 1).prepare()?;

@@ -7,6 +7,7 @@ use perennial_tests::{Flow, Held, wait_for};
 use crate::{LIMIT, cluster};
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_taskmanager_connects_only_if_large_packets_pass_in_both_directions() -> Result<()> {
     let cluster = cluster().proxied().start()?;
     let proxy = cluster.proxy()?;

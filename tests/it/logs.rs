@@ -9,6 +9,7 @@ use crate::{LIMIT, cluster};
 /// A TaskManager's log and what its tasks print are read at every JobManager, though only the leader talks with it; each JobManager
 /// shows its own log. No name leads out of the directory.
 #[test]
+#[ignore = "slow: real processes"]
 fn every_jobmanager_shows_the_logs_of_every_process() -> Result<()> {
     let mut cluster = cluster().jobmanagers(2).taskmanagers(1, 1).start()?;
     let input = cluster.dir().join("input");
@@ -50,6 +51,7 @@ fn every_jobmanager_shows_the_logs_of_every_process() -> Result<()> {
 
 /// A log is followed whoever is asked, also while its process is killed and started again.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_log_is_followed_through_a_restart() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 1).start()?;
     let asked = cluster.endpoints_of(&[0])?;

@@ -1,4 +1,6 @@
 //! Real processes, real sockets, real disks. One binary with a module per theme; the harness is `perennial-tests`.
+//!
+//! About a dozen of these tests belong to the fast tier. The others are ignored, and `tests/run clusters` runs all.
 
 mod alignment;
 mod application;
@@ -21,6 +23,7 @@ mod exceptions;
 mod explain;
 #[cfg(feature = "sql")]
 mod external_sinks;
+mod fast_tier;
 mod files;
 mod golden;
 mod group;
@@ -64,12 +67,13 @@ use std::time::Duration;
 
 use perennial_tests::ClusterBuilder;
 
-use crate::programs::{ARTIFACT, stripped_binary};
+use crate::fast_tier::{fast_tier, stall_tolerant_cluster, sustainable_rate};
+use crate::programs::{artifact, binary};
 
 /// Longest wait for anything that takes milliseconds on a quiet machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A cluster of the binary under test.
 fn cluster() -> ClusterBuilder {
-    ClusterBuilder::new(env!("CARGO_BIN_EXE_perennial")).artifact(ARTIFACT)
+    ClusterBuilder::new(binary()).artifact(artifact())
 }

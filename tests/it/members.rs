@@ -79,6 +79,7 @@ fn take_in(cluster: &mut Cluster) -> Result<usize> {
 
 /// A fourth JobManager joins and gets a vote, the leader is moved and then removed, and the job does not notice.
 #[test]
+#[ignore = "slow: real processes"]
 fn members_come_and_go_while_a_job_runs() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 2).start()?;
     let job = cluster.submit("idle", 2, &[])?;
@@ -194,6 +195,7 @@ fn bundle(cluster: &Cluster, job: &Submission) -> Result<()> {
 
 /// It is refused until one command gives its place to an empty one, and starts with the options that it had. Artifacts come back, too.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_jobmanager_whose_disk_is_lost_comes_back_by_one_command() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 1).start()?;
     let job = cluster.submit("idle", 1, &[])?;
@@ -232,6 +234,7 @@ fn a_jobmanager_whose_disk_is_lost_comes_back_by_one_command() -> Result<()> {
 
 /// Two of three are lost for good. The third goes on alone, adopts the running job, and takes in two new members.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_lost_quorum_is_recovered_and_the_job_adopted() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 1).start()?;
     let job = cluster.submit("idle", 1, &[])?;
@@ -276,6 +279,7 @@ fn a_lost_quorum_is_recovered_and_the_job_adopted() -> Result<()> {
 
 /// A snapshot of a cluster is looked into, and another cluster begins with it.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_snapshot_is_saved_inspected_and_restored_as_another_cluster() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 1).start()?;
     let job = cluster.submit("trivial", 1, &[])?;

@@ -27,6 +27,7 @@ pub(crate) fn sum(cluster: &Cluster, job: &Submission, part: &str, metric: &str)
 
 /// Every count of a job that has ended is what the job read and wrote: of vertices, of their operators, and in the vertex list.
 #[test]
+#[ignore = "slow: real processes"]
 fn counts_are_those_of_the_records() -> Result<()> {
     let mut cluster = cluster().taskmanagers(2, 1).start()?;
     let input = cluster.dir().join("input.txt");
@@ -60,6 +61,7 @@ fn counts_are_those_of_the_records() -> Result<()> {
 
 /// A slow sink is seen: it is busy, what is before it waits for room, and the time of a task adds up to a second each second.
 #[test]
+#[ignore = "slow: real processes"]
 fn backpressure_is_seen_where_it_comes_from() -> Result<()> {
     let cluster = cluster().jobmanagers(3).taskmanagers(1, 2).start()?;
     let job = cluster.submit("slow_sink", 1, &["--rate", "1000"])?;
@@ -88,6 +90,7 @@ fn backpressure_is_seen_where_it_comes_from() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn the_page_of_a_vertex_says_where_its_keyed_state_is() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 1).config("taskmanager.memory.managed.size", "1 mb").start()?;
     let job = cluster.submit("keyed_count", 1, &["--keys", "1000000", "--rate", "100000"])?;

@@ -40,6 +40,7 @@ fn check_leader_cut_from(taskmanagers: &[&str]) -> Result<()> {
 /// The group elects a JobManager that the TaskManagers cannot reach. They never come to it, and it does not count them as
 /// lost: it hands over to one that hears them.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_new_leader_that_no_taskmanager_reaches_hands_over() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(2, 2).proxied().start()?;
     let job = cluster.submit("idle", 2, &[])?;
@@ -63,17 +64,20 @@ fn a_new_leader_that_no_taskmanager_reaches_hands_over() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_leader_that_hears_no_taskmanager_hands_over_to_one_that_does() -> Result<()> {
     check_leader_cut_from(&["tm-1", "tm-2"])
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_leader_that_does_not_hear_one_taskmanager_hands_over_to_one_that_hears_all() -> Result<()> {
     check_leader_cut_from(&["tm-1"])
 }
 
 /// The name of a dead JobManager leads to another one for a while. When it is back under its name, the others find it.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_member_whose_name_led_elsewhere_is_found_again() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).proxied().start()?;
     let (leader, _) = cluster.leader(LIMIT)?;

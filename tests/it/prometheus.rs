@@ -119,6 +119,7 @@ fn charted() -> Result<BTreeSet<String>> {
 /// Two JobManagers, two TaskManagers and a job with checkpoints: together they show what is documented and nothing else, and all that
 /// the dashboard charts. Several processes of one machine take one port each.
 #[test]
+#[ignore = "slow: real processes"]
 fn all_that_is_documented_is_shown_and_the_dashboard_finds_it() -> Result<()> {
     let ports = free_ports(4)?;
     let list = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
@@ -178,6 +179,7 @@ fn all_that_is_documented_is_shown_and_the_dashboard_finds_it() -> Result<()> {
 
 /// A port that is taken keeps no process from its work.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_process_without_a_free_port_works_all_the_same() -> Result<()> {
     let taken = std::net::TcpListener::bind("0.0.0.0:0")?;
     let port = taken.local_addr()?.port().to_string();
@@ -187,6 +189,7 @@ fn a_process_without_a_free_port_works_all_the_same() -> Result<()> {
 
 /// Kubernetes asks a TaskManager at Flink's port for it whether it lives.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_taskmanager_answers_probes() -> Result<()> {
     let port = free_ports(1)?.into_iter().next().context("a port")?;
     let cluster = cluster().config("taskmanager.rpc.port", &port.to_string()).start()?;

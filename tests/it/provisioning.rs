@@ -68,6 +68,7 @@ fn wait_until_recovered(cluster: &mut Cluster) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn taskmanagers_follow_a_job_through_a_failover_and_rescales() -> Result<()> {
     let builder = cluster().jobmanagers(3).taskmanagers(0, 2).config(IDLE_TIMEOUT, "1 s");
     let mut scripted = Scripted(builder.config("slotmanager.number-of-slots.max", "6").prepare()?);
@@ -112,6 +113,7 @@ fn taskmanagers_follow_a_job_through_a_failover_and_rescales() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn the_script_counts_foreign_taskmanagers_and_replaces_unregistered_ones() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let apply = |count: &str, registered: &str, replace: &str, release: &str| -> Result<Vec<(String, u32)>> {
@@ -134,6 +136,7 @@ fn the_script_counts_foreign_taskmanagers_and_replaces_unregistered_ones() -> Re
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_failing_command_is_reported_and_a_job_cannot_replace_it() -> Result<()> {
     let command = "test -e ../fixed || { echo no capacity >&2; exit 1; }";
     let mut cluster = cluster().taskmanagers(0, 2).config(COMMAND, command).start()?;
@@ -170,6 +173,7 @@ fn run_on_new_pod(cluster: &mut Cluster, api: &ApiServer, index: usize) -> Resul
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn the_deployment_shrinks_only_when_the_idle_pod_is_sure_to_go() -> Result<()> {
     let api = ApiServer::start()?;
     let mut cluster = on_kubernetes(&api)?;
@@ -191,6 +195,7 @@ fn the_deployment_shrinks_only_when_the_idle_pod_is_sure_to_go() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn the_pod_of_a_lost_taskmanager_is_deleted_by_name() -> Result<()> {
     let api = ApiServer::start()?;
     api.state().pods = vec!["tm-1".to_owned(), "tm-2".to_owned()];
@@ -204,6 +209,7 @@ fn the_pod_of_a_lost_taskmanager_is_deleted_by_name() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn jobs_keep_running_while_the_api_server_is_down() -> Result<()> {
     let mut api = ApiServer::start()?;
     let mut cluster = on_kubernetes(&api)?;
@@ -218,6 +224,7 @@ fn jobs_keep_running_while_the_api_server_is_down() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn an_exceeded_quota_is_reported() -> Result<()> {
     let api = ApiServer::start()?;
     api.state().exceeds_quota = true;
@@ -231,6 +238,7 @@ fn an_exceeded_quota_is_reported() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn without_permissions_jobs_use_the_taskmanagers_that_exist() -> Result<()> {
     let api = ApiServer::start()?;
     api.state().is_forbidden = true;
@@ -244,6 +252,7 @@ fn without_permissions_jobs_use_the_taskmanagers_that_exist() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_second_writer_of_the_replicas_is_overruled_and_reported() -> Result<()> {
     let api = ApiServer::start()?;
     let mut cluster = on_kubernetes(&api)?;

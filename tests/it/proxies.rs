@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use perennial_tests::needs::program;
 use perennial_tests::{Cluster, Endpoint, Process, Submission, free_ports, wait_for};
 
-use crate::{LIMIT, cluster};
+use crate::{LIMIT, binary, cluster};
 
 const PAGE: &str = include_str!("../../docs/proxies.md");
 
@@ -154,7 +154,7 @@ fn server_of(ingress: &str) -> Result<String> {
 fn what_the_manual_says_of_proxies_works() -> Result<()> {
     let tls = tempfile::tempdir()?;
     let tls = tls.path().join("tls");
-    let made = Command::new(env!("CARGO_BIN_EXE_perennial")).args(["tls", "init", "--dir"]).arg(&tls).output()?;
+    let made = Command::new(binary()).args(["tls", "init", "--dir"]).arg(&tls).output()?;
     ensure!(made.status.success(), "{made:?}");
     let cluster = cluster().taskmanagers(1, 2).start()?;
     for (server, scheme, path) in [

@@ -30,6 +30,7 @@ fn wait_running_without(cluster: &Cluster, job: &Submission, taskmanager: usize)
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn the_older_of_two_jobs_runs_in_the_slots_that_are_left() -> Result<()> {
     let mut cluster = without_heartbeat_timeout().taskmanagers(2, 2).start()?;
     let older = cluster.submit("idle", 2, &[])?;
@@ -45,8 +46,10 @@ fn the_older_of_two_jobs_runs_in_the_slots_that_are_left() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn tasks_move_from_a_silent_taskmanager_to_a_spare_that_has_the_program() -> Result<()> {
     let builder = without_heartbeat_timeout().jobmanagers(3).taskmanagers(3, 1);
+    // The default would follow the heartbeat timeout, and be 48 s.
     let mut cluster = builder.config("resourcemanager.suspicion-timeout", "3 s").start()?;
     let out = cluster.dir().join("out");
     let job = submit(&cluster, &out, &[&INTERVAL[..], &["-D", "restart-strategy.type=none"]].concat())?;
@@ -69,6 +72,7 @@ fn tasks_move_from_a_silent_taskmanager_to_a_spare_that_has_the_program() -> Res
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_taskmanager_that_crashes_with_the_leader_is_not_awaited() -> Result<()> {
     let mut cluster = without_heartbeat_timeout().jobmanagers(3).taskmanagers(2, 1).start()?;
     let job = cluster.submit_with("idle", 1, &INTERVAL, &[])?;
@@ -93,7 +97,7 @@ mod large_state {
 
     use super::*;
     use crate::checkpoint_files::files;
-    use crate::programs::stripped_binary;
+    use crate::programs::binary;
 
     /// With keys of 200 bytes, these take 4 MB of state.
     const KEYS: usize = 20_000;
@@ -130,7 +134,7 @@ mod large_state {
         let fields = format!(
             "name: marks\nartifact: {}\nentry: sql\nfiles: [marks.sql]\narguments: [--file, marks.sql]\n\
              options: {{execution.checkpointing.interval: 100ms, pipeline.name: {name}}}\n",
-            stripped_binary()?.display()
+            binary().display()
         );
         fs::write(&file, fields)?;
         cluster.run_cli(&["deploy", &file.to_string_lossy()])?;
@@ -143,8 +147,9 @@ mod large_state {
     }
 
     #[test]
+    #[ignore = "slow: real processes"]
     fn a_task_that_moves_or_is_upgraded_inherits_its_files_and_knows_every_key() -> Result<()> {
-        let builder = ClusterBuilder::new(stripped_binary()?).taskmanagers(2, 1);
+        let builder = ClusterBuilder::new(binary()).taskmanagers(2, 1);
         let mut cluster = builder.config("web.checkpoints.history", "1000").start()?;
         let (input, out) = (cluster.dir().join("in"), cluster.dir().join("out"));
         fs::create_dir(&input)?;

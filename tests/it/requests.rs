@@ -46,6 +46,7 @@ async fn submission(cluster: &Cluster, job: &str) -> Result<SubmitJob> {
 /// Fifty clients send one submission to different members while the leader is killed: all are told the same job, and
 /// there is one. The same again under the next leader.
 #[test]
+#[ignore = "slow: real processes"]
 fn identical_submissions_make_one_job_while_leaders_die() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 1).start()?;
     let runtime = Runtime::new()?;
@@ -83,6 +84,7 @@ fn identical_submissions_make_one_job_while_leaders_die() -> Result<()> {
 /// The answer to a cancellation is lost and the leader dies; sent again it is told that it is done, though the job has
 /// ended by then. A cancellation of somebody else is told that it came too late.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_cancellation_sent_again_is_still_done() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 1).start()?;
     let runtime = Runtime::new()?;

@@ -6,14 +6,19 @@ use anyhow::{Context, Result, ensure};
 use perennial_tests::{Cluster, Submission, verify_exactly_once, wait_for, write_atomically};
 use serde_json::Value;
 
-use crate::{LIMIT, cluster};
+use crate::{LIMIT, cluster, fast_tier, stall_tolerant_cluster, sustainable_rate};
 
 const KEYS: u64 = 1000;
 
 /// Starts the job whose output shows whether each record counted once.
 fn submit(cluster: &Cluster, parallelism: u32, out: &Path, options: &[&str]) -> Result<Submission> {
     let (out, keys) = (out.display().to_string(), KEYS.to_string());
-    cluster.submit_with("exactly_once", parallelism, options, &["--keys", &keys, "--rate", "20000", "--out", &out])
+    cluster.submit_with(
+        "exactly_once",
+        parallelism,
+        options,
+        &["--keys", &keys, "--rate", sustainable_rate(), "--out", &out],
+    )
 }
 
 const EVERY_200_MS: [&str; 2] = ["-D", "execution.checkpointing.interval=200ms"];
@@ -73,7 +78,8 @@ fn judge(cluster: &mut Cluster, job: &Submission, out: &Path) -> Result<()> {
 /// the output is exact.
 #[test]
 fn a_job_is_rescaled_up_and_down_while_it_works() -> Result<()> {
-    let mut cluster = cluster().taskmanagers(3, 1).start()?;
+    let _exclusive = fast_tier();
+    let mut cluster = stall_tolerant_cluster().taskmanagers(3, 1).start()?;
     let out = cluster.dir().join("out");
     let job = submit(&cluster, 1, &out, &EVERY_200_MS)?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
@@ -94,6 +100,7 @@ fn a_job_is_rescaled_up_and_down_while_it_works() -> Result<()> {
 
 /// The leader dies in the middle of a rescale, at each step of it; the next one finishes what it began.
 #[test]
+#[ignore = "slow: real processes"]
 fn the_next_leader_finishes_a_rescale() -> Result<()> {
     let points = tempfile::tempdir()?;
     let mut cluster =
@@ -121,6 +128,7 @@ fn the_next_leader_finishes_a_rescale() -> Result<()> {
 
 /// What cannot be is refused with the reason, and the job does not notice.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_rescale_that_cannot_be_is_refused_and_one_without_slots_given_up() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).config("slot.request.timeout", "2s").start()?;
     let refused = |cluster: &Cluster, job: &str, parallelism: &str, code: i32, text: &str| -> Result<()> {

@@ -74,6 +74,7 @@ fn judge(cluster: &Cluster, document: &Document, operation: &Operation, path: &s
 /// Every operation that reads is asked of every member, about jobs that run, have restarted, finished, failed and were
 /// cancelled; its answers have the document's status codes and schemas, and no field more.
 #[test]
+#[ignore = "slow: real processes"]
 fn what_is_served_answers_as_flinks_document_says() -> Result<()> {
     // So many that one that is asked about is not forgotten meanwhile.
     let builder = cluster().jobmanagers(2).taskmanagers(1, 8).config("web.checkpoints.history", "10000");
@@ -152,6 +153,7 @@ fn what_is_served_answers_as_flinks_document_says() -> Result<()> {
 /// `DELETE /cluster` through a member that does not lead: every JobManager ends well, and a job goes on where it was when they
 /// are started again.
 #[test]
+#[ignore = "slow: real processes"]
 fn the_cluster_is_shut_down_and_comes_back_with_its_job() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 1).start()?;
     let job = cluster.submit("idle", 1, &[])?;
@@ -175,6 +177,7 @@ fn the_cluster_is_shut_down_and_comes_back_with_its_job() -> Result<()> {
 
 /// `flink cancel -s` and what follows: a job ends with a savepoint, another goes on from it, and REST says with what.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_job_is_cancelled_with_a_savepoint_and_gone_on_from() -> Result<()> {
     let mut cluster = cluster().jobmanagers(2).taskmanagers(1, 2).start()?;
     let out = cluster.dir().join("out").display().to_string();

@@ -45,6 +45,7 @@ fn with_checkpoints_in(directory: &Path) -> ClusterBuilder {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_takeover_is_final_even_if_an_old_jobmanager_returns() -> Result<()> {
     let mut original = cluster().taskmanagers(1, 2).start()?;
     let flags = ["-D", "execution.checkpointing.interval=200ms"];
@@ -70,6 +71,7 @@ fn a_takeover_is_final_even_if_an_old_jobmanager_returns() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_copy_waits_for_its_original_and_then_follows_a_later_upgrade() -> Result<()> {
     let shared = tempfile::tempdir()?;
     let mut original = with_checkpoints_in(shared.path()).start()?;
@@ -114,6 +116,7 @@ fn a_copy_waits_for_its_original_and_then_follows_a_later_upgrade() -> Result<()
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_drill_names_a_job_that_cannot_resume_and_an_unreadable_record_stops_only_its_deployment() -> Result<()> {
     let shared = tempfile::tempdir()?;
     let mut original = with_checkpoints_in(shared.path()).start()?;
@@ -146,6 +149,7 @@ fn a_drill_names_a_job_that_cannot_resume_and_an_unreadable_record_stops_only_it
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_restore_restarts_a_later_job_of_a_version_that_the_backup_has() -> Result<()> {
     let shared = tempfile::tempdir()?;
     let mut original = with_checkpoints_in(shared.path()).start()?;

@@ -18,7 +18,7 @@ use crate::checkpoint_store::{never_restarted, submit, wait_failed};
 use crate::checkpoints::{judge_keys, kill_executor, more, submit_with};
 use crate::files::{Incoming, kill_an_executor};
 use crate::savepoints::path_in;
-use crate::{ARTIFACT, LIMIT, cluster};
+use crate::{LIMIT, artifact, cluster};
 
 const KEYS: u64 = 20_000;
 
@@ -246,7 +246,7 @@ fn an_application_is_fetched_from_a_bucket() -> Result<()> {
     let server = Server::start();
     let apps = server.dir.path().join("buckets/bucket/apps");
     fs::create_dir(&apps)?;
-    fs::copy(ARTIFACT, apps.join("job"))?;
+    fs::copy(artifact(), apps.join("job"))?;
     fs::write(apps.join("skipped"), "1\n")?;
     let out = server.dir.path().join("out");
     let out_text = out.display().to_string();

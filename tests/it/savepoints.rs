@@ -44,6 +44,7 @@ fn entries(directory: &Path) -> Result<Vec<String>> {
 /// A job that takes one checkpoint by itself has another one taken, then a savepoint, and is cancelled. What goes on from the savepoint, at another
 /// parallelism, finishes what waited for a commit, and writes what comes behind the cut: all of it is there once.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_savepoint_is_a_cut_through_a_running_job() -> Result<()> {
     const COUNT: u64 = 160_000;
     let savepoints = tempfile::tempdir()?;
@@ -80,6 +81,7 @@ fn a_savepoint_is_a_cut_through_a_running_job() -> Result<()> {
 /// What goes on from a savepoint in another directory finishes what the old job left in its own: both together are whole. Where later output lies
 /// already it fails at once, and says what to do.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_savepoint_is_gone_on_from_in_another_directory() -> Result<()> {
     const COUNT: u64 = 100_000;
     let savepoints = tempfile::tempdir()?;
@@ -114,6 +116,7 @@ fn a_savepoint_is_gone_on_from_in_another_directory() -> Result<()> {
 /// An executor dies after a savepoint, and the job is cancelled before its next checkpoint: it has not gone back behind the savepoint, which has all
 /// output before it.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_savepoint_loses_nothing_when_its_job_fails_after_it() -> Result<()> {
     const COUNT: u64 = 100_000;
     let savepoints = tempfile::tempdir()?;
@@ -141,6 +144,7 @@ fn a_savepoint_loses_nothing_when_its_job_fails_after_it() -> Result<()> {
 
 /// A job is stopped, and another cluster has the savepoint but not the output.
 #[test]
+#[ignore = "slow: real processes"]
 fn the_savepoint_of_a_stop_needs_nothing_of_the_old_output() -> Result<()> {
     const COUNT: u64 = 100_000;
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
@@ -167,6 +171,7 @@ fn the_savepoint_of_a_stop_needs_nothing_of_the_old_output() -> Result<()> {
 /// The leader dies at each step of a savepoint. Whoever has asked for it waits for the same one, which the next leader takes; and a job
 /// that takes no checkpoints never notices.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_savepoint_is_taken_though_the_leader_dies() -> Result<()> {
     let places = tempfile::tempdir()?;
     let (points, savepoints) = (places.path().join("points"), places.path().join("savepoints"));
@@ -219,6 +224,7 @@ fn a_savepoint_is_taken_though_the_leader_dies() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn savepoints_that_cannot_be_are_refused_and_the_job_goes_on() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let directory = format!("execution.checkpointing.dir={}", cluster.dir().join("checkpoints").display());

@@ -12,7 +12,7 @@ use perennial_types::JobId;
 use tempfile::TempDir;
 
 use crate::checkpoints::{judge, more, submit};
-use crate::{LIMIT, cluster};
+use crate::{LIMIT, binary, cluster, fast_tier, stall_tolerant_cluster};
 
 /// Certificates as `perennial tls init` makes them.
 pub(crate) fn certificates() -> Result<TempDir> {
@@ -23,7 +23,7 @@ pub(crate) fn certificates() -> Result<TempDir> {
 }
 
 fn tls(args: &[&str]) -> Result<Output> {
-    Ok(Command::new(env!("CARGO_BIN_EXE_perennial")).arg("tls").args(args).output()?)
+    Ok(Command::new(binary()).arg("tls").args(args).output()?)
 }
 
 fn text(path: &Path) -> &str {
@@ -54,6 +54,7 @@ fn call(address: &str, method: &str, fields: &[&[u8]], token: &str) -> Result<St
 /// The commands say what to write into configurations, keep what is there, and renew a certificate for the same names.
 #[test]
 fn certificates_are_made_once_and_renewed() -> Result<()> {
+    let _exclusive = fast_tier();
     use std::os::unix::fs::PermissionsExt;
     let dir = tempfile::tempdir()?;
     let at = dir.path().join("tls");
@@ -80,8 +81,10 @@ fn certificates_are_made_once_and_renewed() -> Result<()> {
 /// task notices, and the output is exact.
 #[test]
 fn a_cluster_with_tls_counts_each_record_once_whoever_leads() -> Result<()> {
+    let _exclusive = fast_tier();
     let tls_dir = certificates()?;
-    let builder = cluster().jobmanagers(3).taskmanagers(2, 1).config("security.ssl.dir", text(tls_dir.path()));
+    let builder =
+        stall_tolerant_cluster().jobmanagers(3).taskmanagers(2, 1).config("security.ssl.dir", text(tls_dir.path()));
     let mut cluster = builder.start()?;
     let out = cluster.dir().join("out");
     let job = submit(&cluster, &out, &["-D", "execution.checkpointing.interval=200ms"])?;
@@ -101,6 +104,7 @@ fn a_cluster_with_tls_counts_each_record_once_whoever_leads() -> Result<()> {
 
 /// Who has no certificate of the cluster's CA is told what is wrong, on both sides.
 #[test]
+#[ignore = "slow: real processes"]
 fn strangers_are_refused_and_told_why() -> Result<()> {
     let (ours, others) = (certificates()?, certificates()?);
     let mut cluster = cluster().taskmanagers(1, 1).config("security.ssl.dir", text(ours.path())).start()?;
@@ -137,6 +141,7 @@ fn strangers_are_refused_and_told_why() -> Result<()> {
 
 /// A process whose certificate its peers would reject ends at once, and names the files.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_process_does_not_start_with_a_certificate_of_another_authority() -> Result<()> {
     let (ours, others) = (certificates()?, certificates()?);
     let (certificate, authority) = (ours.path().join("tls.crt"), ours.path().join("ca.crt"));
@@ -155,11 +160,12 @@ fn a_process_does_not_start_with_a_certificate_of_another_authority() -> Result<
 
 /// Each role may do what it is for, on the command line and in REST, and nobody anything without a token.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_token_allows_what_its_role_is_for() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("tokens");
     let create = |name: &str| -> Result<String> {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_perennial"));
+        let mut command = Command::new(binary());
         let output = command.args(["token", "create", name, "--role", name, "--file", text(&file)]).output()?;
         ensure!(output.status.success(), "{}", all(&output));
         Ok(String::from_utf8(output.stdout)?.trim().to_owned())
@@ -227,6 +233,7 @@ fn a_token_allows_what_its_role_is_for() -> Result<()> {
 
 /// What a TaskManager has in its environment and has inherited as open files stays with it: an executor runs a user's code.
 #[test]
+#[ignore = "slow: real processes"]
 fn an_executor_has_no_secrets_and_no_inherited_files() -> Result<()> {
     const MEANT: [&str; 11] = [
         "PATH",
@@ -275,6 +282,7 @@ fn an_executor_has_no_secrets_and_no_inherited_files() -> Result<()> {
 
 /// A client that speaks https to a port that does not is told so.
 #[test]
+#[ignore = "slow: real processes"]
 fn https_to_a_port_without_it_is_explained() -> Result<()> {
     let cluster = cluster().taskmanagers(0, 1).start()?;
     let address = format!("https://{}", cluster.endpoint(0)?);

@@ -9,11 +9,11 @@ mod materialized;
 use anyhow::{Context, Result};
 use perennial_tests::{Cluster, ClusterBuilder};
 
-use crate::{LIMIT, stripped_binary};
+use crate::{LIMIT, binary};
 
-/// A cluster whose binary is small enough to be its own artifact. On busy cores, a missed heartbeat would fail a `SELECT`.
-fn cluster() -> Result<ClusterBuilder> {
-    Ok(ClusterBuilder::new(stripped_binary()?).config("heartbeat.timeout", "20 s"))
+/// A cluster whose artifact is the binary, which has SQL.
+fn cluster() -> ClusterBuilder {
+    ClusterBuilder::new(binary())
 }
 
 /// Kills the leader, and starts it again.

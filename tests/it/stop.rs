@@ -35,6 +35,7 @@ fn stop(cluster: &Cluster, job: &Submission, savepoints: &Path, flags: &[&str]) 
 /// All that a stopped job has written is finished, and what goes on from its savepoint writes the rest: also when the leader dies while the
 /// savepoint is taken, so that the tasks go on and are stopped again, and between the savepoint and the end of the job.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_stopped_job_is_finished_and_goes_on_elsewhere() -> Result<()> {
     let places = tempfile::tempdir()?;
     let (points, savepoints) = (places.path().join("points"), places.path().join("savepoints"));
@@ -79,6 +80,7 @@ fn a_stopped_job_is_finished_and_goes_on_elsewhere() -> Result<()> {
 
 /// Windows that are open stay in the savepoint, unless the job is drained: then they fire, and nothing is left.
 #[test]
+#[ignore = "slow: real processes"]
 fn open_windows_are_kept_by_a_stop_and_fired_by_a_drain() -> Result<()> {
     const COUNT: u64 = 160_000;
     let savepoints = tempfile::tempdir()?;
@@ -128,6 +130,7 @@ fn open_windows_are_kept_by_a_stop_and_fired_by_a_drain() -> Result<()> {
 
 /// A stop that cannot be changes nothing, and one that can is over when its job is.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_stop_is_refused_at_once_or_carried_out() -> Result<()> {
     let savepoints = tempfile::tempdir()?;
     let mut cluster = cluster().taskmanagers(1, 2).start()?;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use perennial_tests::{Cluster, Process, Submission, needs, wait_for};
 
-use crate::{ARTIFACT, LIMIT, cluster};
+use crate::{LIMIT, artifact, cluster};
 use trace::{Call, Trace, can_trace};
 
 /// A cluster of one JobManager without TaskManagers that has been given one job, so that the artifact is there.
@@ -296,7 +296,7 @@ impl Drop for SmallDisk {
 
 /// Size of a disk with room for the sample artifact and little else.
 fn megabytes_for_the_artifact(beyond: u64) -> Result<u64> {
-    Ok((fs::metadata(ARTIFACT)?.len() >> 20) + beyond)
+    Ok((fs::metadata(artifact())?.len() >> 20) + beyond)
 }
 
 /// A nearly full disk: new jobs are refused with directory, free space and option; what is there is read and cancelled;

@@ -9,7 +9,7 @@ use perennial_tests::{Cluster, Submission, descendants, send_signal, wait_for};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::{LIMIT, checkpoints, cluster};
+use crate::{LIMIT, checkpoints, cluster, fast_tier};
 
 /// TaskManager, attempt and state of every subtask.
 pub(crate) fn subtasks(cluster: &Cluster, job: &Submission) -> Result<Vec<(String, u64, String)>> {
@@ -43,6 +43,7 @@ fn runs(pid: u32) -> bool {
 /// The whole process tree of a TaskManager is gone at once: its tasks run again on the other one, which has room.
 #[test]
 fn tasks_of_a_killed_taskmanager_restart_on_the_other_one() -> Result<()> {
+    let _exclusive = fast_tier();
     // So long that only the answer of the dead executor's port can be what is noticed.
     let mut cluster = cluster().taskmanagers(2, 2).config("heartbeat.timeout", "10 min").start()?;
     let job = cluster.submit("idle", 2, &[])?;
@@ -74,6 +75,7 @@ fn tasks_of_a_killed_taskmanager_restart_on_the_other_one() -> Result<()> {
 /// Emptied under a running job, a TaskManager loses nothing of it: its tasks go on elsewhere from the newest checkpoint, also when no
 /// failure is forgiven.
 #[test]
+#[ignore = "slow: real processes"]
 fn tasks_of_a_drained_taskmanager_go_on_elsewhere() -> Result<()> {
     let mut cluster = cluster().taskmanagers(2, 2).config("task.cancellation.timeout", "1 s").start()?;
     let refused = |cluster: &Cluster, taskmanager: &str, reason: &str| -> Result<()> {
@@ -124,6 +126,7 @@ fn tasks_of_a_drained_taskmanager_go_on_elsewhere() -> Result<()> {
 
 /// A TaskManager that is stopped in order hands its tasks over first. That is no failure of the job: this one forgives none.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_stopped_taskmanager_hands_its_tasks_over() -> Result<()> {
     let mut cluster = cluster().taskmanagers(2, 2).start()?;
     let out = cluster.dir().join("out");
@@ -152,6 +155,7 @@ fn a_stopped_taskmanager_hands_its_tasks_over() -> Result<()> {
 /// A machine vanishes without a word: it answers nothing, so its connection breaks some time later. That does not begin the
 /// wait of `heartbeat.timeout` anew.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_machine_that_vanishes_is_given_up_after_one_timeout() -> Result<()> {
     // Longer than it takes to notice that the connection is broken.
     let timeout = Duration::from_secs(15);
@@ -188,7 +192,9 @@ fn a_machine_that_vanishes_is_given_up_after_one_timeout() -> Result<()> {
 
 /// Executors outlive their TaskManager's process, and the next one adopts them: nobody notices.
 #[test]
+#[ignore = "slow: real processes"]
 fn executors_of_a_killed_taskmanager_process_are_adopted_by_the_next() -> Result<()> {
+    // The next process must register before the timeout, also on a busy machine.
     let mut cluster = cluster().taskmanagers(1, 2).config("heartbeat.timeout", "30 s").start()?;
     let job = cluster.submit("idle", 2, &[])?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
@@ -225,6 +231,7 @@ fn hangs(cluster: &mut Cluster) -> Result<Vec<usize>> {
 
 /// Tasks whose code does not return are ended with their executor, so that they hold up neither a restart nor a cancel.
 #[test]
+#[ignore = "slow: real processes"]
 fn tasks_that_ignore_being_cancelled_are_killed() -> Result<()> {
     let mut cluster = cluster().taskmanagers(2, 1).config("task.cancellation.timeout", "1 s").start()?;
     let job = cluster.submit("stubborn", 2, &[])?;
@@ -260,6 +267,7 @@ fn tasks_that_ignore_being_cancelled_are_killed() -> Result<()> {
 
 /// One executor dies: it is started again where it was, and the other one goes on being used.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_killed_executor_is_started_again() -> Result<()> {
     let mut cluster = cluster().taskmanagers(2, 1).start()?;
     let job = cluster.submit("idle", 2, &[])?;
@@ -275,6 +283,7 @@ fn a_killed_executor_is_started_again() -> Result<()> {
 
 /// The slot of a lost task went to another job, and then the leader died. The next one leaves the slot to that job.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_new_leader_leaves_a_slot_to_the_job_that_got_it() -> Result<()> {
     let mut cluster = cluster().taskmanagers(3, 1).start()?;
     let job = cluster.submit("passthrough", 3, &["--rate", "10"])?;

@@ -21,6 +21,7 @@ fn start(cluster: &Cluster, name: &str, change: impl FnOnce(&mut Command)) -> Re
 /// A machine is away for longer than `slot.request.timeout`, and no slot is spare: the job waits, and goes on from its newest checkpoint when the machine
 /// is back.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_job_without_slots_waits_for_the_machine() -> Result<()> {
     let mut cluster = cluster().taskmanagers(2, 1).config("slot.request.timeout", "1 s").start()?;
     let out = cluster.dir().join("out");
@@ -42,6 +43,7 @@ fn a_job_without_slots_waits_for_the_machine() -> Result<()> {
 
 /// Nothing of its own tells that a process does not go on, least of all of a job without checkpoints.
 #[test]
+#[ignore = "slow: real processes"]
 fn an_executor_that_stands_still_is_ended() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let job = cluster.submit("idle", 2, &[])?;
@@ -60,6 +62,7 @@ fn an_executor_that_stands_still_is_ended() -> Result<()> {
 
 /// A TaskManager that comes back after that finds none of them.
 #[test]
+#[ignore = "slow: real processes"]
 fn executors_end_when_their_directory_was_removed_and_nobody_holds_them() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let job = cluster.submit("idle", 2, &[])?;
@@ -82,6 +85,7 @@ fn executors_end_when_their_directory_was_removed_and_nobody_holds_them() -> Res
 
 /// Its directory is of no use, or the name it gives to others leads elsewhere: it says so, and jobs go to the other one.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_taskmanager_that_cannot_start_executors_gets_none() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 1).start()?;
     let elsewhere = start(&cluster, "tm-elsewhere", |command| {
@@ -124,6 +128,7 @@ fn a_taskmanager_that_cannot_start_executors_gets_none() -> Result<()> {
 
 /// The artifact of one job is lost everywhere, and the machine restarts. The TaskManager keeps its slots for the other job.
 #[test]
+#[ignore = "slow: real processes"]
 fn a_lost_artifact_fails_only_its_job() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let other = cluster.dir().join("other");
@@ -154,8 +159,9 @@ fn a_lost_artifact_fails_only_its_job() -> Result<()> {
 /// A copied configuration: the second of a name is told who has it, and the first hears nothing of it. One that hung while another took its place
 /// stays out when it wakes.
 #[test]
+#[ignore = "slow: real processes"]
 fn two_taskmanagers_of_one_name_do_not_take_it_from_each_other() -> Result<()> {
-    let mut cluster = cluster().taskmanagers(1, 2).config("heartbeat.timeout", "4 s").start()?;
+    let mut cluster = cluster().taskmanagers(1, 2).start()?;
     let job = cluster.submit("idle", 2, &[])?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     let second = start(&cluster, "tm-copy", |command| {

@@ -48,6 +48,7 @@ fn sorted_lines(dir: &Path) -> Result<String> {
 
 /// WordCount of awkward text at parallelism 1, 2 and 4 on two TaskManagers gives exactly what coreutils count.
 #[test]
+#[ignore = "slow: real processes"]
 fn counts_equal_coreutils_at_any_parallelism() -> Result<()> {
     let mut cluster = cluster().taskmanagers(2, 2).start()?;
     let input = cluster.dir().join("input.txt");

@@ -1,6 +1,7 @@
 //! What integration tests, benchmarks and long runs share: the clusters of `perennial-cluster`, a broker of Kafka, a TaskManager that only
 //! pretends, and checks of output and of REST.
 
+mod binary;
 mod broker;
 mod exact;
 pub mod fake_taskmanager;
@@ -8,6 +9,7 @@ mod live_files;
 pub mod openapi;
 mod report;
 
+pub use binary::release_binary;
 pub use broker::KafkaBroker;
 pub use exact::{Counted, verify_exactly_once};
 pub use live_files::{remove_directory, write_atomically};

@@ -59,8 +59,7 @@ fn run_in(binary: &Path, options: &Options, scratch: &Path, report: &mut Report)
     report.information("base and image built", ms(start.elapsed()));
     let bytes = image.bytes()?;
     let megabytes = |bytes: u64| format!("{:.1} MB", bytes as f64 / 1e6);
-    // The binary is the one next to this program, so both have the same profile.
-    if cfg!(debug_assertions) {
+    if binary.parent().is_some_and(|profile| profile.ends_with("debug")) {
         report.information("image size with a debug binary", megabytes(bytes));
     } else {
         let limit = format!("≤ {}", megabytes(IMAGE_BYTES_MAX));

@@ -6,7 +6,7 @@ use perennial_test_servers::needs;
 use perennial_tests::{ClusterBuilder, wait_for};
 
 use super::{Database, stays_exact_under_faults};
-use crate::{LIMIT, stripped_binary};
+use crate::{LIMIT, binary};
 
 struct MySql {
     session: Option<Session>,
@@ -73,7 +73,7 @@ fn submission_checks_the_server_and_tls_trusts_the_machines_certificates() -> Re
         "SET GLOBAL ssl_ca = {certificate:?}, ssl_cert = {certificate:?}, ssl_key = {key:?}; ALTER INSTANCE RELOAD TLS;
         CREATE USER clerk IDENTIFIED BY '{PASSWORD}'; GRANT SELECT ON shop.* TO clerk; INSERT INTO items VALUES ('a', 1, 7)"
     ));
-    let cluster = ClusterBuilder::new(stripped_binary()?).environment("SSL_CERT_FILE", &certificate);
+    let cluster = ClusterBuilder::new(binary()).environment("SSL_CERT_FILE", &certificate);
     let cluster = cluster.jobmanagers(1).taskmanagers(1, 1).start()?;
     let script = format!(
         "CREATE TABLE items (grp INT, version BIGINT) WITH ({}, 'jdbc.properties.sslMode' = 'VERIFY_IDENTITY');

@@ -6,7 +6,7 @@ use perennial_tests::{ClusterBuilder, wait_for};
 
 use super::{Database, deploy, script, stays_exact_under_faults};
 use crate::bad_input::refused;
-use crate::{LIMIT, stripped_binary};
+use crate::{LIMIT, binary};
 
 const TABLES: &str = r#"CREATE TABLE items (k varchar COLLATE "und-x-icu" PRIMARY KEY, grp int, version bigint);
     ALTER TABLE items REPLICA IDENTITY FULL; CREATE TABLE totals (grp int PRIMARY KEY, n bigint, total bigint);"#;
@@ -59,7 +59,7 @@ fn an_upgrade_that_cannot_reach_the_database_is_rolled_back() -> Result<()> {
             (totals == expected).then_some(()).context(totals)
         })
     };
-    let cluster = ClusterBuilder::new(stripped_binary()?).jobmanagers(1).taskmanagers(1, 2).start()?;
+    let cluster = ClusterBuilder::new(binary()).jobmanagers(1).taskmanagers(1, 2).start()?;
     let (path, script) = (cluster.dir().join("totals.sql"), script(&database, &cluster.dir().join("changes")));
     fs::write(&path, &script)?;
     deploy(&cluster, "first")?;
@@ -91,7 +91,7 @@ fn submission_checks_the_server_and_a_job_over_tls_keeps_its_connection_through_
     let address = server.listen_with_tls();
     let port = address.rsplit([':', '/']).nth(1).context("no port")?;
     let certificate = server.directory().join("data/server.crt");
-    let cluster = ClusterBuilder::new(stripped_binary()?).environment("SSL_CERT_FILE", &certificate);
+    let cluster = ClusterBuilder::new(binary()).environment("SSL_CERT_FILE", &certificate);
     let mut cluster = cluster.jobmanagers(3).taskmanagers(1, 2).start()?;
     let submit = |option: &str, expected: &str| {
         let script = format!(

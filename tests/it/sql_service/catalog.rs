@@ -37,7 +37,7 @@ fn the_catalog_survives_a_total_loss_and_shows_no_password() -> Result<()> {
         wait_for("a higher count", LIMIT, || (count()? > before).then_some(()).context("it is the same"))
     };
     let builder =
-        cluster()?.taskmanagers(1, 2).config("jobmanager.archive.fs.dir", &archive.path().display().to_string());
+        cluster().taskmanagers(1, 2).config("jobmanager.archive.fs.dir", &archive.path().display().to_string());
     let mut cluster = builder.start()?;
     let path = |name: &str| archive.path().join(name).display().to_string();
     let mut shown = shell(&cluster, "", &format!(
@@ -53,7 +53,7 @@ fn the_catalog_survives_a_total_loss_and_shows_no_password() -> Result<()> {
     );
     fs::write(
         cluster.dir().join("job.yaml"),
-        format!("{{name: revenue, artifact: {}, entry: idle}}", crate::ARTIFACT),
+        format!("{{name: revenue, artifact: {}, entry: idle}}", crate::artifact()),
     )?;
     ensure!(refusal(cluster.run_cli(&["deploy", "job.yaml"]))?.contains("belongs to a materialized table"));
 

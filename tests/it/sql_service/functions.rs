@@ -8,6 +8,7 @@ use anyhow::{Result, ensure};
 const PROGRAM: &str = env!("CARGO_BIN_EXE_perennial-test-functions");
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_program_with_functions_runs_locally_as_a_deployment_and_under_chaos() -> Result<()> {
     let cluster = crate::cluster().taskmanagers(1, 1).start()?;
     cluster.run_cli(&["new", "--sql", "visits"])?;
@@ -22,7 +23,7 @@ fn a_program_with_functions_runs_locally_as_a_deployment_and_under_chaos() -> Re
     let deployed = cluster.run_cli(&["deploy", "visits/job.yaml"])?;
     ensure!(deployed.contains("deployed"), "{deployed}");
 
-    let mut chaos = Command::new(crate::stripped_binary()?);
+    let mut chaos = Command::new(crate::binary());
     chaos.current_dir(&directory).env("TMPDIR", cluster.dir()).args([
         "chaos",
         "run",

@@ -21,10 +21,11 @@ fn wait_state(cluster: &Cluster, job: &str, states: &[&str]) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn a_session_and_its_query_outlive_leaders_but_not_the_taskmanager() -> Result<()> {
     // More than the sink buffers.
     const ROWS: usize = 100_000;
-    let mut cluster = cluster()?.jobmanagers(3).taskmanagers(1, 2).start()?;
+    let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 2).start()?;
     let session = Session::open(&cluster, "")?;
     session.run(&format!(
         "CREATE TABLE t (n INT) WITH ('connector' = 'datagen', 'rows-per-second' = '1000000', 'fields.n.kind' = 'sequence', \
@@ -53,8 +54,9 @@ fn a_session_and_its_query_outlive_leaders_but_not_the_taskmanager() -> Result<(
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn limits_refuse_statements_and_end_queries_but_no_insert() -> Result<()> {
-    let builder = cluster()?.taskmanagers(1, 2).config("sql-gateway.session.max-num", "1");
+    let builder = cluster().taskmanagers(1, 2).config("sql-gateway.session.max-num", "1");
     let builder = builder.config("sql-gateway.query.max-num", "1").config(SLOT_TIMEOUT, "2 min");
     let mut cluster = builder.start()?;
     let session = Session::open(&cluster, "")?;
@@ -98,8 +100,9 @@ fn limits_refuse_statements_and_end_queries_but_no_insert() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn results_have_the_warnings_that_the_shell_prints() -> Result<()> {
-    let cluster = cluster()?.taskmanagers(1, 1).start()?;
+    let cluster = cluster().taskmanagers(1, 1).start()?;
     let session = Session::open(&cluster, "")?;
     let said = session.run(&format!("{ENDLESS}; EXPLAIN SELECT * FROM numbers a, numbers b"))?;
     ensure!(said.contains("warning: "), "{said}");

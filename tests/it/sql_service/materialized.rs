@@ -44,9 +44,10 @@ fn history(cluster: &Cluster) -> Result<Vec<Value>> {
 }
 
 #[test]
+#[ignore = "slow: real processes"]
 fn each_change_is_applied_once_or_rolled_back() -> Result<()> {
     let changes: u64 = std::env::var("PERENNIAL_TABLE_CHANGES").map_or(Ok(4), |count| count.parse())?;
-    let mut cluster = cluster()?.jobmanagers(3).taskmanagers(1, 2).config("client.timeout", "2 min").start()?;
+    let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 2).config("client.timeout", "2 min").start()?;
     let (session, out) = (Session::open(&cluster, "")?, cluster.dir().join("out"));
     session.run(&format!(
         "{PREAMBLE};

@@ -2,7 +2,6 @@
 //!
 //! `PERENNIAL_SQL_FAULTS=20/5/5` sets how many of each there are.
 
-use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
@@ -12,7 +11,7 @@ use perennial::StreamExecutionEnvironment;
 use perennial_connectors::prelude::*;
 use perennial_test_servers::kafka::broker;
 use perennial_test_servers::postgres::Server;
-use perennial_tests::{Cluster, ClusterBuilder, Submission, binary_under_test, wait_for};
+use perennial_tests::{Cluster, ClusterBuilder, Submission, release_binary, wait_for};
 use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(180);
@@ -45,8 +44,7 @@ fn a_join_and_group_by_equal_the_batch_result_after_faults() -> Result<()> {
     let mut input = Input { brokers: &broker.address, database: &database, random: fastrand::Rng::with_seed(1) };
     input.write(CUSTOMERS as usize)?;
 
-    let binary =
-        binary_under_test(Some(Path::new(env!("CARGO_BIN_EXE_perennial-stress")).with_file_name("perennial")))?;
+    let binary = release_binary().context("set PERENNIAL_TEST_BINARY, as `tests/run tools` does")?;
     let mut cluster = ClusterBuilder::new(binary).jobmanagers(3).taskmanagers(3, 1).start()?;
     let job = submit(&cluster, &broker.address, &database.address())?;
     thread::scope(|scope| {

@@ -33,7 +33,7 @@ use perennial::testing::stepped::Moment;
 use target::Target;
 use user::{Coverage, User};
 
-/// Sequences that every run of the tests goes through, for each sink. `PERENNIAL_ACTS=10000` runs more, `PERENNIAL_ACTS_FROM=1000` others.
+/// Sequences that the slow tier goes through, for each sink. `PERENNIAL_ACTS=10000` runs more, `PERENNIAL_ACTS_FROM=1000` others.
 const SEQUENCES: u64 = 40;
 
 /// The same for a server that takes its time.
@@ -125,6 +125,13 @@ fn processors() -> usize {
 }
 
 #[test]
+fn the_first_sequences_leave_each_record_once() {
+    check("files", SEQUENCES / 10, 1, |seed| Box::new(files::Files::new(seed)));
+    check("Kafka", SEQUENCES / 10, 1, |_| Box::new(kafka::FakeKafka::new()));
+}
+
+#[test]
+#[ignore = "slow: all seeds"]
 fn files_have_each_record_once() {
     let coverage = check("files", SEQUENCES, 4 * processors(), |seed| Box::new(files::Files::new(seed)));
     assert!(number("PERENNIAL_ACTS", SEQUENCES) < SEQUENCES || coverage.is_complete(), "{coverage:?}");
@@ -140,6 +147,7 @@ fn postgres_has_each_row_once() {
 }
 
 #[test]
+#[ignore = "slow: all seeds"]
 fn kafka_has_each_record_once() {
     check("Kafka", SEQUENCES, 4 * processors(), |_| Box::new(kafka::FakeKafka::new()));
 }

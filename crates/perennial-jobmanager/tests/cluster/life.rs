@@ -50,11 +50,13 @@ async fn play(life: &Life) -> Checked {
 }
 
 #[test]
+#[ignore = "slow: runs in real time"]
 fn no_sequence_of_operator_actions_violates_an_invariant() {
     play_seeds(Life::generate, 8);
 }
 
 #[test]
+#[ignore = "slow: runs in real time"]
 fn no_sequence_of_catalog_statements_violates_an_invariant() {
     play_seeds(Life::generate_with_catalog, 4);
 }
@@ -81,6 +83,7 @@ fn play_seeds(generate: fn(u64) -> Life, count: u64) {
 }
 
 #[tokio::test]
+#[ignore = "slow: runs in real time"]
 async fn a_copy_that_waits_for_the_takeover_lists_the_newer_checkpoints_of_its_original() {
     let actions = [Action::StartCopy, Action::Restore { declares_it_lost: false }];
     let steps = actions.map(|action| Step { action, pause: None }).into();
@@ -88,6 +91,7 @@ async fn a_copy_that_waits_for_the_takeover_lists_the_newer_checkpoints_of_its_o
 }
 
 #[tokio::test]
+#[ignore = "slow: runs in real time"]
 async fn a_backup_from_before_the_first_checkpoint_of_a_deployment_gets_its_newest_state() {
     let step = |action| Step { action, pause: None };
     for later in [Change::Nothing, Change::Program(UpgradeMode::LastState)] {
@@ -103,6 +107,7 @@ async fn a_backup_from_before_the_first_checkpoint_of_a_deployment_gets_its_newe
 }
 
 #[tokio::test]
+#[ignore = "slow: runs in real time"]
 async fn a_job_that_is_cancelled_before_it_resumes_leaves_its_newest_checkpoint_to_the_deployment() {
     // A rescale takes a checkpoint, so that the one in the backup is deleted.
     let actions = [Action::BackUp, Action::Rescale(2), Action::Rescale(1)];
@@ -113,6 +118,7 @@ async fn a_job_that_is_cancelled_before_it_resumes_leaves_its_newest_checkpoint_
 }
 
 #[tokio::test]
+#[ignore = "slow: runs in real time"]
 async fn an_artifact_survives_the_replacement_of_each_member() {
     let actions = [Action::ReplaceMember; 4].into_iter().chain([Action::BackUp]);
     let steps = actions.map(|action| Step { action, pause: Some(Duration::ZERO) }).collect();
@@ -120,6 +126,7 @@ async fn an_artifact_survives_the_replacement_of_each_member() {
 }
 
 #[tokio::test]
+#[ignore = "slow: runs in real time"]
 async fn a_deployment_that_has_state_but_no_job_in_the_backup_waits_for_the_takeover() {
     let upgrade = Action::Deploy(Change::Program(UpgradeMode::LastState));
     let restore = |declares_it_lost| [Action::StartCopy, upgrade, Action::Restore { declares_it_lost }];
@@ -130,6 +137,7 @@ async fn a_deployment_that_has_state_but_no_job_in_the_backup_waits_for_the_take
 
 /// The outage keeps the new job from completing a checkpoint before the backup.
 #[tokio::test]
+#[ignore = "slow: runs in real time"]
 async fn a_job_that_cannot_be_recovered_frees_its_slots() {
     let step = |action, pause_ms: Option<u64>| Step { action, pause: pause_ms.map(Duration::from_millis) };
     let steps = vec![
@@ -142,6 +150,7 @@ async fn a_job_that_cannot_be_recovered_frees_its_slots() {
 }
 
 #[tokio::test]
+#[ignore = "slow: runs in real time"]
 async fn a_restore_finds_the_savepoint_of_a_version_that_was_stopped_before_its_first_checkpoint() {
     let step = |action, pause| Step { action, pause };
     let steps = vec![

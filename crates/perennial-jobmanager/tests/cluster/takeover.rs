@@ -1,7 +1,5 @@
 //! A JobManager that dies and comes back finds its jobs running, and leaves them so.
 
-use std::net::TcpListener;
-
 use perennial_meta::{Command, MetaConfig, MetaStore};
 use perennial_rpc::dispatcher::{Ask, DispatcherGateway, query};
 use perennial_types::{ExecutionAttemptId, JobEdge, JobId, JobStatus, PlanRequest, RequestId, ShipStrategy, VertexId};
@@ -12,7 +10,7 @@ use crate::support::{config, follow, job, reach, single, stop, until, upload};
 
 /// A port that was free a moment ago: the JobManager comes back on the one its TaskManagers know.
 pub(crate) fn free_port() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string()
+    perennial_base::free_ports(1).unwrap().remove(0).to_string()
 }
 
 /// FLINK-14316 too: the new leader has the address of the old one, and its TaskManagers notice.

@@ -12,12 +12,20 @@ use perennial_kafka::records::{Compression, NewRecord};
 use perennial_kafka::{Cluster, Consumer, ConsumerOptions, Event, Start};
 use perennial_test_servers::kafka::{Broker, broker};
 
-use crate::transactions::write;
-
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn cluster(broker: &Broker) -> Cluster {
     Cluster::new(vec![broker.address.clone()], Dial::default())
+}
+
+fn write(producer: &Producer, topic: &str, values: &[&str]) {
+    for value in values {
+        let record = NewRecord { timestamp: 1, value: Some(value.as_bytes()), ..NewRecord::default() };
+        while let Err(error) = producer.send(topic, None, &record) {
+            assert!(matches!(error, SendError::Full), "{error:?}");
+            producer.wait_for_room(Duration::from_millis(1));
+        }
+    }
 }
 
 /// Reads committed records until there are as many: keys and values, by partition in their order.

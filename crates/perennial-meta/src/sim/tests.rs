@@ -20,7 +20,7 @@ use crate::raft::TypeConfig;
 use crate::snapshot::SnapshotDir;
 use crate::state::StateDb;
 
-/// Seeds that every run of the tests goes through. `PERENNIAL_SIM_SEEDS=300` runs more, `PERENNIAL_SIM_FROM=1000` others.
+/// Seeds that the slow tier goes through. `PERENNIAL_SIM_SEEDS=300` runs more, `PERENNIAL_SIM_FROM=1000` others.
 const SEEDS: u64 = 30;
 
 /// Seeds within which a planted bug has to be caught.
@@ -42,6 +42,7 @@ fn explain(seed: u64, report: &Report) -> String {
 /// Members crash and lose what was not synced, are cut off, slowed, stopped and frozen, and their disks fail; whatever happens, nothing
 /// is lost or doubled, no two lead, and no TaskManager obeys a deposed leader. Then all is healed and the group serves.
 #[test]
+#[ignore = "slow: all seeds"]
 fn what_is_promised_holds_whatever_fails() {
     let from = number("PERENNIAL_SIM_FROM", 0);
     let seeds = from..from + number("PERENNIAL_SIM_SEEDS", SEEDS);
@@ -69,6 +70,14 @@ fn what_is_promised_holds_whatever_fails() {
     });
     println!("seeds {seeds:?}: {coverage:?}");
     assert!(coverage.is_complete(), "something did not happen at all: {coverage:?}");
+}
+
+#[test]
+fn the_first_seeds_violate_nothing() {
+    for seed in 0..SEEDS / 10 {
+        let report = run(seed, None);
+        assert!(report.violations.is_empty(), "{}", explain(seed, &report));
+    }
 }
 
 /// To paste a seed into, or to give one in the environment.

@@ -327,8 +327,17 @@ fn the_checkpoints_of_a_spilled_state_stay_small_across_evictions() {
 
 /// Set `PERENNIAL_COMPACTION_SEEDS` for a longer run.
 #[test]
+#[ignore = "slow: all seeds"]
 fn random_changes_checkpoints_and_restores_keep_the_state() {
-    let seeds = std::env::var("PERENNIAL_COMPACTION_SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
+    play_random_changes(std::env::var("PERENNIAL_COMPACTION_SEEDS").map_or(4, |seeds| seeds.parse().unwrap()));
+}
+
+#[test]
+fn the_first_seed_of_random_changes_keeps_the_state() {
+    play_random_changes(1);
+}
+
+fn play_random_changes(seeds: usize) {
     for seed in 0..seeds {
         let mut draws = 0_u64;
         let mut below = |limit: u64| {

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use super::run;
 
-/// Seeds of every test run. `PERENNIAL_SIM_SEEDS=10000` runs more, `PERENNIAL_SIM_FROM=1000` others.
+/// Seeds of the slow tier. `PERENNIAL_SIM_SEEDS=10000` runs more, `PERENNIAL_SIM_FROM=1000` others.
 const SEEDS: u64 = 150;
 
 /// A run in which one of these never happens proves too little.
@@ -14,6 +14,14 @@ fn number(variable: &str, default: u64) -> u64 {
 }
 
 #[test]
+fn the_first_seeds_violate_nothing() {
+    for seed in 0..SEEDS / 10 {
+        assert_eq!(run(seed).violations, Vec::<String>::new(), "seed {seed}");
+    }
+}
+
+#[test]
+#[ignore = "slow: all seeds"]
 fn retained_snapshots_restore_while_one_good_copy_exists() {
     let from = number("PERENNIAL_SIM_FROM", 0);
     let count = number("PERENNIAL_SIM_SEEDS", SEEDS);

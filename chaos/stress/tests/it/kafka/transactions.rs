@@ -8,11 +8,11 @@ use perennial_kafka::producer::{
 };
 use perennial_kafka::records::NewRecord;
 
-use crate::fake::{Fake, Fault, Point};
+use super::fake::{Fake, Fault, Point};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-pub(crate) fn write(producer: &Producer, topic: &str, values: &[&str]) {
+fn write(producer: &Producer, topic: &str, values: &[&str]) {
     for value in values {
         let record = NewRecord { timestamp: 1, value: Some(value.as_bytes()), ..NewRecord::default() };
         loop {

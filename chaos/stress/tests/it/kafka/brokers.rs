@@ -8,7 +8,7 @@ use perennial_kafka::producer::{FlushError, Producer, ProducerOptions, SendError
 use perennial_kafka::records::NewRecord;
 use perennial_kafka::{Consumer, ConsumerOptions, Event, Start};
 
-use crate::fake::Fake;
+use super::fake::Fake;
 
 /// Less than `request.timeout.ms`.
 const PATIENCE: Duration = Duration::from_secs(20);
