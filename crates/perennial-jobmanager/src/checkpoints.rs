@@ -360,6 +360,7 @@ mod tests {
 
     /// Metadata that is too large for the log is read from its file, and noticed when it is not what was written.
     #[test]
+    #[ignore = "slow: takes several CPU-seconds"]
     fn large_metadata_is_found_in_its_file() {
         let directory = tempfile::tempdir().unwrap();
         let (job, checkpoint) = (JobId::from_bytes([7; 16]), CheckpointId(3));

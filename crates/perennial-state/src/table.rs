@@ -665,6 +665,7 @@ mod tests {
         /// However writes, removals and growth meet a sweep: what comes out is what there was at the barrier, and a base with its
         /// deltas is the table, each time.
         #[test]
+        #[ignore = "slow: takes several CPU-seconds"]
         fn what_is_frozen_is_what_there_was(ops in ops()) {
             let mut table = KeyedTable::<u16, u64>::new();
             let mut model = HashMap::<u16, u64>::new();

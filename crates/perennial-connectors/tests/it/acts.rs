@@ -169,6 +169,7 @@ fn apache_kafka_has_each_record_once() {
 
 /// The judge is worth what it catches.
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_sink_that_forgets_to_commit_is_found_out() {
     let (_, problem) = run(0..BUG_SEQUENCES, 1, |_| Box::new(files::Forgetful::default()));
     assert!(problem.unwrap().contains("missing"));

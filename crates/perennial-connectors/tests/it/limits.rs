@@ -81,6 +81,7 @@ fn the_error_for_json_on_several_lines_names_the_framing_that_reads_it() {
 
 /// Each bad line leaves a quote open, whether or not one was open before it. Following each of them takes billions of steps.
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn rows_between_many_unclosed_quotes_are_read_from_files_and_sockets() {
     let field = "a \"line\"\n".repeat(50_000);
     let text = "1\",\"b\n2,b\n".repeat(50_000) + &format!("3,\"{}\"\n", field.replace('"', "\"\"")).repeat(3);

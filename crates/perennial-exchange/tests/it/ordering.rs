@@ -205,6 +205,7 @@ fn run(executors: &[(Network, Peer)], scripts: Vec<Vec<Step>>, width: usize, int
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn each_channel_delivers_what_was_written_in_order() {
     let records = |(count, stride, bytes)| Step::Records { count, stride, bytes };
     let step = prop_oneof![

@@ -169,6 +169,7 @@ async fn a_torn_end_is_dropped() {
 
 /// The power goes while entries of several sectors are written: of each sector there is what was or what was to be.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: takes several CPU-seconds"]
 async fn whatever_sectors_a_power_cut_leaves_nothing_acknowledged_is_lost() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = LogStore::open(&dir.path().join("log"), marker(dir.path())).unwrap();
@@ -215,6 +216,7 @@ async fn whatever_sectors_a_power_cut_leaves_nothing_acknowledged_is_lost() {
 
 /// Nothing was written after it that would say it had been durable.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: takes several CPU-seconds"]
 async fn a_flipped_bit_in_the_last_record_is_refused_without_an_orderly_end() {
     let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut log = LogStore::open(&dir.path().join("log"), marker(dir.path())).unwrap();

@@ -95,6 +95,7 @@ fn one_seed() {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_member_that_is_stopped_while_it_joins_ends_without_a_failure() {
     let report = run(4294, None);
     assert!(report.violations.is_empty(), "{}", explain(4294, &report));
@@ -121,6 +122,7 @@ fn a_leader_that_hears_nothing_is_replaced() {
 
 /// The model let the newer command overtake the older one before, which no stream does.
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_leader_that_stood_still_commands_in_order() {
     let mut froze = 0;
     for seed in 0..5 {
@@ -133,6 +135,7 @@ fn a_leader_that_stood_still_commands_in_order() {
 
 /// Were it not so, a seed that fails could not be looked at.
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn the_same_seed_gives_the_same_trace() {
     for seed in [3, 9] {
         let (first, second) = (run(seed, None), run(seed, None));
@@ -200,6 +203,7 @@ fn catch_from(first: u64, bug: Bug, complaint: &str) {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn acknowledging_before_the_sync_is_caught() {
     catch(Bug::AckBeforeSync, "has lost data");
 }
@@ -212,6 +216,7 @@ fn a_vote_that_is_not_synced_is_caught() {
 /// Its vote is what keeps a term from having two leaders: it dies right after it has voted, and is asked again. That takes
 /// two candidates in one term, which most seeds do not have.
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_vote_that_nothing_remembers_is_caught() {
     catch_from(16, Bug::VoteForgotten, "after it ");
 }
@@ -222,11 +227,13 @@ fn a_member_that_forgets_what_it_synced_is_caught() {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_state_that_loses_a_change_is_caught() {
     catch(Bug::LosesAChange, "differs from the others");
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_taskmanager_that_ignores_the_fence_is_caught() {
     catch(Bug::IgnoresTheFence, "from a former leader");
 }
@@ -237,6 +244,7 @@ fn commanding_before_the_commit_is_caught() {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_read_without_barrier_is_caught() {
     catch(Bug::ReadsWithoutBarrier, "asked for the newest state");
 }

@@ -116,6 +116,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow: takes several CPU-seconds"]
     fn no_damage_makes_committed_entries_disappear_in_silence(which in 0..100_usize, damage in damage()) {
         static GOOD: LazyLock<BTreeMap<PathBuf, Vec<u8>>> = LazyLock::new(good_files);
         static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());

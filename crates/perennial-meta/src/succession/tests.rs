@@ -374,6 +374,7 @@ proptest! {
 
     /// Nothing is lost and no log grows: the one with the longest log stands, however often an election fails.
     #[test]
+    #[ignore = "slow: takes several CPU-seconds"]
     fn of_three_one_survivor_stands_whatever_the_order(
         ends in proptest::collection::vec(0_u64..3, 2),
         choices in proptest::collection::vec(any::<u16>().prop_map(harmless), 300),

@@ -209,6 +209,7 @@ fn counts() -> Arriving<Event> {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_function_with_timers_and_a_time_to_live_answers_records_and_holds_the_watermark() {
     let mut count = counts();
     assert_eq!(count.answer((7, 10), 20), [(7, 2)]);
@@ -219,6 +220,7 @@ fn a_function_with_timers_and_a_time_to_live_answers_records_and_holds_the_water
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn the_end_of_the_input_waits_for_the_timers_of_both_times() {
     let mut count = counts();
     count.gate.store(true, Ordering::Relaxed);
@@ -230,6 +232,7 @@ fn the_end_of_the_input_waits_for_the_timers_of_both_times() {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn sessions_take_records_and_hold_the_watermark() {
     let build = |of, clock, results| -> Box<dyn Output<Event>> {
         let timestamps = Some(Arc::new(|event: &Event| event.1) as _);

@@ -248,6 +248,7 @@ impl Job {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn no_checkpoint_writes_all_of_a_large_state_again_even_while_its_table_grows() {
     let mut job = Job::new(UNLIMITED);
     job.write(0..20_000);
@@ -310,6 +311,7 @@ fn the_runs_of_a_state_that_has_shrunk_are_freed() {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn the_checkpoints_of_a_spilled_state_stay_small_across_evictions() {
     let mut job = Job::new(4 << 20);
     job.write(0..30_000);

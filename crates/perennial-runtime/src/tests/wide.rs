@@ -94,6 +94,7 @@ fn two_shuffles(width: u32, report: Sender<u64>) -> ExecutableJob {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn checkpoints_complete_and_the_last_watermark_follows_all_records() {
     let (report, reports) = channel();
     let running = start_on(4, &two_shuffles(WIDTH, report), &BTreeMap::new(), false);

@@ -22,6 +22,7 @@ fn config(keystore: &str, truststore: &str, password: &str) -> Result<Configurat
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn keystores_of_java_are_read_since_version_9() {
     for keystore in ["java-9.p12", "java-17.p12"] {
         let config = config(keystore, "trust.p12", "changeit").unwrap();

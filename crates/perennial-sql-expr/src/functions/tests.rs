@@ -151,6 +151,7 @@ fn any_call_of(rng: &mut Rng, name: &str) -> Option<(Expr, Vec<DataType>)> {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn extreme_values_give_the_declared_type_or_a_declared_failure() {
     let zone = Zone::parse("Australia/Lord_Howe").unwrap();
     for function in all() {

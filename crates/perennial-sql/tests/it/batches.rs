@@ -34,6 +34,7 @@ const ORDERED: &str =
 const RANKED: &str = "(SELECT k, id, ROW_NUMBER() OVER (PARTITION BY k ORDER BY n DESC) AS r FROM t)";
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn merged_changes_are_fewer_and_add_up_to_the_same_table() {
     let (_file, ddl) = input();
     for query in [

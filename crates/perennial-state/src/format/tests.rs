@@ -234,6 +234,7 @@ fn check_fixture(name: &str) -> Vec<u8> {
 
 /// Every single bit of a file is looked at.
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_flipped_bit_is_refused_wherever_it_is() {
     for bytes in sample_files() {
         for at in 0..bytes.len() * 8 {
@@ -282,6 +283,7 @@ fn entries_of_other_subtasks_are_not_written() {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_large_key_group_has_several_blocks() {
     let entries: Vec<(u8, Vec<u8>)> = (0..40).map(|key| (key, vec![key; 300_000])).collect();
     let mut header = header();

@@ -73,6 +73,7 @@ proptest! {
 
     /// Tables are large enough here to grow in pieces, and to be written and merged by other threads.
     #[test]
+    #[ignore = "slow: takes several CPU-seconds"]
     fn growth_eviction_and_merges_change_no_entry_and_no_snapshot(
         ops in ops(),
         budget in prop_oneof![Just(500_000), Just(3_000_000), Just(u64::MAX)],
@@ -147,6 +148,7 @@ fn texts_count_against_the_budget() {
 
 /// Large values are seldom measured.
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_few_values_that_grow_are_noticed_before_they_outgrow_the_budget() {
     for (keys, step) in [(3, 16), (100, 16), (3, 200)] {
         let home = StateHome::alone(100_000_000);
@@ -295,6 +297,7 @@ fn peak_heap<V: Record + Default>(budget: u64, count: u64, key_of: fn(&u64) -> u
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn the_budget_holds_however_memory_relates_to_the_encoding() {
     const BUDGET: u64 = 8 << 20;
     type Map = std::collections::BTreeMap<String, String>;

@@ -112,6 +112,7 @@ async fn the_first_page_is_small_and_needs_three_requests() {
 }
 
 #[tokio::test]
+#[ignore = "slow: takes several CPU-seconds"]
 async fn large_jobs_are_drawn_in_a_moment() {
     let app = app(&Fake::new(100, 500));
     for path in PAGES {

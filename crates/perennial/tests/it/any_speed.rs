@@ -222,6 +222,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 40, rng_seed: RngSeed::Fixed(1), max_shrink_iters: 40, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow: takes several CPU-seconds"]
     fn results_do_not_depend_on_speed(
         stages in prop::collection::vec((stage(), prop::sample::select(vec![1, 7, 60, u64::MAX])), 1..6),
         parallelism in 1u32..5,

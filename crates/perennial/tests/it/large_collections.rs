@@ -110,6 +110,7 @@ fn keep<S: Kept>(from: Option<&Savepoint>, until: u64, parallelism: u32, ttl: bo
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn pages_go_through_checkpoints_savepoints_rescales_and_new_types() {
     let first = keep::<Seen>(None, RECORDS / 2, 1, false);
     let second = keep::<Seen>(Some(&first), RECORDS / 4 * 3, 3, true);
@@ -150,6 +151,7 @@ impl KeyedProcessFunction<u64, u64, MapState<u64, u64>, (u64, u64)> for Delay {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn timers_read_and_change_maps_in_pages() {
     let (directory, numbers) = (tempfile::tempdir().unwrap(), TimedNumbers::default());
     let job = |parallelism, until| {

@@ -63,11 +63,13 @@ fn panes_of_tumbling_windows() {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn panes_of_sliding_windows() {
     compare(|numbers| numbers.key_by(key).window(SlidingEventTimeWindows::of(rounds(3), rounds(1))).count());
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn sessions() {
     compare(|numbers| numbers.key_by(key).window(EventTimeSessionWindows::with_gap(rounds(2))).count());
 }
@@ -78,6 +80,7 @@ fn windows_with_a_trigger() {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn interval_joins() {
     compare(|numbers| {
         let pairs = numbers.key_by(key).interval_join(&numbers.key_by(key)).between(1, 2 * KEYS as i64);

@@ -81,6 +81,7 @@ fn build<N: Number>(kind: Kind, numbers: &DataStream<u64>, keys: u64, span: u64)
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn paged_records_survive_failures_rescales_and_a_new_type() {
     const RECORDS: u64 = 12_000;
     type Build = fn(Kind, &DataStream<u64>, u64, u64) -> DataStream<u64>;

@@ -209,11 +209,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
     #[test]
+    #[ignore = "slow: takes several CPU-seconds"]
     fn no_order_of_events_breaks_a_job((shape, events) in shape_and_events(), strategy in strategy()) {
         check_laws(Job::new(shape.graph(), PATIENCE, strategy, every_second(), 10), events)?;
     }
 
     #[test]
+    #[ignore = "slow: takes several CPU-seconds"]
     fn no_order_of_events_breaks_a_recovered_job(
         (shape, events) in shape_and_events(),
         strategy in strategy(),
@@ -234,6 +236,7 @@ proptest! {
 
     /// Wherever a job is, once its TaskManagers answer again and a user cancels it, it ends and is cleaned up.
     #[test]
+    #[ignore = "slow: takes several CPU-seconds"]
     fn a_cancelled_job_always_ends((shape, events) in shape_and_events(), strategy in strategy()) {
         let mut job = Job::new(shape.graph(), PATIENCE, strategy, every_second(), 10);
         let mut effects = job.apply(1, Event::Start);

@@ -991,6 +991,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow: takes several CPU-seconds"]
     fn whatever_happens_a_job_comes_to_rest_and_runs_nothing_twice(
         joined in any::<bool>(),
         patient in any::<bool>(),

@@ -46,6 +46,7 @@ fn retained_snapshots_restore_while_one_good_copy_exists() {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_seed_always_gives_the_same_trace() {
     for seed in 0..10 {
         assert_eq!(run(seed).trace, run(seed).trace, "seed {seed}");

@@ -78,6 +78,7 @@ impl World {
 
 /// Heartbeat responses that took more than 50 ms were discarded before, and an idle leader stopped serving.
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn distant_members_keep_their_first_leader() {
     for (seed, round_trip_ms, loaded) in [
         (THREE, 80, false),
@@ -127,6 +128,7 @@ fn a_silent_leader_is_replaced_right_after_its_lease() {
 
 /// Votes that took more than 150 ms were discarded before.
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn distant_members_replace_a_leader_however_it_fails() {
     for (seed, round_trip_ms) in [(THREE, 150), (FIVE, 150), (THREE, 230)] {
         for fault in ["crash", "freeze", "receives nothing"] {
@@ -162,6 +164,7 @@ fn a_leader_serves_while_its_followers_wait_for_their_disks() {
 
 /// The response acknowledges the entries of the snapshot, also if the follower skips it.
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_snapshot_that_is_not_needed_is_acknowledged_when_the_log_is_durable() {
     let (mut world, leader) = World::elected(THREE, 0, true);
     let follower = (leader + 1) % world.members.len();

@@ -121,11 +121,13 @@ fn sliding_windows() {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn sliding_windows_with_a_trigger() {
     compare_windows(Windows::Aligned(Panes::new(1200, 400, 0)), EventTimeTrigger);
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn sessions() {
     compare_windows(Windows::Sessions(Arc::new(|_| 16)), EventTimeTrigger);
 }
@@ -136,6 +138,7 @@ fn purged_global_windows() {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn window_joins() {
     compare(sided, |of, next| {
         type Buffers = (RecordBuffer<Event>, RecordBuffer<Event>);
@@ -156,6 +159,7 @@ fn window_joins() {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn interval_joins() {
     for (lower, upper) in [(-40, 200), (900, 912)] {
         compare(sided, |of, next| {

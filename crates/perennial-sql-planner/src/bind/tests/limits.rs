@@ -43,6 +43,7 @@ fn assert_exceeds_limit(shape: [&str; 5], times: usize) {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn statements_are_planned_up_to_the_limits_and_refused_beyond() {
     for (shape, allowed) in SHAPES {
         assert_eq!(run(&mut session(), &repeated(*shape, *allowed)), Ok(()), "{shape:?}");

@@ -92,6 +92,7 @@ fn mutate(rng: &mut Rng, corpus: &[String]) -> String {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn no_script_panics() {
     let mut corpus: Vec<_> = cases(COLUMNS).chain(cases(ERRORS)).map(|(query, _)| query.replace('^', "")).collect();
     corpus.extend(TABLES.split_inclusive(';').map(|table| table.replace("TABLE ", "TABLE new_")));

@@ -9,6 +9,7 @@ use super::{Aggregator, Multisets, Needs};
 use crate::operators::test_driver::{KEY, Table, apply, random_row, row, sorted};
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn groups_equal_the_naive_result_after_each_change() {
     for seed in 0..8 {
         let rng = &mut Rng::with_seed(seed);

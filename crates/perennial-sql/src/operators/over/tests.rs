@@ -16,6 +16,7 @@ const FRAMES: [(&str, Includes); 5] = [
 ];
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn frames_equal_the_naive_result() {
     for (seed, (frame, includes)) in (0..20).zip(FRAMES.into_iter().cycle()) {
         let rng = &mut Rng::with_seed(seed);

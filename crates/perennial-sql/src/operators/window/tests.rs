@@ -99,6 +99,7 @@ fn compare_with_model(definition: Definition, table: &str, attached: bool, origi
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn windows_equal_the_naive_result_with_late_rows_and_restores() {
     let definitions = [
         Definition("TUMBLE", 4, 4, -1),

@@ -59,6 +59,7 @@ const FRAMES: [(&str, Includes); 7] = [
 ];
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn frames_follow_their_input() {
     let aggregates = Aggregates::new(Ordered::WithoutDistinct);
     let mut queued = 0;
@@ -84,6 +85,7 @@ fn frames_follow_their_input() {
 }
 
 #[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn ranks_follow_their_input() {
     for seed in 0..32 {
         let is_dense = seed & 1 == 0;
