@@ -1,4 +1,4 @@
-//! Scenarios as data: a cluster, a load, steps, and what is expected. `docs/chaos.md` describes the files.
+//! Scenarios as data: a cluster, a load, steps, and what is expected. `docs/chaos-reference.md` describes the files.
 
 mod catalog;
 mod lint;
