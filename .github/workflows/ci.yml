@@ -24,7 +24,7 @@ jobs:
       matrix:
         part: >-
           ${{ fromJSON(github.event_name == 'schedule'
-          && '["nightly scenarios", "nightly long-scenarios", "nightly planted-bugs", "nightly simulations properties"]'
+          && '["nightly release scenarios", "nightly long-scenarios", "nightly planted-bugs", "nightly simulations properties"]'
           || '["fast", "crates", "clusters", "scripts", "docs"]') }}
     timeout-minutes: ${{ github.event_name == 'schedule' && 360 || 90 }}
     env:

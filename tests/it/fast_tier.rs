@@ -1,11 +1,11 @@
 //! Keeps the few cluster tests of `cargo test` from failing on a slow or busy machine. The slow tier runs the same tests again, with the
-//! release binary and its defaults.
+//! optimized binary and its defaults.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use perennial_tests::ClusterBuilder;
 
-use crate::programs::is_release;
+use crate::programs::is_optimized;
 
 /// Waits until no other test of the fast tier runs a cluster. The test holds the guard until its end.
 pub(crate) fn fast_tier() -> MutexGuard<'static, ()> {
@@ -16,10 +16,10 @@ pub(crate) fn fast_tier() -> MutexGuard<'static, ()> {
 /// A cluster for a test that counts restarts. An unoptimized process on a busy machine can be silent for seconds, and the failure
 /// detector would rightly move its tasks. A killed process is still noticed, by its closed connections.
 pub(crate) fn stall_tolerant_cluster() -> ClusterBuilder {
-    if is_release() { crate::cluster() } else { crate::cluster().config("heartbeat.timeout", "10 min") }
+    if is_optimized() { crate::cluster() } else { crate::cluster().config("heartbeat.timeout", "10 min") }
 }
 
 /// Records per second for a job that must keep up with its source.
 pub(crate) fn sustainable_rate() -> &'static str {
-    if is_release() { "20000" } else { "1000" }
+    if is_optimized() { "20000" } else { "1000" }
 }

@@ -9,7 +9,7 @@ mod live_files;
 pub mod openapi;
 mod report;
 
-pub use binary::release_binary;
+pub use binary::optimized_binary;
 pub use broker::KafkaBroker;
 pub use exact::{Counted, verify_exactly_once};
 pub use live_files::{remove_directory, write_atomically};

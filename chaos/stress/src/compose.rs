@@ -59,8 +59,8 @@ fn run_in(binary: &Path, options: &Options, scratch: &Path, report: &mut Report)
     report.information("base and image built", ms(start.elapsed()));
     let bytes = image.bytes()?;
     let megabytes = |bytes: u64| format!("{:.1} MB", bytes as f64 / 1e6);
-    if binary.parent().is_some_and(|profile| profile.ends_with("debug")) {
-        report.information("image size with a debug binary", megabytes(bytes));
+    if binary.parent().is_some_and(|profile| profile.ends_with("debug") || profile.ends_with("gate")) {
+        report.information("image size with a test binary", megabytes(bytes));
     } else {
         let limit = format!("≤ {}", megabytes(IMAGE_BYTES_MAX));
         report.row("image size", limit, megabytes(bytes), bytes <= IMAGE_BYTES_MAX);

@@ -11,7 +11,7 @@ use perennial::StreamExecutionEnvironment;
 use perennial_connectors::prelude::*;
 use perennial_test_servers::kafka::broker;
 use perennial_test_servers::postgres::Server;
-use perennial_tests::{Cluster, ClusterBuilder, Submission, release_binary, wait_for};
+use perennial_tests::{Cluster, ClusterBuilder, Submission, optimized_binary, wait_for};
 use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(180);
@@ -44,7 +44,7 @@ fn a_join_and_group_by_equal_the_batch_result_after_faults() -> Result<()> {
     let mut input = Input { brokers: &broker.address, database: &database, random: fastrand::Rng::with_seed(1) };
     input.write(CUSTOMERS as usize)?;
 
-    let binary = release_binary().context("set PERENNIAL_TEST_BINARY, as `tests/run tools` does")?;
+    let binary = optimized_binary().context("set PERENNIAL_TEST_BINARY, as `tests/run tools` does")?;
     let mut cluster = ClusterBuilder::new(binary).jobmanagers(3).taskmanagers(3, 1).start()?;
     let job = submit(&cluster, &broker.address, &database.address())?;
     thread::scope(|scope| {
