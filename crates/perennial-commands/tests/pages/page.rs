@@ -73,8 +73,9 @@ fn parts(text: &str) -> Vec<(usize, Part)> {
     let (mut parts, mut anchors) = (Vec::new(), Vec::new());
     // Of the block or heading that is open.
     let (mut language, mut written) = (String::new(), String::new());
+    let line_ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
     for (event, range) in Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter() {
-        let line = text[..range.start].matches('\n').count() + 1;
+        let line = line_ends.partition_point(|&end| end < range.start) + 1;
         match event {
             Event::Start(Tag::Heading { .. }) => written.clear(),
             Event::Start(Tag::CodeBlock(kind)) => {
