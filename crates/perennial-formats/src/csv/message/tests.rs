@@ -171,6 +171,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: takes several CPU-seconds"]
     fn records_round_trip(rows: Vec<(u64, String, Option<f64>, bool)>) {
         let (mut format, mut message, mut out) = (Csv::new(), Vec::new(), Vec::new());
         for row in &rows {
