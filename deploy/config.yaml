@@ -416,6 +416,10 @@
 # Takes a string.
 # process.working-dir: ~
 
+# Interval at which TaskManagers test whether they reach each other, for the health verdict. 0 turns this off.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# resourcemanager.link-probe-interval: 2 s
+
 # Shell command that the leader runs to start and stop TaskManagers. It is read only from the JobManager's own
 # configuration.
 # Takes a string.

@@ -293,6 +293,7 @@ impl FakeTaskManager {
                 ToTaskManager::Heartbeat
                 | ToTaskManager::Drain { .. }
                 | ToTaskManager::LogLevel(_)
+                | ToTaskManager::ProbeLinks(_)
                 | ToTaskManager::Programs(_)
                 | ToTaskManager::GroupWatermark(_)
                 | ToTaskManager::Inquiry { .. } => {}
@@ -329,6 +330,8 @@ impl FakeTaskManager {
             unfit: None,
             carries_checkpoints: !self.is_released,
             reads_compact_deploy: !self.is_released,
+            version: None,
+            probe_port: None,
         }
     }
 

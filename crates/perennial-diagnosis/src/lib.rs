@@ -7,6 +7,7 @@ mod autoscaler;
 mod bottleneck;
 mod event_time;
 mod health;
+mod links;
 mod no_output;
 mod slow;
 mod sql;
@@ -29,6 +30,7 @@ pub use self::health::{
     Automation, Backups, Facts, LeaderFacts, Reply, health, with_artifacts, with_automation, with_blocked_rollouts,
     with_drill, with_provisioning, with_rollouts,
 };
+pub use self::links::{LinkEndpoint, LinkMonitor};
 
 /// How long a failure is told of after the job has been restarted.
 const RECENT_MS: u64 = 300_000;

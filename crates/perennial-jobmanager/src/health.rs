@@ -185,6 +185,7 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
     let mut verdict = with_rollouts(verdict, &rollouts.collect::<Vec<_>>(), now_ms);
     verdict = with_blocked_rollouts(verdict, &leader.blocked_rollouts()?);
     verdict = with_artifacts(verdict, &replicas_below_majority(&local.meta));
+    verdict = leader.links().add_reasons(verdict);
     let mut requested = None;
     if leader.settings.provisioning.is_some() {
         let status = leader.resources.provider_status().await;

@@ -9,6 +9,7 @@ mod autoscale;
 mod deployments;
 mod history;
 mod jobs;
+mod links;
 mod metrics;
 mod recover;
 mod rescale;
@@ -25,6 +26,7 @@ use std::time::{Duration, Instant};
 
 use perennial_base::{OnError, TaskGroup};
 use perennial_coordination::slot::Ledger;
+use perennial_diagnosis::LinkMonitor;
 use perennial_meta::{MetaStore, ReadError};
 use perennial_rpc::taskmanager::Action;
 use perennial_types::{ClusterId, JobId, LeaderEpoch, TaskManagerId};
@@ -83,6 +85,7 @@ pub(crate) struct Leader {
     /// When a write with an unknown outcome may last have been tried.
     unsure: std::sync::Mutex<Option<Instant>>,
     group_watermarks: std::sync::Mutex<GroupWatermarks>,
+    links: std::sync::Mutex<LinkMonitor>,
 }
 
 impl Leader {
@@ -177,8 +180,10 @@ impl Leader {
             started: Instant::now(),
             group_watermarks: std::sync::Mutex::default(),
             unsure: std::sync::Mutex::default(),
+            links: std::sync::Mutex::default(),
         });
         tasks.spawn("autoscaler", OnError::Report, autoscale::run(Arc::clone(&this)));
+        tasks.spawn("link-probes", OnError::Report, links::run(Arc::clone(&this)));
         tasks.spawn("retention", OnError::Report, retention::run(Arc::clone(&this), tasks.token().clone()));
         Ok(this)
     }

@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use perennial_coordination::job::CommandKind;
-use perennial_rpc::taskmanager::{Action, Command, Finding, Hardware, Inquiry, NotifyCheckpoint, ToTaskManager};
+use perennial_rpc::taskmanager::{
+    Action, Command, Finding, Hardware, Inquiry, NotifyCheckpoint, ProbePort, ToTaskManager,
+};
 use perennial_types::{Fence, Incarnation, JobId, LeaderEpoch, ProcessMetrics, TaskManagerId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -50,6 +52,8 @@ pub(crate) struct Session {
     reads_compact_deploy: bool,
     pub(crate) pid: u32,
     pub(crate) hardware: Hardware,
+    pub(crate) version: Option<String>,
+    pub(crate) probe_port: Option<ProbePort>,
     /// Cancelled when the stream must not be used any more.
     pub(crate) broken: CancellationToken,
     /// `None` once it is closed.
@@ -112,6 +116,8 @@ impl Session {
             reads_compact_deploy: registration.reads_compact_deploy,
             pid: registration.pid,
             hardware: registration.hardware,
+            version: registration.version.clone(),
+            probe_port: registration.probe_port,
             broken: CancellationToken::new(),
             to: Mutex::new(Some(to)),
             pending: Mutex::default(),
@@ -362,6 +368,8 @@ mod tests {
             unfit: None,
             carries_checkpoints: true,
             reads_compact_deploy: true,
+            version: None,
+            probe_port: None,
         }
     }
 

@@ -47,6 +47,8 @@ pub(crate) struct Settings {
     pub(crate) heartbeat_timeout: Duration,
     /// `None` if silent TaskManagers are not suspected.
     pub(crate) suspicion_timeout: Option<Duration>,
+    /// `None` if the links between TaskManagers are not probed.
+    pub(crate) link_probe_interval: Option<Duration>,
     /// `None` for a standalone cluster.
     pub(crate) provisioning: Option<Provisioning>,
     /// `jobmanager.backup.drill`.
@@ -97,6 +99,7 @@ impl Settings {
             },
             heartbeat_timeout,
             suspicion_timeout: suspicion_timeout(config),
+            link_probe_interval: Some(config.get(&options::LINK_PROBE_INTERVAL)).filter(|interval| !interval.is_zero()),
             provisioning: provisioning.filter(|_| !is_drill),
             is_drill,
             command_deadline: config.get(&options::EXECUTOR_START_TIMEOUT) + peer_timeout(COMMAND_MARGIN),

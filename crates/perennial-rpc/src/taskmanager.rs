@@ -11,6 +11,7 @@ mod checkpoint;
 #[cfg(feature = "grpc")]
 mod gateway;
 mod inquiry;
+mod links;
 #[cfg(feature = "grpc")]
 mod look;
 mod recovery;
@@ -24,6 +25,7 @@ pub use checkpoint::{CheckpointReport, NotifyCheckpoint, TriggerCheckpoint};
 #[cfg(feature = "grpc")]
 pub use gateway::{AttachError, Attached, Incoming, STREAM_CAPACITY, TaskManagerGateway, TaskManagerServer, attach};
 pub use inquiry::{Finding, Inquiry, LOG_CHUNK_BYTES_MAX, LogFile, LogName, ThreadState};
+pub use links::{LinkProbe, LinkProbeResult, ProbePort};
 #[cfg(feature = "grpc")]
 pub use look::look;
 pub use recovery::{PULSE_INTERVAL, Program, Pulse};
@@ -74,6 +76,8 @@ pub enum FromTaskManager {
     },
     /// What became of a checkpoint in one execution.
     Checkpoint(CheckpointReport),
+    /// Answers [`ToTaskManager::ProbeLinks`]. Inconclusive probes are left out.
+    LinksProbed(Vec<LinkProbeResult>),
     /// Answer to an inquiry.
     Found {
         /// Number of the inquiry.
@@ -112,6 +116,10 @@ pub struct Registration {
     pub carries_checkpoints: bool,
     /// Whether it reads the [compact encoding](Deploy::compact) of deployments.
     pub reads_compact_deploy: bool,
+    /// Its release and commit; `None` from older releases.
+    pub version: Option<String>,
+    /// `None` if it takes no part in link probes.
+    pub probe_port: Option<ProbePort>,
 }
 
 /// The machine a TaskManager runs on, for people. All zero when it did not say.
@@ -210,6 +218,8 @@ pub enum ToTaskManager {
     },
     /// Log more or less for a while.
     LogLevel(LogLevel),
+    /// Test the links to other TaskManagers. Sent only to a TaskManager that has registered a probe port.
+    ProbeLinks(Vec<LinkProbe>),
     /// Something to tell.
     Inquiry {
         /// Number of the inquiry within the stream.

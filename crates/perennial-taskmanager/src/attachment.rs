@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+use crate::host::Host;
 use crate::owner::{Event, Events};
 
 /// First and longest wait between two attempts to reach a JobManager. The first is short, because a restarted process
@@ -47,6 +48,7 @@ pub(crate) struct Pulsing {
 pub(crate) async fn keep(
     address: String,
     number: u64,
+    host: Host,
     events: Events,
     pulse: watch::Receiver<Pulsing>,
     stop: CancellationToken,
@@ -62,6 +64,8 @@ pub(crate) async fn keep(
         };
         match attached {
             Ok((to, from)) => {
+                // Before the owner can register over this stream.
+                host.follow_route_to(&address).await;
                 let since = Instant::now();
                 info!(jobmanager = %address, "attached to JobManager");
                 absence = Absence::default();

@@ -305,7 +305,7 @@ impl<S: Sink> Supervisor<S> {
             state: Some(self.settings.state_spec(self.files.state())),
             socket: self.files.socket(),
             bind_host: self.settings.bind_host.clone(),
-            host: self.settings.host.clone(),
+            host: self.settings.host.get(),
             data_port,
             taskmanager: self.taskmanager.0.clone(),
             request: start.request,

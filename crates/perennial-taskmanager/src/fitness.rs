@@ -39,6 +39,7 @@ pub(crate) async fn watch(directories: Vec<PathBuf>, settings: Arc<Settings>, ev
         let looked = perennial_base::spawn_blocking(move || examine(&wanted)).await;
         let mut found = looked.unwrap_or_else(|error| Err(error.to_string()));
         let work = async {
+            settings.host.replace_if_lost().await;
             // Nothing changes a name that has led here, but a name server that fails for a moment.
             if found.is_ok() && !is_reached {
                 found = reach(&settings).await;
@@ -90,7 +91,7 @@ async fn reach(settings: &Settings) -> Result<(), String> {
     // What no other process says.
     let word = *Incarnation::random().as_bytes();
     let send = async {
-        let mut stream = TcpStream::connect(with_port(&settings.host, settings.port_told(port))).await?;
+        let mut stream = TcpStream::connect(with_port(&settings.host.get(), settings.port_told(port))).await?;
         stream.write_all(&word).await?;
         stream.shutdown().await?;
         // Until the other side has closed, too.
@@ -121,7 +122,7 @@ async fn reach(settings: &Settings) -> Result<(), String> {
     };
     Err(format!(
         "this TaskManager advertises the address {}, but is not reachable there: {problem}; correct taskmanager.host",
-        settings.host
+        settings.host.get()
     ))
 }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use perennial_rpc::taskmanager::{
     CheckpointReport, ExecutionReport, ExecutorReport, FromTaskManager, NotifyCheckpoint, TaskDeployment,
 };
-use perennial_types::{CheckpointId, ExecutionAttemptId, JobId};
+use perennial_types::{CheckpointId, ExecutionAttemptId, JobId, with_port};
 
 /// Jobs without an executor that are remembered at most; above it the one that ended first is forgotten. Reached only
 /// when leaders forget to stop executors that ended by themselves.
@@ -55,6 +55,15 @@ impl Ledger {
             entry.executions.clear();
         }
         entry.data_address = Some(data_address);
+    }
+
+    /// The machine has a new address. Running executors keep their ports.
+    pub(crate) fn change_host(&mut self, host: &str) {
+        for address in self.jobs.values_mut().filter_map(|job| job.data_address.as_mut()) {
+            if let Some((_, port)) = address.rsplit_once(':') {
+                *address = with_port(host, port);
+            }
+        }
     }
 
     /// The leader deploys executions. Earlier attempts of the same subtasks that have ended are of no interest any more.

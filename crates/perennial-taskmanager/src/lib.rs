@@ -20,7 +20,9 @@ mod courier;
 mod executor;
 mod fitness;
 mod hardware;
+mod host;
 mod ledger;
+mod links;
 mod owner;
 mod prefetch;
 mod settings;
@@ -79,7 +81,7 @@ impl TaskManager {
             let id = dir.id().clone();
             let temporary = dir.is_temporary().then(|| dir.path().to_owned());
             info!(
-                taskmanager = %id, slots = settings.slots, host = %settings.host, dir = %dir.path().display(),
+                taskmanager = %id, slots = settings.slots, host = %settings.host.get(), dir = %dir.path().display(),
                 jobmanagers = settings.jobmanagers.join(","), "TaskManager starting"
             );
             let tasks = TaskGroup::new();

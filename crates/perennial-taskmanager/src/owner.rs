@@ -29,6 +29,7 @@ use crate::courier::Courier;
 use crate::executor::{ExecutorEvent, Sink};
 use crate::fitness::Fitness;
 use crate::ledger::Ledger;
+use crate::links::Prober;
 use crate::settings::Settings;
 use crate::slots::SlotTable;
 use crate::sql_result;
@@ -151,6 +152,9 @@ pub(crate) struct Owner {
     settings: Arc<Settings>,
     dir: WorkingDir,
     incarnation: Incarnation,
+    /// The host of the last registration, and of the executors in the ledger.
+    host: String,
+    prober: Option<Prober>,
     cache: ArtifactCache,
     courier: Courier,
     carrying: Carrying,
@@ -216,6 +220,8 @@ impl Owner {
             courier: Courier::new(dir.checkpoints()),
             carrying: Carrying::default(),
             incarnation: Incarnation::random(),
+            host: settings.host.get(),
+            prober: None,
             tasks,
             leave,
             events: events.clone(),
@@ -256,6 +262,7 @@ impl Owner {
 
     /// Adopts what an earlier process left, dials every JobManager and serves until asked to stop.
     pub(crate) async fn run(mut self, stop: CancellationToken) -> Result<(), Fatal> {
+        self.prober = Prober::start(&self.settings, self.incarnation, &self.tasks).await;
         self.start_relay();
         let prefetching = prefetch::run(self.cache.clone(), self.prefetched.subscribe());
         let prefetching = self.tasks.token().clone().run_until_cancelled_owned(prefetching);
@@ -338,6 +345,11 @@ impl Owner {
             ToTaskManager::LogLevel(LogLevel { filter, lasts }) => {
                 if let Err(error) = telemetry::change_level(&filter, lasts) {
                     warn!(%error, "cannot change the log level");
+                }
+            }
+            ToTaskManager::ProbeLinks(probes) => {
+                if let Some(prober) = &self.prober {
+                    prober.request(probes, &peer.stream.to);
                 }
             }
             ToTaskManager::Inquiry { id, inquiry } => {
@@ -455,11 +467,17 @@ impl Owner {
     /// Tells a leader all that is here. From now on the leaders before it are refused.
     fn register(&mut self, stream: StreamId, epoch: LeaderEpoch) {
         self.fence.admit(Fence { epoch, index: 0 });
+        let host = self.settings.host.get();
+        if host != self.host {
+            self.ledger.change_host(&host);
+            self.host = host;
+            self.update_pulse();
+        }
         let registration = Registration {
             cluster: self.registrar.cluster(),
             id: self.dir.id().clone(),
             incarnation: self.incarnation,
-            host: self.settings.host.clone(),
+            host: self.host.clone(),
             slots: self.settings.slots,
             target: format!("{}-{}", std::env::consts::ARCH, std::env::consts::OS),
             pid: std::process::id(),
@@ -469,6 +487,8 @@ impl Owner {
             unfit: self.fitness.problem().map(str::to_owned),
             carries_checkpoints: true,
             reads_compact_deploy: true,
+            version: Some(perennial_base::version::full().to_owned()),
+            probe_port: self.prober.as_ref().map(|prober| prober.port),
         };
         if let Some(peer) = self.peers.get_mut(&stream) {
             peer.heard = Instant::now();
@@ -544,6 +564,9 @@ impl Owner {
         if self.register_by.is_some_and(|by| now >= by) {
             let (waited, tried) = (self.settings.registration_timeout, self.dialled.clone());
             return Err(Fatal::NotRegistered { waited, tried });
+        }
+        if self.host != self.settings.host.get() {
+            self.register_anew();
         }
         if self.fitness.tick(now) {
             info!("slots are offered again");
@@ -622,8 +645,9 @@ impl Owner {
         self.dialled.push(address.clone());
         let (number, events, stop) = (self.dialled.len() as u64, self.events.clone(), self.tasks.token().clone());
         let pulse = self.pulse.subscribe();
+        let host = self.settings.host.clone();
         self.tasks.spawn("attachment", OnError::Report, async move {
-            attachment::keep(address, number, events, pulse, stop).await;
+            attachment::keep(address, number, host, events, pulse, stop).await;
             Ok::<(), std::convert::Infallible>(())
         });
     }

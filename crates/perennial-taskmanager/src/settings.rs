@@ -1,7 +1,6 @@
 //! What a TaskManager is told by its configuration.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,8 +9,7 @@ use perennial_rpc::executor::StateSpec;
 use perennial_types::config::options;
 use perennial_types::{Configuration, with_port};
 
-/// Time a name server has to resolve a JobManager when the TaskManager starts.
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
+use crate::host::Host;
 
 /// Options of the TaskManager that its executors need too. What a job sets wins.
 const EXECUTOR_KEYS: [&str; 5] = ["taskmanager.", "executor.", "execution.buffer-timeout.", "heartbeat.", "s3."];
@@ -35,7 +33,7 @@ pub(crate) struct Settings {
     /// Number of slots.
     pub(crate) slots: u32,
     /// Name or address under which the executors are reached.
-    pub(crate) host: String,
+    pub(crate) host: Host,
     /// Address their data ports listen on.
     pub(crate) bind_host: String,
     /// First data port that executors listen on; 0 takes free ones.
@@ -69,10 +67,8 @@ impl Settings {
     /// Reads the options. Asks the system which of its addresses faces the JobManagers, unless `taskmanager.host` says.
     pub(crate) async fn read(config: &Configuration) -> Self {
         let jobmanagers = jobmanagers(config);
-        let host = match config.get(&options::TASKMANAGER_HOST) {
-            Some(host) => host,
-            None => host_facing(&jobmanagers, &rustix::system::uname().nodename().to_string_lossy()).await,
-        };
+        let bind_host = config.get(&options::TASKMANAGER_BIND_HOST);
+        let host = Host::find(config.get(&options::TASKMANAGER_HOST), &bind_host, &jobmanagers).await;
         let data_port_told = config.get(&options::TASKMANAGER_DATA_PORT);
         let ours = |key: &str| EXECUTOR_KEYS.iter().any(|prefix| key.starts_with(prefix)) || is_about_security(key);
         let memory_bytes = total_bytes(config, memory::available());
@@ -84,7 +80,7 @@ impl Settings {
             tmp_dir: PathBuf::from(config.get(&options::IO_TMP_DIRS)),
             slots: config.get(&options::TASKMANAGER_SLOTS).get(),
             host,
-            bind_host: config.get(&options::TASKMANAGER_BIND_HOST),
+            bind_host,
             data_port: config.get(&options::TASKMANAGER_DATA_BIND_PORT).unwrap_or(data_port_told),
             data_port_told,
             segment_bytes: config.get(&options::NETWORK_SEGMENT_SIZE).0,
@@ -165,39 +161,6 @@ fn jobmanagers(config: &Configuration) -> Vec<String> {
     distinct
 }
 
-/// The address of this machine on the way to the first JobManager that resolves, else the address of the machine's name, else the name.
-///
-/// In Kubernetes a JobManager has a name only once it is ready, and the name of a pod is known to the pod alone.
-async fn host_facing(jobmanagers: &[String], machine: &str) -> String {
-    for address in jobmanagers {
-        if let Some(host) = resolve(address).await.into_iter().find_map(local_address_to) {
-            return host;
-        }
-    }
-    let own = resolve(&with_port(machine, 0)).await;
-    let reached = own.iter().map(SocketAddr::ip).find(|ip| !ip.is_loopback() && !is_link_local(*ip));
-    reached.map_or_else(|| machine.to_owned(), |ip| ip.to_string())
-}
-
-/// Whether an address means something only together with a network interface.
-fn is_link_local(ip: IpAddr) -> bool {
-    matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local())
-}
-
-/// The addresses of `host:port`; none if the name server does not know them in time.
-async fn resolve(address: &str) -> Vec<SocketAddr> {
-    let lookup = tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(address)).await;
-    lookup.into_iter().flatten().flatten().collect()
-}
-
-/// The local address the system would send from. Connecting a UDP socket sends nothing.
-fn local_address_to(peer: SocketAddr) -> Option<String> {
-    let any = if peer.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-    let socket = UdpSocket::bind(any).ok()?;
-    socket.connect(peer).ok()?;
-    Some(socket.local_addr().ok()?.ip().to_string())
-}
-
 #[cfg(test)]
 mod tests {
     use perennial_types::config::Origin;
@@ -228,14 +191,7 @@ mod tests {
     #[tokio::test]
     async fn a_local_jobmanager_is_faced_from_the_loopback_address() {
         let settings = Settings::read(&config(&[("taskmanager.jobmanagers", "127.0.0.1:6123")])).await;
-        assert_eq!(settings.host, "127.0.0.1");
-    }
-
-    /// The system resolves the short form of an address without a name server.
-    #[tokio::test]
-    async fn without_a_jobmanager_that_resolves_the_address_of_the_machines_name_is_told() {
-        assert_eq!(host_facing(&[], "192.0.519").await, "192.0.2.7");
-        assert_eq!(host_facing(&[], "localhost").await, "localhost", "others cannot use a loopback address");
+        assert_eq!(settings.host.get(), "127.0.0.1");
     }
 
     #[test]
@@ -269,7 +225,7 @@ mod tests {
             ("parallelism.default", "4"),
         ]))
         .await;
-        assert_eq!(settings.host, "here");
+        assert_eq!(settings.host.get(), "here");
         assert!(settings.executor_config.contains_key("taskmanager.memory.segment-size"));
         assert!(!settings.executor_config.contains_key("parallelism.default"));
     }

@@ -78,7 +78,7 @@ pub(crate) struct WorkingDir {
 impl WorkingDir {
     /// Makes what is missing, takes the lock and settles the TaskManager's name.
     pub(crate) fn open(settings: &Settings) -> Result<Self, WorkingDirError> {
-        let generated = || format!("{}-{}", settings.host.replace(['[', ']', ':'], "_"), std::process::id());
+        let generated = || format!("{}-{}", settings.host.get().replace(['[', ']', ':'], "_"), std::process::id());
         let wanted = settings.resource_id.clone().unwrap_or_else(generated);
         let path = match &settings.working_dir {
             Some(path) => path.clone(),

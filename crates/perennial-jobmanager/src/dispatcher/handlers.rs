@@ -77,6 +77,7 @@ pub(super) async fn handle(
         AnyRequest::CheckSavepoint(request::CheckSavepoint(location)) => {
             leader()?.check_savepoint(location).await.map(AnyResponse::CheckSavepoint)?
         }
+        AnyRequest::TaskManagerVersions(_) => AnyResponse::TaskManagerVersions(leader()?.taskmanager_versions()),
         AnyRequest::MaskedCatalog(_) => AnyResponse::MaskedCatalog(leader()?.catalog().await?.masked()),
         AnyRequest::Catalog(_) => AnyResponse::Catalog(leader()?.catalog().await?),
         AnyRequest::ChangeCatalog(request::ChangeCatalog(change)) => {

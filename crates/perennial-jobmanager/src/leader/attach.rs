@@ -1,6 +1,6 @@
 //! TaskManagers on the leader: taken in, listened to, and told what no job owns.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -166,6 +166,7 @@ impl Leader {
                 self.masters.tell(job, Mail::Event(Event::ExecutorLost { taskmanager, cause, own_doing })).await;
             }
             FromTaskManager::Found { id, finding } => session.found(id, finding),
+            FromTaskManager::LinksProbed(results) => self.record_link_probes(&taskmanager, results),
             // The conversation takes these.
             FromTaskManager::Register(_) | FromTaskManager::Pulse(_) => {}
             FromTaskManager::Checkpoint(report) => {
@@ -209,6 +210,12 @@ impl Leader {
             }
             tokio::time::sleep(LOOK_AGAIN).await;
         }
+    }
+
+    /// The version of each connected TaskManager that reports one.
+    pub(crate) fn taskmanager_versions(&self) -> BTreeMap<TaskManagerId, String> {
+        let sessions = self.sessions.names().into_iter().filter_map(|name| self.sessions.get(&name));
+        sessions.filter_map(|session| Some((session.taskmanager.clone(), session.version.clone()?))).collect()
     }
 
     fn have_all_registered(&self) -> bool {

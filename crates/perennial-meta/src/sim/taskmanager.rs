@@ -65,6 +65,7 @@ impl TaskManager {
             | ToTaskManager::Heartbeat
             | ToTaskManager::Drain { .. }
             | ToTaskManager::LogLevel(_)
+            | ToTaskManager::ProbeLinks(_)
             | ToTaskManager::Programs(_)
             | ToTaskManager::GroupWatermark(_)
             | ToTaskManager::Inquiry { .. } => {}
@@ -96,6 +97,8 @@ impl TaskManager {
             unfit: None,
             carries_checkpoints: false,
             reads_compact_deploy: true,
+            version: None,
+            probe_port: None,
         };
         net.push(conn, Way::Up, Frame::FromTaskManager(FromTaskManager::Register(registration)));
     }

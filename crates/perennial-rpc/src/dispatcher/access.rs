@@ -84,6 +84,7 @@ mod tests {
         ("RetainedSnapshots", "null", Role::Viewer),
         ("Autoscaling", "JOB", Role::Viewer),
         ("Health", "null", Role::Viewer),
+        ("TaskManagerVersions", "null", Role::Viewer),
         ("CheckSavepoint", "\"/savepoint\"", Role::Submitter),
         ("MaskedCatalog", "null", Role::Viewer),
         ("Catalog", "null", Role::Submitter),

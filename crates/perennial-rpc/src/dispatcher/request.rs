@@ -7,9 +7,11 @@
 //! Each stage passes an [`AnyRequest`] on through [`DispatcherGateway::dispatch`], so a new request needs only its declaration here and its
 //! handler in the JobManager. Every request must be safe to repeat.
 
+use std::collections::BTreeMap;
+
 use perennial_security::Role;
 use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
-use perennial_types::{JobId, Parallelism, RequestId, sql_catalog};
+use perennial_types::{JobId, Parallelism, RequestId, TaskManagerId, sql_catalog};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -226,6 +228,10 @@ requests! {
         Autoscaling(JobId) { name: "Autoscaling", role: Viewer, responder: Leader, response: Option<query::Autoscaling> }
         /// See [`DispatcherGateway::health`]. A follower of release 0.1.3 answers `None` for an older leader.
         Health { name: "Health", role: Viewer, responder: Leader, response: Option<query::ClusterHealth> }
+        /// The release and commit of each connected TaskManager that reports them.
+        TaskManagerVersions {
+            name: "TaskManagerVersions", role: Viewer, responder: Leader, response: BTreeMap<TaskManagerId, String>
+        }
         /// Checks that the leader can read the checkpoint or savepoint at a location. Refused with
         /// [`ErrorCode::NotFound`](super::ErrorCode::NotFound) if there is none.
         CheckSavepoint(String) { name: "CheckSavepoint", role: Submitter, responder: Leader, response: () }

@@ -291,6 +291,8 @@ fn registration() -> impl Strategy<Value = Registration> {
             unfit: drained.then(|| "full".to_owned()),
             carries_checkpoints: !drained,
             reads_compact_deploy: pid % 2 == 0,
+            version: drained.then(|| pid.to_string()),
+            probe_port: (pid % 3 > 0).then_some(ProbePort { port: slots as u16, is_data_port: drained }),
         },
     )
 }
@@ -353,6 +355,9 @@ pub(crate) fn from_taskmanager() -> impl Strategy<Value = FromTaskManager> {
             own_doing
         }),
         checkpoint().prop_map(FromTaskManager::Checkpoint),
+        (address(), address(), any::<Option<String>>()).prop_map(|(name, address, error)| {
+            FromTaskManager::LinksProbed(vec![LinkProbeResult { taskmanager: TaskManagerId(name), address, error }])
+        }),
         (any::<u64>(), finding()).prop_map(|(id, finding)| FromTaskManager::Found { id, finding }),
     ]
 }
@@ -465,6 +470,10 @@ pub(crate) fn to_taskmanager() -> impl Strategy<Value = ToTaskManager> {
         }),
         group_watermark().prop_map(ToTaskManager::GroupWatermark),
         command().prop_map(ToTaskManager::Command),
+        (address(), address(), any::<Option<[u8; 16]>>()).prop_map(|(name, address, bytes)| {
+            let incarnation = bytes.map(Incarnation::from_bytes);
+            ToTaskManager::ProbeLinks(vec![LinkProbe { taskmanager: TaskManagerId(name), address, incarnation }])
+        }),
         (fence(), any::<bool>()).prop_map(|(fence, on)| ToTaskManager::Drain { fence, on }),
         (any::<String>(), any::<u64>()).prop_map(|(filter, lasts_ms)| {
             ToTaskManager::LogLevel(LogLevel { filter, lasts: Duration::from_millis(lasts_ms) })

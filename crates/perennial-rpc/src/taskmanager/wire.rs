@@ -71,6 +71,9 @@ impl From<FromTaskManager> for pb::TaskManagerMessage {
                 Message::ExecutorLost(pb::ExecutorLost { job: raw(job.as_bytes()), cause, own_doing })
             }
             FromTaskManager::Checkpoint(report) => Message::Checkpoint(report.into()),
+            FromTaskManager::LinksProbed(results) => {
+                Message::LinksProbed(pb::LinkProbeResults { results: all(results) })
+            }
             FromTaskManager::Found { id, finding } => {
                 Message::Finding(pb::InquiryAnswer { id, finding: Some(finding.into()) })
             }
@@ -104,6 +107,7 @@ impl TryFrom<pb::TaskManagerMessage> for FromTaskManager {
                 own_doing: lost.own_doing,
             },
             Message::Checkpoint(report) => Self::Checkpoint(report.try_into()?),
+            Message::LinksProbed(probed) => Self::LinksProbed(all(probed.results)),
             Message::Finding(pb::InquiryAnswer { id, finding }) => {
                 Self::Found { id, finding: required(finding, "finding")?.try_into()? }
             }
@@ -123,6 +127,8 @@ impl From<Registration> for pb::Registration {
             pid: registration.pid,
             executors: all(registration.executors),
             hardware: Some(registration.hardware.into()),
+            version: registration.version,
+            probe_port: registration.probe_port.map(Into::into),
             drained: registration.drained,
             unfit: registration.unfit,
             carries_checkpoints: registration.carries_checkpoints,
@@ -148,6 +154,8 @@ impl TryFrom<pb::Registration> for Registration {
             pid: registration.pid,
             executors: each(registration.executors)?,
             hardware: registration.hardware.map(Into::into).unwrap_or_default(),
+            version: registration.version,
+            probe_port: registration.probe_port.map(TryInto::try_into).transpose()?,
             drained: registration.drained,
             unfit: registration.unfit,
             carries_checkpoints: registration.carries_checkpoints,
@@ -270,6 +278,7 @@ impl From<ToTaskManager> for pb::JobManagerMessage {
             ToTaskManager::Command(command) => Message::Command(command.into()),
             ToTaskManager::Drain { fence, on } => Message::Drain(pb::Drain { fence: Some(fence.into()), on }),
             ToTaskManager::LogLevel(level) => Message::LogLevel(level.into()),
+            ToTaskManager::ProbeLinks(probes) => Message::ProbeLinks(pb::LinkProbes { probes: all(probes) }),
             ToTaskManager::Inquiry { id, inquiry } => {
                 Message::Inquiry(pb::NumberedInquiry { id, inquiry: Some(inquiry.into()) })
             }
@@ -299,6 +308,7 @@ impl TryFrom<pb::JobManagerMessage> for ToTaskManager {
                 Self::Drain { fence: required(fence, "drain.fence")?.into(), on }
             }
             Message::LogLevel(level) => Self::LogLevel(level.into()),
+            Message::ProbeLinks(links) => Self::ProbeLinks(each(links.probes)?),
             Message::Inquiry(pb::NumberedInquiry { id, inquiry }) => {
                 Self::Inquiry { id, inquiry: required(inquiry, "inquiry")?.try_into()? }
             }

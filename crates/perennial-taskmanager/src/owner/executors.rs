@@ -244,7 +244,7 @@ impl Owner {
     fn ready(&mut self, job: JobId, data_port: u16, executions: Vec<ExecutionReport>) {
         let Some(executor) = self.executors.get_mut(&job) else { return };
         executor.data_port = data_port;
-        let data_address = with_port(&self.settings.host, self.settings.port_told(data_port));
+        let data_address = with_port(&self.host, self.settings.port_told(data_port));
         let waiting = match &mut executor.stage {
             Stage::Stopping { .. } => return,
             stage => match std::mem::replace(stage, Stage::Ready) {

@@ -52,7 +52,7 @@ impl Owner {
         let jobs = self.executors.iter().filter_map(|(job, executor)| Some((*job, executor.measured.clone()?)));
         Measured {
             id: self.dir.id().clone(),
-            host: self.settings.host.clone(),
+            host: self.host.clone(),
             process: self.process,
             segment_bytes: self.settings.segment_bytes,
             damaged_count: self.courier.damaged_count(),

@@ -143,6 +143,8 @@ options! {
         "If a majority of JobManagers hear nothing from a TaskManager for this long, jobs with checkpoints move their \
          tasks from that TaskManager to free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns \
          this off.";
+    LINK_PROBE_INTERVAL: Duration = "resourcemanager.link-probe-interval", "2 s",
+        "Interval at which TaskManagers test whether they reach each other, for the health verdict. 0 turns this off.";
     TASK_CANCELLATION_TIMEOUT: Duration = "task.cancellation.timeout", "3 min",
         "Timeout for a cancelled task to end. After it, the job's process on that TaskManager is killed, with all its \
          tasks. 0 disables the timeout. A job can override this value.";

@@ -74,7 +74,7 @@ fn page(reason: &Reason) -> String {
     match (reason.job, reason.kind) {
         (Some(job), _) => link::to(&format!("/ui/jobs/{job}"), tab.map(|tab| ("tab", tab))),
         (None, ReasonKind::NoTaskmanager | ReasonKind::Provisioning) => "ui/taskmanagers".to_owned(),
-        (None, ReasonKind::TaskmanagerUnfit | ReasonKind::TaskmanagerSilent) => {
+        (None, ReasonKind::TaskmanagerUnfit | ReasonKind::TaskmanagerUnreachable | ReasonKind::TaskmanagerSilent) => {
             format!("ui/taskmanagers/{}", link::escape(&reason.subject))
         }
         (None, ReasonKind::Deployment) => "ui/deployments".to_owned(),
@@ -98,6 +98,9 @@ fn chinese(kind: ReasonKind) -> Option<(&'static str, &'static str)> {
         }
         ReasonKind::FilesNotCounted => ("檢查點檔案尚未清點", "leader 每隔數秒清點一次；若持續如此，請查看其日誌。"),
         ReasonKind::TaskmanagerUnfit => ("無法提供 slot", "排除原因後會自動恢復。"),
+        ReasonKind::TaskmanagerUnreachable => {
+            ("其他 TaskManager 無法連上", "請檢查 `taskmanager.host`、路由與防火牆。")
+        }
         ReasonKind::Provisioning => ("無法調整 TaskManager 的數量", "請排除原因；leader 每隔數秒會重試。"),
         ReasonKind::JobDown => ("任務未在執行", "若缺少 slot，請啟動更多 TaskManager、結束其他作業，或降低平行度。"),
         ReasonKind::JobRestarting => ("反覆重新啟動", "請查看例外。"),

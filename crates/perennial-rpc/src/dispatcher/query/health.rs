@@ -152,6 +152,8 @@ pub enum ReasonKind {
     Drill,
     /// A job with keyed state takes no checkpoints.
     NoCheckpoints,
+    /// Other TaskManagers cannot connect to a TaskManager.
+    TaskmanagerUnreachable,
     /// A rule of a later release.
     #[serde(other)]
     Other,
@@ -188,6 +190,7 @@ impl ReasonKind {
             (Self::Backup, "backup", Verdict::Degraded),
             (Self::Drill, "drill", Verdict::Healthy),
             (Self::NoCheckpoints, "no-checkpoints", Verdict::Healthy),
+            (Self::TaskmanagerUnreachable, "taskmanager-unreachable", Verdict::Degraded),
         ])
     }
 
