@@ -43,6 +43,7 @@ mod host;
 mod loss;
 mod message;
 mod place;
+mod progress;
 mod reconcile;
 mod recorded;
 mod regions;

@@ -10,10 +10,6 @@ use perennial_types::{Configuration, RestartMemory};
 /// anew after a change of leader.
 const REMEMBERED_MAX: usize = 256;
 
-/// A checkpoint counts as progress only this long after a restart. Checkpoints also complete while a lookup waits for a database that
-/// is down, by default for up to three minutes.
-const PROGRESS_AFTER_MS: u64 = 300_000;
-
 /// What kind of failure asks for a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureKind {
@@ -162,11 +158,18 @@ impl RestartStrategy {
     }
 
     /// A checkpoint was completed.
-    pub fn calm_down(&mut self, now_ms: u64) {
+    pub fn calm_down(&mut self) {
         self.calm = true;
-        if self.memory.restart_ms.is_none_or(|at| now_ms.saturating_sub(at) >= PROGRESS_AFTER_MS) {
-            self.attempts_without_progress = 0;
-        }
+    }
+
+    /// Whether failures have been counted against a limit since the last progress.
+    pub(crate) fn awaits_progress(&self) -> bool {
+        self.attempts_without_progress_max.is_some() && self.attempts_without_progress > 0
+    }
+
+    /// Resets the count of restarts without progress.
+    pub(crate) fn record_progress(&mut self) {
+        self.attempts_without_progress = 0;
     }
 
     /// Decides about a failure at `now_ms`, and remembers it.
@@ -354,18 +357,18 @@ mod tests {
     }
 
     #[test]
-    fn failures_of_tasks_are_limited_until_a_checkpoint_completes_long_after_a_restart() {
+    fn failures_of_tasks_are_limited_until_the_job_makes_progress() {
         use FailureKind::{Loss, Move, Task};
         let mut strategy = RestartStrategy::new(Policy::LossesAtOnce(backoff()), RestartMemory::default(), 7)
             .with_attempts_without_progress(Some(2));
         for start_s in [0, 1000] {
-            strategy.calm_down(start_s * 1000);
+            strategy.record_progress();
             for (kind, at_s) in [(Task, 0), (Task, 0), (Loss, 100), (Task, 200), (Move, 300), (Loss, 400)] {
                 let decision = strategy.decide(kind, (start_s + at_s) * 1000);
                 assert!(matches!(decision, Decision::Restart { .. }), "{kind:?} at {at_s}: {decision:?}");
             }
         }
-        strategy.calm_down(1_500_000);
+        strategy.calm_down();
         assert!(matches!(strategy.decide(Task, 2_000_000), Decision::Suppress { .. }));
     }
 
@@ -404,7 +407,7 @@ mod tests {
         let mut waits = |calm: bool, kind| {
             now_ms += 10_000;
             if calm {
-                strategy.calm_down(0);
+                strategy.calm_down();
             }
             match strategy.decide(kind, now_ms) {
                 Decision::Restart { after } => after.as_millis(),

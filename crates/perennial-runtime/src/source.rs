@@ -6,7 +6,7 @@ mod raw_split;
 
 use std::time::Duration;
 
-use perennial_types::layout::StateLayout;
+use perennial_types::layout::{SPLITS, StateLayout};
 use perennial_types::{CheckpointId, Record};
 
 pub use self::head::SourceHead;
@@ -14,9 +14,6 @@ pub use self::head::SourceHead;
 pub use self::legacy::{ReaderAdapter, SourceReader, SplitReader};
 pub use self::raw_split::RawSplit;
 use crate::{RuntimeContext, SuppressRestarts, UserError};
-
-/// Name of the state that holds the splits.
-const SPLITS: &str = "splits";
 
 /// What a [`Source`] keeps.
 pub fn splits_state<T, S: Source<T>>() -> StateLayout {

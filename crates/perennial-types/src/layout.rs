@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 pub use conversion::{Conversion, Mismatch};
 pub use definition::Definition;
 pub use state::{
-    MigrateValue, Migration, REQUESTS, StateLayout, TRANSACTIONS, Unreadable, WrittenState, kept, type_name,
+    MigrateValue, Migration, REQUESTS, SPLITS, StateLayout, TRANSACTIONS, Unreadable, WrittenState, kept, type_name,
 };
 
 use crate::{DecodeError, Record};

@@ -39,8 +39,12 @@ impl Job {
             (IntentKind::FinishExecutions, _) => self.recording_finished = false,
             (IntentKind::ReserveCheckpoint(checkpoint), _) => self.on_reserved(checkpoint, out),
             (IntentKind::CompleteCheckpoint(checkpoint), _) => {
+                let previous = self.checkpoints.completed().cloned();
                 self.coordinate(checkpoint::Event::Completed(checkpoint), out);
-                self.strategy.calm_down(now_ms);
+                if self.strategy.awaits_progress() && previous.is_some_and(|it| self.has_progressed_since(&it)) {
+                    self.strategy.record_progress();
+                }
+                self.strategy.calm_down();
                 self.cancel_all_if_ending(now_ms, out);
             }
             (IntentKind::AbortCheckpoint(checkpoint), _) => {

@@ -7,6 +7,7 @@ mod fixture;
 mod laws;
 mod life;
 mod loss;
+mod progress;
 mod relocate;
 mod rescale;
 mod restart;

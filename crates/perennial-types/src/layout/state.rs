@@ -14,6 +14,9 @@ pub const TRANSACTIONS: &str = "transactions";
 /// Name of the state of an async operator: the records that wait for their results.
 pub const REQUESTS: &str = "requests";
 
+/// Name of the state of a source: its splits with their read positions.
+pub const SPLITS: &str = "splits";
+
 /// A state of an operator, as its program declares it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateLayout {
