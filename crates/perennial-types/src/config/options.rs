@@ -338,7 +338,7 @@ options! {
          restarts only after such a loss, and fails if a task fails.";
     RESTART_ATTEMPTS_WITHOUT_PROGRESS: Option<u32> = "restart-strategy.attempts-without-progress", "",
         "Restarts in a row that failed tasks may cause on a cluster; one more failure fails the job. A checkpoint \
-         that completes at least 5 min after the last restart resets the count. Lost processes and machines do not \
+         in which a source has advanced, 1 s or more after a restart, resets the count. Lost processes and machines do not \
          count. The default is 5 for a bounded SQL job without a checkpoint interval and without `restart-strategy` \
          options; other jobs have no limit.";
     RESTART_FIXED_DELAY_ATTEMPTS: u32 = "restart-strategy.fixed-delay.attempts", "1",
