@@ -96,6 +96,9 @@ impl Job {
             self.executions.heard_of(attempt);
             let expected = self.expects(taskmanager, attempt);
             reported.insert(attempt);
+            if expected {
+                self.adopt_if_scheduled(taskmanager, attempt, now_ms);
+            }
             if expected && self.transition(attempt, update.state, update.failure.clone(), now_ms) {
                 changed.push(update);
             }

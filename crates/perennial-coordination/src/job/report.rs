@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use perennial_types::{ExceptionKind, ExecutionState, TaskManagerId};
+use perennial_types::{ExceptionKind, ExecutionAttemptId, ExecutionState, TaskManagerId};
 
 use super::exceptions::Failure;
 use super::{Command, Effect, ExecutionUpdate, Job, JobStatus, Phase, Stage, Step};
@@ -28,10 +28,21 @@ impl Job {
             return;
         }
         if self.expects(from, update.attempt) {
+            self.adopt_if_scheduled(from, update.attempt, now_ms);
             self.take_report(update, now_ms, out);
         } else if !update.state.is_terminal() && !self.is_over() {
             // Of an earlier attempt, of one that runs elsewhere, or of one that was given up: it must not go on.
             self.send(from, Command::Cancel { attempts: vec![update.attempt] }, out);
+        }
+    }
+
+    /// Marks a reported execution as deployed if it still waits for its deployment. The previous leader's command may reach the executor
+    /// after the TaskManager has registered here, and the executor would answer a second one without reporting the state again.
+    pub(super) fn adopt_if_scheduled(&mut self, on: &TaskManagerId, attempt: ExecutionAttemptId, now_ms: u64) {
+        let is_scheduled = self.executions.get(attempt).is_some_and(|it| it.state() == ExecutionState::Scheduled);
+        let is_placed = self.region_of(attempt).is_some_and(|region| self.regions.step(region) == Step::Deploying);
+        if is_scheduled && is_placed && self.is_told && matches!(self.stage(on), Some(Stage::Ready { .. })) {
+            self.transition(attempt, ExecutionState::Deploying, None, now_ms);
         }
     }
 

@@ -92,3 +92,15 @@ fn attempts_that_the_log_does_not_know_are_stopped_and_their_numbers_not_used_ag
     f.here_with("b", Some(&[newer(1)]));
     assert_eq!(f.attempts(), [8, 8]);
 }
+
+#[test]
+fn tasks_of_the_previous_leader_that_start_during_the_check_are_adopted() {
+    let mut f = Fixture::recovered(Joined, JobStatus::Created, &[]);
+    f.apply(Event::Directory(Directory::Sought));
+    f.here("a", Some(&[]));
+    f.here("b", Some(&[]));
+    f.report("a", 0, ExecutionState::Running);
+    f.here("b", Some(&[(1, ExecutionState::Running)]));
+    assert!(f.apply(Event::Directory(Directory::Ours(None))).is_empty());
+    assert_eq!(f.job.status(), JobStatus::Running);
+}

@@ -55,6 +55,8 @@ enum Act {
     EndInput(usize),
     /// Another leader takes over.
     TakeOver,
+    /// The same while a TaskManager passes a deployment on, so its registration lacks those tasks.
+    TakeOverWhileDeploying(usize),
     /// What a TaskManager's tasks were asked to write of a checkpoint is written.
     Ack(usize),
     /// A task there cannot write it.
@@ -206,6 +208,7 @@ struct World {
     /// Metadata on its way, of a savepoint with the checkpoint that it is a copy of.
     writes: VecDeque<(Snapshot, Vec<VertexSnapshot>, Option<CheckpointId>)>,
     timers: VecDeque<Timer>,
+    tasks_fail_at_start: bool,
     closed: bool,
     now_ms: u64,
 }
@@ -288,6 +291,7 @@ impl World {
             reconciles: false,
             writes: VecDeque::new(),
             timers: VecDeque::new(),
+            tasks_fail_at_start: false,
             closed: false,
             now_ms: 0,
         };
@@ -534,11 +538,15 @@ impl World {
                     };
                     executor.retain(|old, task| !same(old) || task.is_alive());
                     let finished = assigned.is_some_and(|restore| restore.finished);
-                    let state = if finished { ExecutionState::Finished } else { ExecutionState::Running };
+                    let state = match (finished, self.tasks_fail_at_start) {
+                        (true, _) => ExecutionState::Finished,
+                        (false, true) => ExecutionState::Failed,
+                        (false, false) => ExecutionState::Running,
+                    };
                     let (last, suspended) = (None, None);
                     executor.insert(task.attempt, Running { state, input_ended: finished, last, suspended });
                     tm.events.push_back(said(task.attempt, ExecutionState::Running));
-                    if finished {
+                    if state.is_terminal() {
                         tm.events.push_back(said(task.attempt, state));
                     }
                 }
@@ -744,6 +752,7 @@ impl World {
             Act::Write => self.write(),
             Act::Due => self.due(),
             Act::TakeOver => self.take_over(),
+            Act::TakeOverWhileDeploying(at) => self.take_over_while_deploying(at),
             Act::EndReconciliation if std::mem::take(&mut self.reconciles) => {
                 self.tell(Event::TimerFired(Timer::Reconciliation));
             }
@@ -816,6 +825,15 @@ impl World {
                 events.push_back(Event::Execution { taskmanager, update });
             }
         }
+    }
+
+    fn take_over_while_deploying(&mut self, at: usize) {
+        let Some(deploy @ Command::Deploy { .. }) = self.tms[at].commands.front().cloned() else { return };
+        self.take_over();
+        self.tms[at].commands.push_front(deploy);
+        self.obey(at);
+        // The answer goes to the previous leader.
+        self.tms[at].events.pop_back();
     }
 
     fn take_over(&mut self) {
@@ -989,6 +1007,25 @@ fn check_world(shape: Shape, strategy: RestartStrategy, ends: bool, acts: Vec<Ac
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
+
+    #[test]
+    #[ignore = "slow: takes several CPU-seconds"]
+    fn a_job_whose_tasks_fail_at_their_start_ends_whenever_the_leader_changes(
+        joined in any::<bool>(),
+        acts in proptest::collection::vec(
+            prop_oneof![30 => act(), 1 => Just(Act::TakeOver), 4 => (0usize..3).prop_map(Act::TakeOverWhileDeploying)],
+            0..200,
+        ),
+    ) {
+        let mut world = World::new(if joined { Shape::Joined } else { Shape::Apart }, losses_only());
+        world.tasks_fail_at_start = true;
+        for act in acts {
+            world.act(act);
+        }
+        world.heal();
+        prop_assert_eq!(world.log.status, JobStatus::Failed, "{:#?}", world.job);
+        prop_assert!(world.closed, "{:#?}", world.job);
+    }
 
     #[test]
     #[ignore = "slow: takes several CPU-seconds"]
