@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_base::{BoxFuture, OnError, TaskGroup};
-use perennial_meta::{ConfigError, LeadershipView, MetaConfig, MetaStore, OpenError, rpc_port};
+use perennial_meta::{Command, ConfigError, LeadershipView, MetaConfig, MetaStore, OpenError, rpc_port};
 use perennial_rpc::artifact::ArtifactServer;
 use perennial_rpc::attendance::AttendanceServer;
 use perennial_rpc::blob::{BlobPeers, BlobServer};
@@ -255,6 +255,7 @@ async fn play_roles(
 ) -> Result<(), perennial_base::TaskFailure> {
     let mut leadership = meta.leadership();
     let mut leading: Option<Arc<Leader>> = None;
+    let mut served = None;
     let follow = async {
         loop {
             let view = leadership.borrow_and_update().clone();
@@ -264,6 +265,12 @@ async fn play_roles(
                     leader.stop().await;
                 }
                 if let Some(epoch) = view.serving {
+                    if served.replace(epoch) == Some(epoch) {
+                        tokio::select! {
+                            () = apply_earlier_proposals(&meta) => {}
+                            Ok(()) = leadership.changed() => continue,
+                        }
+                    }
                     match Leader::start(epoch, meta.clone(), Arc::clone(&settings), ended.clone()).await {
                         Ok(leader) => {
                             role.send_replace(Role::Leader(Arc::clone(&leader)));
@@ -286,6 +293,17 @@ async fn play_roles(
         leader.stop().await;
     }
     followed.unwrap_or(Ok(()))
+}
+
+/// Waits until all entries that this member has proposed are applied, by writing one without effect.
+///
+/// The first entry of a new epoch does the same. But a leader that regains its quorum keeps its epoch, and would recover the jobs without
+/// the entries that are still being replicated. A read barrier covers only committed entries.
+async fn apply_earlier_proposals(meta: &MetaStore) {
+    const RETRY: Duration = Duration::from_millis(20);
+    while meta.write(Command::ForgetJobs { jobs: Vec::new() }).await.is_err() {
+        tokio::time::sleep(RETRY).await;
+    }
 }
 
 /// The role of a member that does not lead, or not yet.

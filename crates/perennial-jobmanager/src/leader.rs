@@ -82,6 +82,8 @@ pub(crate) struct Leader {
     completing_takeover: tokio::sync::Mutex<()>,
     /// Whether all members know checkpoints that the cluster keeps itself.
     cluster_places: ClusterPlaces,
+    /// Shared by the writes of requests, which may outlive `tasks`, so that [`stop`](Self::stop) can wait for them.
+    writes: tokio::sync::RwLock<()>,
     /// When a write with an unknown outcome may last have been tried.
     unsure: std::sync::Mutex<Option<Instant>>,
     group_watermarks: std::sync::Mutex<GroupWatermarks>,
@@ -179,6 +181,7 @@ impl Leader {
             next_session: AtomicU64::new(1),
             started: Instant::now(),
             group_watermarks: std::sync::Mutex::default(),
+            writes: tokio::sync::RwLock::default(),
             unsure: std::sync::Mutex::default(),
             links: std::sync::Mutex::default(),
         });
@@ -192,6 +195,7 @@ impl Leader {
     pub(crate) async fn stop(&self) {
         info!(epoch = %self.epoch, "no longer leading");
         self.tasks.shutdown(STOP_GRACE).await;
+        _ = tokio::time::timeout(STOP_GRACE, self.writes.write()).await;
     }
 
     /// Resolves when a task of this leadership has panicked.

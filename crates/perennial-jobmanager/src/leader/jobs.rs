@@ -177,8 +177,20 @@ impl Leader {
         self.masters.tell(job, Mail::Event(Event::CancelRequested { index })).await;
     }
 
+    /// Writes an entry while this leadership lasts. If this member leads again, Raft would accept a later write too, but the new leader
+    /// would not act on it.
     pub(super) async fn write(&self, command: Command) -> Result<perennial_meta::Written, Unavailable> {
-        self.meta.write(command).await.map_err(|error| {
+        let _writing = self.writes.read().await;
+        let written = tokio::select! {
+            // Polling the write may propose the entry.
+            biased;
+            () = self.token().cancelled() => {
+                let reason = "the leader has changed while the request was in progress".to_owned();
+                return Err(Unavailable::NoLeader { reason });
+            }
+            written = self.meta.write(command) => written,
+        };
+        written.map_err(|error| {
             if matches!(error, WriteError::Unavailable(_)) {
                 *self.unsure.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
             }

@@ -153,3 +153,36 @@ async fn deleted_and_truncated_artifacts_are_repaired_from_the_last_copy() {
         member.shutdown().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
+async fn a_job_that_is_submitted_while_the_leader_loses_and_regains_its_quorum_runs() {
+    let mut group = Group::start().await;
+    let taskmanager = FakeTaskManager::new("tm-a", 1);
+    let _attached = group.attach(&taskmanager);
+    let peers = Vec::from_iter(group.members.iter().map(|(_, member)| member.advertised_address())).join(",");
+    let submit = job(upload(&group.standby().await.artifacts()).await, 1);
+    let leader = group.leader().await;
+    let position = group.members.iter().position(|(_, member)| member.id() == leader).unwrap();
+    let (_dir, leader) = group.members.remove(position);
+    for (_, member) in &group.members {
+        member.shutdown().await;
+    }
+    let (dir, follower) = group.members.remove(0);
+    let port = follower.rpc_address().port().to_string();
+    drop(follower);
+
+    let dispatcher = leader.dispatcher();
+    let submitting = until("the job is accepted", async || dispatcher.submit_job(submit.clone()).await.is_ok());
+    let returning = async {
+        until("the quorum is lost", async || dispatcher.ask(query::Cluster).await.unwrap().leader.is_none()).await;
+        single(&dir, &[("jobmanager.rpc.port", port.as_str()), ("jobmanager.raft.peers", peers.as_str())]).await
+    };
+    let ((), follower) = tokio::join!(submitting, returning);
+    until("exactly one job runs", async || {
+        dispatcher.ask(query::Jobs).await.is_ok_and(|jobs| jobs.iter().map(|job| job.status).eq([JobStatus::Running]))
+    })
+    .await;
+    follower.shutdown().await;
+    leader.shutdown().await;
+}
