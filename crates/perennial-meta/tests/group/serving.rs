@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use perennial_meta::{Command, Outcome, WriteError};
+use perennial_meta::{Command, Outcome, RaftRole, WriteError};
 
 use crate::harness::{Group, digest, eventually};
 
@@ -113,8 +113,17 @@ async fn without_a_quorum_nothing_is_written_and_nobody_serves() {
 #[ignore = "depends on real time"]
 async fn a_read_waits_for_a_peer_that_is_silent_for_longer_than_an_election_timeout() {
     let mut group = Group::started(2).await;
-    let leader = group.leader().await;
-    group.stop(1 - leader).await;
+    // On a busy machine, the leader may change before its peer has stopped.
+    let leader = eventually("only the leader runs", async || {
+        let leader = group.leader().await;
+        group.stop(1 - leader).await;
+        if group.store(leader).standing().role == RaftRole::Leader {
+            return Some(leader);
+        }
+        group.start(1 - leader).await;
+        None
+    })
+    .await;
     let store = group.store(leader).clone();
     let read = perennial_base::spawn(async move { store.read_barrier().await });
     let patience = 2 * Duration::from_millis(group.election_timeout_ms.1);
@@ -122,6 +131,8 @@ async fn a_read_waits_for_a_peer_that_is_silent_for_longer_than_an_election_time
         group.store(leader).last_contact().filter(|silent| *silent > patience).map(|_| ())
     })
     .await;
+    // A leader without a quorum pauses its heartbeats so that others can elect. The peer has to remain its follower.
+    group.election_timeout_ms = (60_000, 120_000);
     group.start(1 - leader).await;
     read.await.unwrap().unwrap();
 }
