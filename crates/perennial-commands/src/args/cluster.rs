@@ -38,7 +38,7 @@ pub struct Status {
     /// Show the status again every second, until Ctrl-C
     #[arg(long, conflicts_with_all = ["wait_healthy", "wait_available"])]
     pub watch: bool,
-    /// Wait up to this long, such as 60s, until the cluster is healthy, apart from its backups; exit code 7 on timeout
+    /// Wait up to this long, such as 60s, until the cluster is healthy, apart from backups and failed deployments; exit code 7 on timeout
     #[arg(long, value_name = "DURATION", value_parser = perennial_types::parse_duration)]
     pub wait_healthy: Option<Duration>,
     /// Wait up to this long for a leader and a TaskManager; exit code 0 even if the cluster is degraded, 7 on timeout

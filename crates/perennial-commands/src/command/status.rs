@@ -63,10 +63,12 @@ async fn watch(client: &Client, stale: bool, format: Format, config: &Configurat
     }
 }
 
-/// Whether the verdict is the accepted one or better. Failing backups do not count: scripts wait in order to submit a job or to restart
-/// the next process, and neither depends on a backup.
+/// Whether the verdict is the accepted one or better. Failing backups and deployments do not count: scripts wait in order to deploy a
+/// job, perhaps the corrected one, or to restart the next process.
 fn is_ready(reasons: &[Reason], accepted: Verdict) -> bool {
-    reasons.iter().all(|reason| reason.kind == ReasonKind::Backup || reason.verdict <= accepted)
+    reasons
+        .iter()
+        .all(|reason| matches!(reason.kind, ReasonKind::Backup | ReasonKind::Deployment) || reason.verdict <= accepted)
 }
 
 /// Waits until the cluster [is ready](is_ready).
@@ -289,10 +291,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failing_backups_alone_do_not_block_a_wait() {
-        let reasons = [ReasonKind::Backup, ReasonKind::FilesUnderReplicated].map(|kind| Reason::new(kind, "", "fails"));
-        assert_eq!(reasons[0].verdict, Verdict::Degraded);
-        assert!(is_ready(&reasons[..1], Verdict::Healthy));
+    fn failing_backups_and_deployments_alone_do_not_block_a_wait() {
+        let reasons = [ReasonKind::Backup, ReasonKind::Deployment, ReasonKind::FilesUnderReplicated]
+            .map(|kind| Reason::new(kind, "", "fails"));
+        assert!(reasons.iter().all(|reason| reason.verdict == Verdict::Degraded));
+        assert!(is_ready(&reasons[..2], Verdict::Healthy));
         assert!(!is_ready(&reasons, Verdict::Healthy));
         assert!(is_ready(&reasons, Verdict::Degraded));
     }
