@@ -45,14 +45,14 @@ pub(crate) fn of(plan: &Plan) -> Vec<Option<Definition>> {
         let inputs: Vec<&Meaning> = step.inputs.iter().filter_map(|input| meanings.get(*input)).collect();
         let (meaning, mut parts) = describe(step, &inputs);
         if meaning.depends_on_zone {
-            parts.insert("time zone".to_owned(), plan.settings.zone.name().to_owned());
+            parts.insert(Definition::TIME_ZONE.to_owned(), plan.settings.zone.name().to_owned());
         }
         // In another zone, retractions would have other timestamps than the rows that were emitted.
         if let Operator::Source(Source { table, .. }) = &step.operator
             && table.is_captured()
         {
             let zone = table.option("server-time-zone").map_or(plan.settings.zone.name(), |option| &option.value);
-            parts.insert("time zone".to_owned(), zone.to_owned());
+            parts.insert(Definition::TIME_ZONE.to_owned(), zone.to_owned());
         }
         if plan.settings.drop_nulls && matches!(step.operator, Operator::Sink(_)) {
             parts.insert("dropping of nulls".to_owned(), String::new());

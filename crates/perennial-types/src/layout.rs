@@ -9,6 +9,7 @@ mod describe;
 mod state;
 #[cfg(test)]
 mod tests;
+mod time_zone;
 
 use std::any::TypeId;
 use std::fmt;

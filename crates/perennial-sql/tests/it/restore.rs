@@ -6,17 +6,19 @@ use std::time::Duration;
 use perennial::testing::TestJob;
 use perennial::{Args, JobError, StreamExecutionEnvironment};
 
-/// The columns of `b` may precede the query, with a colon.
+/// The columns of `b` may precede the query, with a colon. A time zone may follow it, after ` @ `.
 fn job(directory: &Path, query: &str) -> StreamExecutionEnvironment {
     planned_job(directory, query, &[])
 }
 
 fn planned_job(directory: &Path, query: &str, arguments: &[&str]) -> StreamExecutionEnvironment {
+    let (query, zone) = query.split_once(" @ ").unwrap_or((query, "UTC"));
     let (columns, query) = query.split_once(": ").unwrap_or(("x INT, y INT", query));
     let files =
         format!("'connector' = 'filesystem', 'path' = '{}', 'source.monitor-interval' = '1 s'", directory.display());
     let script = format!(
-        "CREATE TABLE a (x INT, y INT, p AS PROCTIME()) WITH ({files}, 'format' = 'csv');
+        "SET 'table.local-time-zone' = '{zone}';
+        CREATE TABLE a (x INT, y INT, p AS PROCTIME()) WITH ({files}, 'format' = 'csv');
         CREATE TABLE b ({columns}) WITH ({files}, 'format' = 'csv');
         CREATE TABLE cdc (x INT, y INT) WITH ({files}, 'format' = 'debezium-json');
         CREATE TABLE other_cdc LIKE cdc;
@@ -98,6 +100,21 @@ fn edits_that_keep_all_results_are_restored() {
         "SELECT SUM(x) FROM a WHERE [y = 1 UNION ALL SELECT SUM(x) FROM a WHERE y = 2|y = 2 UNION ALL SELECT SUM(x) FROM a WHERE y = 1]",
     ] {
         restore(query, false).expect(query);
+    }
+}
+
+#[test]
+fn another_name_of_utc_is_the_same_time_zone() {
+    let columns = "x INT, t TIMESTAMP_LTZ(3), WATERMARK FOR t AS t";
+    let windows = "TABLE(TUMBLE(TABLE b, DESCRIPTOR(t), INTERVAL '1' DAY))";
+    let rank = "ROW_NUMBER() OVER (PARTITION BY window_start, window_end ORDER BY x)";
+    for query in [
+        format!("{columns}: SELECT COUNT(*) FROM b GROUP BY CAST(t AS DATE)"),
+        format!("{columns}: SELECT COUNT(*) FROM {windows} GROUP BY window_start, window_end"),
+        format!("{columns}: SELECT x FROM (SELECT x, {rank} AS r FROM {windows}) WHERE r <= 2"),
+    ] {
+        restore(&format!("{query} @ [Etc/UTC|GMT]"), false).expect(&query);
+        assert_refused("Etc/GMT+1", &[&format!("{query} @ [Etc/GMT|Etc/GMT+1]")]);
     }
 }
 

@@ -1,5 +1,5 @@
 -- Each directory has the savepoint with which that release stopped this job.
-SET 'table.local-time-zone' = 'Etc/UTC';
+-- Both were taken in the time zone Etc/UTC.
 CREATE TABLE t (n INT) WITH ('connector' = 'datagen', 'rows-per-second' = '1',
   'fields.n.kind' = 'sequence', 'fields.n.start' = '100', 'fields.n.end' = '299');
 CREATE TABLE o (n BIGINT) WITH ('connector' = 'blackhole');

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::StateLayout;
+use super::{StateLayout, time_zone};
 use crate::OperatorInfo;
 
 /// The name of the state that carries a definition. A new wording of definitions needs a new name: only equal names are compared.
@@ -34,6 +34,9 @@ pub struct Definition {
 }
 
 impl Definition {
+    /// The part that names the time zone, if the results depend on it.
+    pub const TIME_ZONE: &str = "time zone";
+
     /// Whether both operators would have the same state after the same input.
     pub fn computes_the_same(&self, other: &Self) -> bool {
         self.scope == other.scope && self.parts == other.parts
@@ -57,6 +60,10 @@ impl OperatorInfo {
 
     /// What it computes, if its job says so.
     pub fn definition(&self) -> Option<Definition> {
-        serde_json::from_str(self.definition_text()?).ok()
+        let mut definition: Definition = serde_json::from_str(self.definition_text()?).ok()?;
+        if let Some(zone) = definition.parts.get_mut(Definition::TIME_ZONE) {
+            time_zone::normalize_name(zone);
+        }
+        Some(definition)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::time_zone::normalized_key;
 use super::{Code, Conversion, Layout, Mismatch, Shape, TypeLayout, Types};
 use crate::{DecodeError, Key, OperatorId, OperatorInfo, Record};
 
@@ -292,7 +293,9 @@ impl OperatorInfo {
         };
         let same_key = match (key, &now.key) {
             // Keys lie where their hash says, which follows from their fields in order.
-            (Some(written), Some(now)) => matches!(Conversion::new(written, now, None), Ok(None)),
+            (Some(written), Some(now)) => {
+                matches!(Conversion::new(&normalized_key(written), &normalized_key(now), None), Ok(None))
+            }
             (written, now) => written.is_none() && now.is_none(),
         };
         if !same_key {

@@ -1,0 +1,47 @@
+//! SQL state names its time zone as the user or the machine spelled it. A restore treats the names of UTC as equal.
+
+use super::{Layout, TypeLayout};
+
+const UTC: &str = "UTC";
+
+const UTC_ALIASES: [&str; 13] = [
+    "Etc/UTC",
+    "GMT",
+    "Etc/GMT",
+    "UCT",
+    "Etc/UCT",
+    "Universal",
+    "Etc/Universal",
+    "Zulu",
+    "Etc/Zulu",
+    "Z",
+    "+00:00",
+    "GMT+00:00",
+    "UTC+00:00",
+];
+
+/// The text before and after the zone in the signatures of SQL operators.
+const SIGNATURE_CONTEXTS: [(&str, &str); 3] =
+    [(" in ", " of inserts"), (" in ", " of updates"), ("per window in ", ", ")];
+
+pub(super) fn normalize_name(zone: &mut String) {
+    if UTC_ALIASES.contains(&zone.as_str()) {
+        UTC.clone_into(zone);
+    }
+}
+
+/// The layout of a key, with a normalized zone in its SQL signature.
+pub(super) fn normalized_key(key: &Layout) -> Layout {
+    let mut key = key.clone();
+    for layout in &mut key.types {
+        let TypeLayout::Struct { fields, .. } = layout else { continue };
+        for field in fields.iter_mut().filter(|field| field.name.starts_with("SQL state v")) {
+            for (before, after) in SIGNATURE_CONTEXTS {
+                for alias in UTC_ALIASES {
+                    field.name = field.name.replace(&[before, alias, after].concat(), &[before, UTC, after].concat());
+                }
+            }
+        }
+    }
+    key
+}
