@@ -1,4 +1,4 @@
-//! Two clients change one materialized table while leaders die. `PERENNIAL_TABLE_CHANGES=50` makes more changes.
+//! Materialized tables keep their state across changes, failovers and releases. `PERENNIAL_TABLE_CHANGES=50` makes more changes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -98,5 +98,31 @@ fn each_change_is_applied_once_or_rolled_back() -> Result<()> {
     session.run("ALTER MATERIALIZED TABLE totals SUSPEND")?;
     let wrong = rows(&out)?.into_iter().zip(1..).find(|(row, n)| !row.starts_with(&[*n, *n]));
     ensure!(wrong.is_none(), "{wrong:?}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: real processes"]
+fn a_table_keeps_the_older_plan_of_its_savepoint() -> Result<()> {
+    let cluster = cluster().jobmanagers(1).taskmanagers(1, 2).start()?;
+    let savepoint = tempfile::tempdir()?;
+    for file in Path::new(env!("CARGO_MANIFEST_DIR")).join("../perennial-sql/tests/parsed-times/0.1.3").read_dir()? {
+        let file = file?;
+        fs::copy(file.path(), savepoint.path().join(file.file_name()))?;
+    }
+    let table = "CREATE OR ALTER MATERIALIZED TABLE o WITH ('connector' = 'blackhole') FRESHNESS = INTERVAL '1' SECOND
+        AS SELECT COUNT(*) AS n FROM t
+        GROUP BY TO_TIMESTAMP_LTZ('2026-01-01 00:00:00.123' || CAST(n AS STRING), 'yyyy-MM-dd HH:mm:ss.SSSSSS')";
+    let preamble = "USE CATALOG cluster; SET 'table.local-time-zone' = 'UTC'";
+    let script = format!(
+        "{preamble}; SET 'execution.state-recovery.path' = '{}';
+         CREATE TABLE t (n INT) WITH ('connector' = 'datagen', 'rows-per-second' = '1',
+           'fields.n.kind' = 'sequence', 'fields.n.start' = '100', 'fields.n.end' = '299'); {table}",
+        savepoint.path().display()
+    );
+    cluster.run_cli(&["sql", "-e", &script])?;
+    let upgraded =
+        Session::open(&cluster, "")?.run(&format!("{preamble}; {}", table.replace("'1' SECOND", "'2' SECOND")))?;
+    ensure!(upgraded.contains("revision 2 of `o` is deployed"), "{upgraded}");
     Ok(())
 }

@@ -30,6 +30,12 @@ pub(super) fn materialize(mut entry: Box<Entry>, prepared: &Prepared) -> Change 
     Change::Materialize(Box::new(spec))
 }
 
+/// The request to plan a materialized table again, if the leader has refused it because its state needs an older plan.
+pub(super) fn older_plan(prepared: &Prepared, response: &Result<CatalogOutcome, RequestError>) -> Option<PlanRequest> {
+    let Err(RequestError::Refused { message, .. }) = response else { return None };
+    prepared.request_for_older_plan(message)
+}
+
 /// The lines that report an accepted change, or `None` while it is rolled out. A rollback is a refusal.
 pub(super) async fn report(
     dispatcher: &dyn DispatcherGateway,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
-use perennial_client::{Ask, Client, JobSummary, Unavailable, query};
+use perennial_client::{Ask, Client, JobSummary, Prepared, Unavailable, query};
 use perennial_commands::args::{Format, Global, Restore};
 use perennial_commands::{Exit, Failure, output, restore_settings, settings, sql};
 use perennial_rpc::dispatcher::request::{self, SendRequest};
@@ -17,7 +17,7 @@ use perennial_types::sql_catalog::{Catalog, Change, Entry};
 use perennial_types::{Configuration, PlanRequest, RequestId, RestoreSettings};
 use tokio::time::{Instant, sleep};
 
-use super::catalog::{materialize, report};
+use super::catalog::{materialize, older_plan, report};
 use super::runner::print_rows;
 
 /// How often the leader is asked about a rollout.
@@ -94,6 +94,15 @@ impl<'a> Cluster<'a> {
         catalog.map_err(failure)
     }
 
+    async fn plan_table(&self, entry: Box<Entry>, request: PlanRequest) -> Result<(Change, Prepared), Failure> {
+        let prepared = sql::prepare(request, &self.config).await?;
+        let mut change = materialize(entry, &prepared);
+        if let (Change::Materialize(spec), Some(restore)) = (&mut change, self.restore()?) {
+            (spec.initial_savepoint, spec.allow_non_restored_state) = (Some(restore.path), restore.allow_non_restored);
+        }
+        Ok((change, prepared))
+    }
+
     /// Applies a change and waits for its rollout. Returns false if the statement has to be planned again.
     pub(super) async fn change_catalog(
         &self,
@@ -101,24 +110,27 @@ impl<'a> Cluster<'a> {
         version: u64,
         planned: Planned<'_>,
     ) -> Result<bool, Failure> {
-        let (change, mut prepared) = match planned {
+        let (change, mut table) = match planned {
             Planned::Change(change) => (change, None),
             Planned::Materialize(entry, job) => {
-                let prepared = sql::prepare(self.request(job)?, &self.config).await?;
-                let mut change = materialize(entry, &prepared);
-                if let (Change::Materialize(spec), Some(restore)) = (&mut change, self.restore()?) {
-                    (spec.initial_savepoint, spec.allow_non_restored_state) =
-                        (Some(restore.path), restore.allow_non_restored);
-                }
-                (change, Some(prepared))
+                let (change, prepared) = self.plan_table(entry.clone(), self.request(job)?).await?;
+                (change, Some((entry, prepared)))
             }
         };
-        let change = request::ChangeCatalog(CatalogChange { request: RequestId::random(), version, change });
-        let mut busy_since = None;
+        let mut change = CatalogChange { request: RequestId::random(), version, change };
+        let (mut busy_since, mut is_uploaded) = (None, false);
         let outcome = loop {
-            match client.request(change.clone()).await.map_err(failure)? {
+            let response = client.request(request::ChangeCatalog(change.clone())).await;
+            if let Some((entry, prepared)) = &mut table
+                && let Some(older) = older_plan(prepared, &response)
+            {
+                (change.change, *prepared) = self.plan_table(entry.clone(), older).await?;
+                continue;
+            }
+            match response.map_err(failure)? {
                 CatalogOutcome::Outdated => return Ok(false),
-                CatalogOutcome::UnknownArtifact if let Some(prepared) = prepared.take() => {
+                CatalogOutcome::UnknownArtifact if !is_uploaded && let Some((_, prepared)) = &table => {
+                    is_uploaded = true;
                     client.upload_for_job(&prepared.artifact).await?
                 }
                 CatalogOutcome::Busy if busy_since.is_none() => {

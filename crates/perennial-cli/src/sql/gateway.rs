@@ -25,7 +25,7 @@ use tokio::process::Command;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::catalog::{materialize, refused, report};
+use super::catalog::{materialize, older_plan, refused, report};
 use super::cluster::job_rows;
 use super::planner::{Effect, Input, Planned, ROLE, output};
 
@@ -104,11 +104,17 @@ impl Runner {
             Effect::Change(planned) => {
                 Started::Waiting(Wait::Change(self.change(dispatcher, &task, change(planned), None).await?, Vec::new()))
             }
-            Effect::Materialize { entry, request, warnings } => {
+            Effect::Materialize { entry, mut request, warnings } => {
                 wait_for_rollout(dispatcher, &entry.name).await?;
-                let prepared = self.prepare(request).await?;
-                let change = change(materialize(entry, &prepared));
-                Started::Waiting(Wait::Change(self.change(dispatcher, &task, change, Some(&prepared)).await?, warnings))
+                loop {
+                    let prepared = self.prepare(request).await?;
+                    let change = change(materialize(entry.clone(), &prepared));
+                    let response = self.change(dispatcher, &task, change, Some(&prepared)).await;
+                    match older_plan(&prepared, &response) {
+                        Some(older) => request = older,
+                        None => break Started::Waiting(Wait::Change(response?, warnings)),
+                    }
+                }
             }
             Effect::CancelJob(job) => {
                 dispatcher.cancel_job(find(job)?, id).await.map_err(request_error)?;
