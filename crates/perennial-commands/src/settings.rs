@@ -1,5 +1,6 @@
 //! The configuration of this process, and the client it makes.
 
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -41,7 +42,7 @@ pub fn load(global: &Global) -> Result<Configuration, Failure> {
     let mut loader = Loader::new();
     let defaults = std::env::var_os(DEFAULTS_VARIABLE).map(PathBuf::from);
     for path in defaults.into_iter().chain(file(global)) {
-        let text = std::fs::read_to_string(&path)
+        let text = read_text(&path)
             .with_context(|| format!("cannot read configuration file {}", path.display()))
             .map_err(|error| Failure::of_file(Exit::Failed, error).hint("specify another file with --config FILE"))?;
         loader.file(&path.display().to_string(), &text);
@@ -63,6 +64,14 @@ pub fn load(global: &Global) -> Result<Configuration, Failure> {
     Ok(loaded.config)
 }
 
+/// Reads a YAML file in UTF-8 or UTF-16, without its byte order mark.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    let text = perennial_config::job_file::decode(&std::fs::read(path)?).map_err(|line| {
+        io::Error::new(ErrorKind::InvalidData, format!("line {line} is not UTF-8 or UTF-16; save the file as UTF-8"))
+    })?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
 fn file(global: &Global) -> Option<PathBuf> {
     match (&global.config, &global.config_dir) {
         (Some(file), _) => Some(file.clone()),
@@ -79,7 +88,7 @@ fn file_in(dir: &Path) -> Option<PathBuf> {
     let there: Vec<PathBuf> = FILES.iter().map(|name| dir.join(name)).filter(|path| path.exists()).collect();
     let is_option = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with('#');
     // One that cannot be read is an error that somebody has to see.
-    let sets = |path: &&PathBuf| std::fs::read_to_string(path).map_or(true, |text| text.lines().any(is_option));
+    let sets = |path: &&PathBuf| read_text(path).map_or(true, |text| text.lines().any(is_option));
     there.iter().find(sets).or(there.first()).cloned()
 }
 

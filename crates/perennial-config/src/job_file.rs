@@ -161,7 +161,7 @@ impl JobFile {
 }
 
 /// Detects UTF-16 as the YAML specification does. The error is the line of the first invalid character.
-fn decode(bytes: &[u8]) -> Result<String, u32> {
+pub fn decode(bytes: &[u8]) -> Result<String, u32> {
     let line_after = |valid: &str| yaml::line_number(valid.matches('\n').count() as u64 + 1);
     let unit = match bytes {
         [0xff, 0xfe, ..] | [_, 0, ..] => u16::from_le_bytes,

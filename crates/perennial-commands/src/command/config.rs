@@ -24,7 +24,7 @@ pub(crate) fn run(command: ConfigCommand, config: &Configuration) -> Result<(), 
 
 /// Tells all that is wrong with a file, as the process that is given it would.
 pub(crate) fn check(file: &Path) -> Result<(), Failure> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()));
+    let text = crate::settings::read_text(file).with_context(|| format!("cannot read {}", file.display()));
     let text = text.map_err(|error| Failure::of_file(Exit::Failed, error))?;
     let mut loader = Loader::new();
     loader.file(&file.display().to_string(), &text);
