@@ -147,6 +147,9 @@ pub struct ChaosExplore {
     /// Continue after a failure
     #[arg(long)]
     pub keep_going: bool,
+    /// Write to temporary copies of a SQL job's sinks, and check their final rows
+    #[arg(long, requires = "job")]
+    pub write_sinks: bool,
     /// Time for shrinking the first failure; 0 disables it
     #[arg(long, default_value = "10min", value_name = "DURATION", value_parser = parse_duration)]
     pub shrink: Duration,
