@@ -42,6 +42,7 @@ impl Leader {
                 snapshot.owner = SnapshotOwner::Deployment(name);
             }
         }
+        answer.outlive_deployments = true;
         answer.snapshots = snapshots.into_values().collect();
         answer.snapshots.sort_by_key(|snapshot| snapshot.at_ms);
         Ok(answer)

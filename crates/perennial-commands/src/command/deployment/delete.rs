@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use perennial_client::query::RetainedSnapshot;
+use perennial_client::query::{RetainedSnapshot, RetainedSnapshots, SnapshotOwner};
 use perennial_client::{Client, DispatcherGateway, DisposeSavepointError};
+use perennial_rpc::dispatcher::request::{MaskedCatalog, SendRequest};
 use perennial_types::JobId;
 use perennial_types::deployment::DeploymentStatus;
+use perennial_types::sql_catalog::Kind;
 
 use super::{POLL, find};
 use crate::failure::{Exit, Failure};
@@ -17,6 +19,18 @@ const DISPOSE_HINT: &str =
     "`perennial savepoint list` shows the retained checkpoints, and `perennial savepoint -d LOCATION` deletes one";
 
 pub(super) async fn keeping_state(client: &Client, name: &str, timeout: Duration) -> Result<(), Failure> {
+    // Release 0.1.3 lists no checkpoints, and keeps them.
+    let retained = client.retained_snapshots().await?.unwrap_or_default();
+    if let Some(location) = deleted_by_leader(name, &retained)
+        && !is_materialized_table(client, name).await
+    {
+        let error =
+            anyhow!("a JobManager runs release 0.1.4, which may delete the checkpoint {location} with the deployment");
+        return Err(Failure::new(Exit::Refused, error).hint(
+            "nothing was changed; upgrade the JobManagers to keep the checkpoint, or pass --delete-state. `perennial \
+             savepoint get` copies a checkpoint",
+        ));
+    }
     let jobs = remove(client, name, timeout).await?;
     // The deletion has succeeded, even if the list is unavailable.
     let listed = client.retained_snapshots().await;
@@ -54,6 +68,19 @@ pub(super) async fn with_state(client: &Client, name: &str, timeout: Duration) -
     Err(Failure::new(Exit::Failed, error).hint(DISPOSE_HINT))
 }
 
+/// The newest retained checkpoint that the leader may delete with a deployment.
+fn deleted_by_leader<'a>(name: &str, retained: &'a RetainedSnapshots) -> Option<&'a str> {
+    let owner = SnapshotOwner::Deployment(name.to_owned());
+    let newest = retained.snapshots.iter().rfind(|snapshot| snapshot.owner == owner)?;
+    (!retained.outlive_deployments).then_some(newest.location.as_str())
+}
+
+/// Every release deletes a materialized table with its state.
+async fn is_materialized_table(client: &Client, name: &str) -> bool {
+    let entries = client.request(MaskedCatalog).await.unwrap_or_default().entries;
+    entries.iter().any(|entry| entry.kind == Kind::MaterializedTable && entry.name.to_string() == name)
+}
+
 /// Deletes a deployment, waits until it is gone, and returns its jobs.
 async fn remove(client: &Client, name: &str, timeout: Duration) -> Result<BTreeSet<JobId>, Failure> {
     // The response to a retried deletion cannot tell whether the deployment existed.
@@ -80,4 +107,23 @@ fn jobs_of(status: DeploymentStatus) -> impl Iterator<Item = JobId> {
 
 fn checkpoints_of(jobs: &BTreeSet<JobId>, snapshots: Vec<RetainedSnapshot>) -> Vec<String> {
     snapshots.into_iter().filter(|it| !it.is_savepoint && jobs.contains(&it.job)).map(|it| it.location).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_leader_that_does_not_say_otherwise_deletes_the_checkpoints_of_the_deployment() {
+        let mut snapshot = RetainedSnapshot::new("/chk-1".to_owned(), JobId::random(), 1, 1);
+        snapshot.owner = SnapshotOwner::Deployment("orders".to_owned());
+        let mut retained: RetainedSnapshots =
+            serde_json::from_value(json!({"snapshots": [snapshot], "problems": []})).unwrap();
+        assert_eq!(deleted_by_leader("orders", &retained), Some("/chk-1"));
+        assert_eq!(deleted_by_leader("other", &retained), None);
+        retained.outlive_deployments = true;
+        assert_eq!(deleted_by_leader("orders", &retained), None);
+    }
 }

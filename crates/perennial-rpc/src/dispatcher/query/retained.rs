@@ -12,6 +12,10 @@ pub struct RetainedSnapshots {
     pub snapshots: Vec<RetainedSnapshot>,
     /// Why the list may be incomplete, such as a directory that cannot be read.
     pub problems: Vec<String>,
+    /// Whether retained checkpoints outlive the deletion of their deployment. False if the leader, which then deletes them, or the
+    /// member that forwards its response runs release 0.1.4.
+    #[serde(default)]
+    pub outlive_deployments: bool,
 }
 
 /// One checkpoint or savepoint.
