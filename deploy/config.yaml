@@ -465,8 +465,8 @@
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # rest.server.max-content-length: 256 mb
 
-# Restarts in a row that failed tasks may cause on a cluster; one more failure fails the job. A checkpoint that
-# completes at least 5 min after the last restart resets the count. Lost processes and machines do not count. The
+# Restarts in a row that failed tasks may cause on a cluster; one more failure fails the job. A checkpoint in which a
+# source has advanced, 1 s or more after a restart, resets the count. Lost processes and machines do not count. The
 # default is 5 for a bounded SQL job without a checkpoint interval and without `restart-strategy` options; other jobs
 # have no limit.
 # Takes a whole number.
