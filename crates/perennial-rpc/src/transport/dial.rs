@@ -5,6 +5,7 @@ use std::task::{Context, Poll};
 use std::{fmt, io};
 
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::GaiResolver;
 use hyper_util::rt::TokioIo;
 use perennial_base::BoxFuture;
 use perennial_security::rustls::ClientConfig;
@@ -172,11 +173,19 @@ impl Service<Uri> for DialHttp1 {
 
 /// Connects to whichever address of the host answers.
 async fn connect_tcp(uri: &Uri) -> Result<TcpStream, BoxError> {
-    let mut connector = HttpConnector::new();
+    let mut connector = HttpConnector::new_with_resolver(GaiResolver::new().map_err(unresolved));
     connector.enforce_http(false);
     connector.set_nodelay(true);
     connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
     Ok(connector.oneshot(uri.clone()).await?.into_inner())
+}
+
+/// Docker and Kubernetes remove the name of a stopped container, which the resolver's own message does not suggest.
+fn unresolved(error: io::Error) -> io::Error {
+    if error.raw_os_error().is_some() {
+        return error;
+    }
+    io::Error::new(error.kind(), "the host name does not resolve (stopped container, wrong name or DNS failure)")
 }
 
 async fn secure(socket: TcpStream, uri: &Uri, config: Arc<ClientConfig>) -> io::Result<Secured> {
