@@ -2,6 +2,7 @@
 
 use perennial_rpc::dispatcher::query::{Reason, ReasonKind};
 use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
+use perennial_types::config::options::RESTART_STRATEGY;
 use perennial_types::{CheckpointProgress, CheckpointStats, ExceptionKind, ExecutionState, JobException, JobStatus};
 
 use super::barrier::Holder;
@@ -41,6 +42,10 @@ pub(super) fn failed(job: &JobSummary, now_ms: u64) -> Option<Reason> {
 
 /// Without checkpoints a job restarts empty, while its sources may continue where they were.
 pub(super) fn unprotected(job: &Symptoms<'_>) -> Option<Reason> {
+    // A `SELECT` fails instead of restarting, and cannot take checkpoints.
+    if crate::sql::is_sql(job.graph) && job.graph.config.get(RESTART_STRATEGY.key).is_some_and(|it| it == "none") {
+        return None;
+    }
     let operators = job.graph.vertices.iter().flat_map(|vertex| &vertex.operators);
     let has_keyed_state = operators.flat_map(|operator| &operator.states).any(|state| state.key.is_some());
     (has_keyed_state && !job.takes_checkpoints && job.summary.status == JobStatus::Running).then(|| {
