@@ -132,6 +132,10 @@ fn flinks_command_lines_are_taken() -> Result<()> {
     let listed: Value = serde_json::from_str(&cluster.run_cli(&["tm", "list", "-o", "json"])?)?;
     ensure!(listed.pointer("/0/slots").and_then(Value::as_u64) == Some(2), "{listed}");
     ensure!(cluster.run_cli(&["tm", "list"])?.contains("LAST HEARTBEAT"));
+    let version = listed.pointer("/0/version").and_then(Value::as_str).context("no version")?;
+    for args in [&["--version"][..], &["tm", "list"], &["tm", "get", "tm-1"], &["status", "--wait-available", "2min"]] {
+        ensure!(!version.is_empty() && cluster.run_cli(args)?.contains(version), "{args:?} lacks {version}");
+    }
     ensure!(cluster.run_cli(&["config", "explain", "heartbeat.timeout"])?.contains("Default:  5 s"));
     refused(&cluster, &["config", "explain", "heartbeat.timeot"], &["hint: perennial config explain heartbeat.timeout"])
 }

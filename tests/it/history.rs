@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use perennial_tests::{Cluster, wait_for};
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::{LIMIT, checkpoints, cluster};
@@ -30,7 +31,8 @@ fn a_take_over_is_on_record_with_its_cause_and_phases() -> Result<()> {
     let newest = wait_for("the take-over to be recorded", LIMIT, || {
         let newest = history(&cluster, asked)?.into_iter().next().context("a leadership")?;
         ensure!(newest["epoch"].as_u64() > first["epoch"].as_u64(), "the old one: {newest}");
-        ensure!(newest.get("cause").is_some(), "not recorded yet: {newest}");
+        let has_ended = |phase: &str| newest["phases-ms"][phase].is_number();
+        ensure!(has_ended("taskmanagers-attached") && has_ended("jobs-adopted"), "not recorded yet: {newest}");
         Ok(newest)
     })?;
     assert_eq!(newest["cause"], "process-gone", "{newest}");
@@ -52,6 +54,30 @@ fn a_take_over_is_on_record_with_its_cause_and_phases() -> Result<()> {
     let printed: Vec<Value> = serde_json::from_str(&printed)?;
     assert_eq!(printed.first(), Some(&newest), "the command line");
     Ok(())
+}
+
+/// The lost TaskManager never registers with the new leader, so one phase stays open.
+#[test]
+#[ignore = "slow: real processes"]
+fn a_take_over_is_on_record_while_a_lost_taskmanager_is_still_awaited() -> Result<()> {
+    let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 1).start()?;
+    let job = cluster.submit("idle", 1, &[])?;
+    cluster.wait_state(&job, "RUNNING", LIMIT)?;
+    let (old, epoch) = cluster.leader(LIMIT)?;
+    // Paused, the leader cannot react to the loss of the TaskManager.
+    cluster.jobmanager(old)?.signal(Signal::STOP)?;
+    cluster.kill_whole_taskmanager(0)?;
+    cluster.jobmanager(old)?.kill()?;
+    let await_phase = |cluster: &Cluster, phase: &str| {
+        wait_for(phase, LIMIT, || {
+            let newest = history(cluster, (old + 1) % 3)?.into_iter().next().context("a leadership")?;
+            ensure!(newest["epoch"].as_u64() > Some(epoch) && newest["phases-ms"][phase].is_number(), "{newest}");
+            Ok(())
+        })
+    };
+    await_phase(&cluster, "elected")?;
+    cluster.start_taskmanager(0)?;
+    await_phase(&cluster, "taskmanagers-attached")
 }
 
 /// How the tasks of an ended job went, and how many checkpoints there were of one that runs, is known whoever leads.

@@ -2,6 +2,7 @@
 //!
 //! About a dozen of these tests belong to the fast tier. The others are ignored, and `tests/run clusters` runs all.
 
+mod addresses;
 mod alignment;
 mod application;
 mod autoscaling;

@@ -177,6 +177,26 @@ fn all_that_is_documented_is_shown_and_the_dashboard_finds_it() -> Result<()> {
     })
 }
 
+/// Public monitoring rules for Flink use this name.
+#[test]
+#[ignore = "slow: real processes"]
+fn a_job_with_watermarks_exports_its_event_time_lag() -> Result<()> {
+    let port = free_ports(1)?.into_iter().next().context("a port")?;
+    let mut cluster = cluster().taskmanagers(1, 1).prepare()?;
+    cluster.start_jobmanager(0)?;
+    cluster.set_config("metrics.reporter.prom.port", &port.to_string());
+    cluster.start_taskmanager(0)?;
+    cluster.wait_ready()?;
+    let out = cluster.dir().join("out").display().to_string();
+    cluster.submit("window_count", 1, &["--rate", "100", "--out", &out])?;
+    wait_for("the lag", LIMIT, || {
+        let (_, body) = Endpoint::at(port).request("GET", "/metrics", LIMIT)?;
+        let lag = parse(&body)?.remove("flink_taskmanager_job_task_operator_currentEmitEventTimeLag");
+        ensure!(lag.iter().flatten().any(|sample| sample.value > 0.0), "{lag:?}");
+        Ok(())
+    })
+}
+
 /// A port that is taken keeps no process from its work.
 #[test]
 #[ignore = "slow: real processes"]

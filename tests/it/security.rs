@@ -132,7 +132,7 @@ fn strangers_are_refused_and_told_why() -> Result<()> {
     let said = client(&format!("{endpoint}"), others.path())?;
     ensure!(said.contains("the peer's certificate is signed by a different CA than ours"), "{said}");
     let said = client(&format!("http://{endpoint}"), ours.path())?;
-    ensure!(said.contains("this port speaks TLS: use https://"), "{said}");
+    ensure!(said.contains(&format!("not allowed: http://{endpoint}: this port speaks TLS: use https://")), "{said}");
     let clear = endpoint.clear();
     let (status, body) = clear.request("GET", "/overview", LIMIT)?;
     ensure!(status == 400 && body.contains("{\"errors\":[\"this port speaks TLS"), "{status}: {body}");
@@ -191,6 +191,9 @@ fn a_token_allows_what_its_role_is_for() -> Result<()> {
     for (token, args, expect) in [
         ("", &list[..], "this cluster requires a token"),
         ("prn_0", &list, "this token is not known to the cluster"),
+        ("", &["status"], "this cluster requires a token"),
+        ("prn_0", &["member", "list"], "this token is not known to the cluster"),
+        ("", &["endpoint", "status"], "this cluster requires a token"),
         (&viewer, &list, ""),
         (&viewer, &run, "viewer has the role viewer"),
         (&submitter, &run, ""),

@@ -146,6 +146,12 @@ fn an_insert_is_a_job_that_shows_its_sql_without_passwords_and_resumes_from_a_fi
     fs::write(cluster.dir().join("job.yaml"), "name: count\nsql: count.sql\n")?;
     let plan = cluster.run_cli(&["deploy", "-f", "job.yaml", "--dry-run", "-o", "json"])?;
     ensure!(field(serde_json::from_str(&plan)?, "action")? == "start", "{plan}");
+
+    let stderr = |args: &[&str]| -> Result<String> { Ok(String::from_utf8(cluster.cli(args).output()?.stderr)?) };
+    let refusal = stderr(&["deploy", "count.sql"])?;
+    ensure!(refusal.contains("`sql: count.sql`"), "{refusal}");
+    let warning = stderr(&["sql", "-f", script])?;
+    ensure!(warning.contains("a job named insert-into_counts is already running"), "{warning}");
     Ok(())
 }
 
@@ -205,4 +211,18 @@ fn a_failing_insert_ends_only_if_it_is_bounded() -> Result<()> {
         ensure!(failures > 6, "{failures} failures");
         Ok(())
     })
+}
+
+#[test]
+#[ignore = "slow: real processes"]
+fn a_json_key_in_another_spelling_gives_one_warning() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let script = "CREATE TABLE t (user_id INT) WITH ('connector' = 'filesystem', 'path' = 'in', 'format' = 'json'); \
+        SELECT * FROM t";
+    let harmless = r#"{"_user_id":1,"other":1} {"user_id":null,"USER_ID":1}"#;
+    fs::write(directory.path().join("in"), [harmless, r#"{"UserId":1} {"UserId":2}"#].join("\n"))?;
+    let output = sql(directory.path()).args(["--execute", script]).output()?;
+    let warnings = Vec::from_iter(str::from_utf8(&output.stderr)?.lines().filter(|line| line.contains("JSON key")));
+    ensure!(output.status.success() && matches!(warnings[..], [only] if only.contains("UserId")), "{output:?}");
+    Ok(())
 }

@@ -160,7 +160,7 @@ impl Client {
             if !reached || (denied && !answered) || patience.ends_within(wait) {
                 return Err(match (answered, denied) {
                     (true, _) => Unavailable::NoLeader { reason }.into(),
-                    (false, true) => Unavailable::Denied { reason }.into(),
+                    (false, true) => self.denied(&known).into(),
                     (false, false) => Unavailable::Unreachable { reason }.into(),
                 });
             }
@@ -170,6 +170,14 @@ impl Client {
             }
             tokio::time::sleep(wait).await;
         }
+    }
+
+    /// `reasons` are by the index of their endpoint, and most start with its address.
+    fn denied(&self, reasons: &BTreeMap<usize, String>) -> Unavailable {
+        transport::denied(reasons.iter().filter_map(|(index, reason)| {
+            let address = &*self.shared.endpoints.get(*index)?.address;
+            Some((address, reason.strip_prefix(&format!("{address}: ")).unwrap_or(reason)))
+        }))
     }
 
     /// Uploads an artifact; resolves once a majority of the JobManagers has it. The client's timeout counts from the last byte that

@@ -62,7 +62,10 @@ pub fn run(command: ClientCommand, global: &Global, sources: &[u8]) -> Result<Ex
         // Whatever is wrong with the configuration of this process.
         return config::check(file).map(|()| Exit::Done);
     }
-    let config = settings::load(global)?;
+    let config = match command {
+        ClientCommand::Demo(_) => settings::load(global)?,
+        _ => settings::load_for_client(global)?,
+    };
     match command {
         ClientCommand::Demo(options) => client(&config, demo::run(options, &config)),
         ClientCommand::Run(options) => asking(global, &config, run::run(options, global, &config)),

@@ -80,6 +80,19 @@ impl Failure {
             }
             _ => "correct or delete the invalid line of the token file; perennial token create adds a new token",
         };
+        Self::of_security(error, hint)
+    }
+
+    /// `hint` applies unless this user may not read a file, as when root has created it for a service.
+    fn of_security(error: SecurityError, hint: &str) -> Self {
+        let hint = match &error {
+            SecurityError::Read { path, source } if source.kind() == std::io::ErrorKind::PermissionDenied => format!(
+                "this process's user needs access to the file and its directory. For the systemd units, run: sudo \
+                 chown perennial {}. In the image, the user is 9999",
+                path.display()
+            ),
+            _ => hint.to_owned(),
+        };
         Self::new(Exit::Denied, error).hint(hint)
     }
 
@@ -211,7 +224,7 @@ impl From<SecurityError> for Failure {
     fn from(error: SecurityError) -> Self {
         let hint = "if you have no certificates yet, create them with perennial tls init and set security.ssl.dir to \
          their directory";
-        Self::new(Exit::Denied, error).hint(hint)
+        Self::of_security(error, hint)
     }
 }
 
@@ -391,5 +404,13 @@ mod tests {
                 .to_string()
                 .starts_with("error: no JobManager answers: a:1: connection refused\nhint: start a JobManager")
         );
+    }
+
+    #[test]
+    fn the_hint_for_an_unreadable_key_or_token_file_names_the_owner() {
+        let error = || SecurityError::Read { path: "/f".into(), source: std::io::ErrorKind::PermissionDenied.into() };
+        for failure in [Failure::from(error()), Failure::of_token_file(error())] {
+            assert!(failure.to_string().contains("chown perennial /f"), "{failure}");
+        }
     }
 }

@@ -12,7 +12,7 @@ use perennial_config::Loader;
 use perennial_rpc::transport::{self, Bearer, Identity};
 use perennial_security::{Members, RestTrust, ShownCertificates, Usage};
 use perennial_state::Places;
-use perennial_types::config::{ConfigOption, PortRanges, options};
+use perennial_types::config::{ConfigOption, Origin, PortRanges, options};
 use perennial_types::{Configuration, with_port};
 use tracing::info;
 
@@ -24,6 +24,9 @@ const DEFAULT_DIR: &str = "conf";
 
 /// The variable by which Flink's processes are told the same.
 const FLINK_DIR_VARIABLE: &str = "FLINK_CONF_DIR";
+
+/// The configuration of the package and its systemd units.
+const INSTALLED_FILE: &str = "/etc/perennial/config.yaml";
 
 /// What the file may be called: as in Flink 2, or as in Flink 1.
 const FILES: [&str; 2] = ["config.yaml", "flink-conf.yaml"];
@@ -47,7 +50,7 @@ pub fn load(global: &Global) -> Result<Configuration, Failure> {
             .map_err(|error| Failure::of_file(Exit::Failed, error).hint("specify another file with --config FILE"))?;
         loader.file(&path.display().to_string(), &text);
         let masters = path.with_file_name("masters");
-        if let Ok(hosts) = std::fs::read_to_string(&masters) {
+        if let Ok(hosts) = read_text(&masters) {
             loader.masters(&masters.display().to_string(), &hosts);
         }
     }
@@ -64,7 +67,37 @@ pub fn load(global: &Global) -> Result<Configuration, Failure> {
     Ok(loaded.config)
 }
 
-/// Reads a YAML file in UTF-8 or UTF-16, without its byte order mark.
+/// [`load`] for a client command. Without a configuration file or an address, it connects to the cluster of the installed package.
+pub fn load_for_client(global: &Global) -> Result<Configuration, Failure> {
+    let config = load(global)?;
+    if file(global).is_some() || !global.endpoints.is_empty() {
+        return Ok(config);
+    }
+    Ok(with_installed_cluster(&config, INSTALLED_FILE.as_ref()).unwrap_or(config))
+}
+
+/// Takes only `client.endpoints` and the TLS options from the file, so that it changes no job. The user has not named the file, so
+/// it is no error if it is unreadable or invalid.
+fn with_installed_cluster(config: &Configuration, path: &Path) -> Option<Configuration> {
+    let is_address = |key: &String| {
+        key.starts_with("rest.") || key == options::CLIENT_ENDPOINTS.key || key == options::JOBMANAGER_RPC_ADDRESS.key
+    };
+    if config.overrides().keys().any(is_address) {
+        return None;
+    }
+    let mut loader = Loader::new();
+    loader.file(&path.display().to_string(), &read_text(path).ok()?);
+    let (installed, mut config) = (loader.finish().ok()?.config, config.clone());
+    for (option, value, origin) in installed.effective() {
+        let is_wanted = option.key == options::CLIENT_ENDPOINTS.key || option.key.starts_with("security.ssl.");
+        if is_wanted && matches!(origin, Origin::File { .. }) {
+            config.set(option.key, value, origin.clone()).ok()?;
+        }
+    }
+    config.is_set(&options::CLIENT_ENDPOINTS).then_some(config)
+}
+
+/// Reads a text file in UTF-8 or UTF-16, without its byte order mark.
 pub fn read_text(path: &Path) -> io::Result<String> {
     let text = perennial_config::job_file::decode(&std::fs::read(path)?).map_err(|line| {
         io::Error::new(ErrorKind::InvalidData, format!("line {line} is not UTF-8 or UTF-16; save the file as UTF-8"))
@@ -180,7 +213,7 @@ fn token(config: &Configuration) -> Result<Option<Bearer>, Failure> {
     let (text, from) = match (std::env::var(TOKEN_VARIABLE), config.get(&options::CLIENT_TOKEN_FILE)) {
         (Ok(text), _) if !text.trim().is_empty() => (text, TOKEN_VARIABLE.to_owned()),
         (_, Some(file)) => {
-            let text = std::fs::read_to_string(&file).with_context(|| format!("cannot read the token in {file}"));
+            let text = read_text(file.as_ref()).with_context(|| format!("cannot read the token in {file}"));
             (text.map_err(|error| Failure::from(error).hint("check client.token-file"))?, file)
         }
         _ => return Ok(None),
@@ -228,8 +261,6 @@ fn rest_port(config: &Configuration) -> u16 {
 
 #[cfg(test)]
 mod tests {
-    use perennial_types::config::Origin;
-
     use super::*;
 
     #[test]
@@ -278,5 +309,20 @@ mod tests {
         };
         let failure = load(&global).unwrap_err().to_string();
         assert!(failure.contains("cannot read configuration file /no/such/file: No such file"), "{failure}");
+    }
+
+    #[test]
+    fn a_client_without_an_address_takes_only_the_connection_from_the_installed_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let keys = |config: &Configuration, text: &str| {
+            std::fs::write(&file, text).unwrap();
+            with_installed_cluster(config, file.path()).map(|it| Vec::from_iter(it.overrides().into_keys()).join(" "))
+        };
+        let text = "client.endpoints: a:1\nsecurity.ssl.dir: /tls\nparallelism.default: 3";
+        let mut config = Configuration::new();
+        assert_eq!(keys(&config, text).unwrap(), "client.endpoints security.ssl.dir");
+        assert_eq!(keys(&config, "security.ssl.dir: /tls"), None);
+        config.set("rest.port", "9", Origin::Flag(String::new())).unwrap();
+        assert_eq!(keys(&config, text), None);
     }
 }

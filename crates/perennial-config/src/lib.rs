@@ -37,6 +37,9 @@ const IMAGE_VARIABLES: [(&str, &str); 4] = [
 /// What `PERENNIAL__TASKMANAGER__NUMBER_OF_TASK_SLOTS` and its like begin with.
 const VARIABLE_PREFIX: &str = "PERENNIAL__";
 
+/// What word processors and web pages put in place of `"` and `'`.
+const TYPOGRAPHIC_QUOTES: [char; 8] = ['“', '”', '„', '‘', '’', '‚', '«', '»'];
+
 /// A configuration and what should be told about it.
 #[derive(Debug, Clone)]
 pub struct Loaded {
@@ -285,6 +288,11 @@ impl Loader {
                 return;
             }
         };
+        if value.starts_with(TYPOGRAPHIC_QUOTES) && value.ends_with(TYPOGRAPHIC_QUOTES) {
+            self.warnings.push(format!(
+                "`{key}` ({origin}) has typographic quotes, which become part of the value; use \" or no quotes"
+            ));
+        }
         if let Err(error) = self.config.set(today, &flink::value(today, value), origin) {
             self.errors.push(error.into());
         }

@@ -324,3 +324,11 @@ fn a_typo_among_ignored_keys_gets_a_suggestion() {
     let loaded = from_file("job.autoscaler.enable: true\n").unwrap();
     assert!(loaded.warnings[0].ends_with("did you mean `job.autoscaler.enabled`?"), "{:?}", loaded.warnings);
 }
+
+#[test]
+fn typographic_quotes_around_a_value_give_a_warning() {
+    for (value, count) in [("“/var/lib/x”", 1), ("‘x’", 1), ("\"/var/lib/x\"", 0), ("/home/ann’s", 0)] {
+        let warnings = from_file(&format!("jobmanager.data-dir: {value}")).unwrap().warnings;
+        assert_eq!(warnings.iter().filter(|warning| warning.contains("typographic")).count(), count, "{value}");
+    }
+}

@@ -75,6 +75,9 @@ fn no_address(address: &str) -> AddressError {
 
 /// Why a call failed, with the deepest cause and without what every such text begins with.
 pub fn explain(status: &Status) -> String {
+    if requires_tls(status) {
+        return greet::SPEAK_TLS.to_owned();
+    }
     let mut cause: &dyn std::error::Error = status;
     while let Some(deeper) = cause.source() {
         cause = deeper;
@@ -89,6 +92,26 @@ pub fn explain(status: &Status) -> String {
     }
 }
 
+/// Whether a TLS port has refused a plain connection.
+fn requires_tls(status: &Status) -> bool {
+    let causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
+    let mut reasons = causes.filter_map(|cause| cause.downcast_ref::<h2::Error>()?.reason());
+    reasons.any(|reason| reason == h2::Reason::INADEQUATE_SECURITY)
+}
+
+/// The error for a request that some endpoints have refused and none has answered. A reason that several share appears once.
+pub fn denied<'a>(reasons_by_endpoint: impl Iterator<Item = (&'a str, &'a str)>) -> Unavailable {
+    let mut groups: Vec<(Vec<&str>, &str)> = Vec::new();
+    for (endpoint, reason) in reasons_by_endpoint {
+        match groups.iter_mut().find(|(_, shared)| *shared == reason) {
+            Some((endpoints, _)) => endpoints.push(endpoint),
+            None => groups.push((vec![endpoint], reason)),
+        }
+    }
+    let lines = groups.iter().map(|(endpoints, reason)| format!("{}: {reason}", endpoints.join(", ")));
+    Unavailable::Denied { reason: lines.collect::<Vec<_>>().join("; ") }
+}
+
 /// Why a call to `endpoint` was not answered.
 pub(crate) fn unanswered(endpoint: &str, status: &Status) -> Unavailable {
     let reason = format!("{endpoint}: {}", explain(status));
@@ -99,7 +122,7 @@ pub(crate) fn unanswered(endpoint: &str, status: &Status) -> Unavailable {
     });
     match status.code() {
         Code::Unauthenticated | Code::PermissionDenied => Unavailable::Denied { reason },
-        _ if refused => Unavailable::Denied { reason },
+        _ if refused || requires_tls(status) => Unavailable::Denied { reason },
         _ => Unavailable::Unreachable { reason },
     }
 }

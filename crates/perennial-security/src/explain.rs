@@ -1,6 +1,7 @@
 //! What a failed connection means, with the next step.
 
 use std::io;
+use std::net::IpAddr;
 
 use rustls::{AlertDescription as Alert, CertificateError, Error, InvalidMessage};
 
@@ -37,10 +38,15 @@ fn meaning(error: &Error) -> Option<String> {
         Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
             format!("the peer's certificate has expired; {renew}")
         }
-        Error::InvalidCertificate(error @ CertificateError::NotValidForNameContext { .. }) => format!(
-            "{error}; connect with a name that the certificate is valid for, or create a certificate for the name you \
-             used: perennial tls renew --hosts NAME,…"
-        ),
+        Error::InvalidCertificate(CertificateError::NotValidForNameContext { expected, presented }) => {
+            let names: Vec<String> = presented.iter().map(|name| plain_name(name)).collect();
+            let valid = if names.is_empty() { "no name".to_owned() } else { names.join(", ") };
+            format!(
+                "the peer's certificate is not valid for {}, but for {valid}; connect with a name that the certificate \
+                 is valid for, or create a certificate for the name you used: perennial tls renew --hosts NAME,…",
+                expected.to_str()
+            )
+        }
         Error::NoCertificatesPresented => {
             "the peer presented no certificate; processes of the cluster need one, see security.ssl.internal.enabled"
                 .to_owned()
@@ -66,4 +72,23 @@ fn meaning(error: &Error) -> Option<String> {
         }
         _ => return None,
     })
+}
+
+/// rustls gives a certificate's names only in their debug format, such as `DnsName("host")`.
+fn plain_name(debug: &str) -> String {
+    let name = debug.split_once('(').map_or(debug, |(_, name)| name.trim_matches(['"', ')']));
+    name.parse::<IpAddr>().map_or_else(|_| name.to_owned(), |ip| ip.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_names_of_a_certificate_are_plain() {
+        let presented = [r#"DnsName("host1")"#, "IpAddress(0::1)"].map(str::to_owned).into();
+        let error = CertificateError::NotValidForNameContext { expected: "host2".try_into().unwrap(), presented };
+        let text = meaning(&error.into()).unwrap();
+        assert!(text.contains("not valid for host2, but for host1, ::1; "), "{text}");
+    }
 }

@@ -9,12 +9,12 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri, header};
 use perennial_client::RequestError;
 use perennial_client::query::{self, JobActivity, JobOverview};
-use perennial_client::request::{MaskedCatalog, SendRequest};
+use perennial_client::request::{MaskedCatalog, SendRequest, TaskManagerVersions};
 use perennial_client::{Ask, DispatcherGateway, JobSummary, Members, Stale, StateAge, TaskManagerSummary, Unavailable};
 use perennial_security::Role;
 use perennial_types::deployment::DeploymentStatus;
 use perennial_types::sql_catalog::Catalog;
-use perennial_types::{Configuration, JobId, VertexId, first_page};
+use perennial_types::{Configuration, JobId, TaskManagerId, VertexId, first_page};
 use tokio::sync::OnceCell;
 
 use crate::Ui;
@@ -98,6 +98,11 @@ impl<'a> Context<'a> {
     /// Registered TaskManagers, whom only a leader knows.
     pub(crate) async fn taskmanagers(&self) -> Result<Vec<TaskManagerSummary>, Unavailable> {
         self.taskmanagers.get_or_init(|| self.ask_leader(query::TaskManagers)).await.clone()
+    }
+
+    /// The versions of the TaskManagers. Older TaskManagers and older leaders report none.
+    pub(crate) async fn taskmanager_versions(&self) -> BTreeMap<TaskManagerId, String> {
+        Self::with_timeout(async { Ok(self.gateway.request(TaskManagerVersions).await?) }).await.unwrap_or_default()
     }
 
     /// Asks the leader, and does not wait long for one.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::args::{ConfigCommand, Format};
 use crate::failure::{Exit, Failure};
 use crate::output;
-use crate::settings::unserved_places;
+use crate::settings::{read_text, unserved_places};
 
 pub(crate) fn run(command: ConfigCommand, config: &Configuration) -> Result<(), Failure> {
     match command {
@@ -24,7 +24,7 @@ pub(crate) fn run(command: ConfigCommand, config: &Configuration) -> Result<(), 
 
 /// Tells all that is wrong with a file, as the process that is given it would.
 pub(crate) fn check(file: &Path) -> Result<(), Failure> {
-    let text = crate::settings::read_text(file).with_context(|| format!("cannot read {}", file.display()));
+    let text = read_text(file).with_context(|| format!("cannot read {}", file.display()));
     let text = text.map_err(|error| Failure::of_file(Exit::Failed, error))?;
     let mut loader = Loader::new();
     loader.file(&file.display().to_string(), &text);
@@ -41,7 +41,11 @@ pub(crate) fn check(file: &Path) -> Result<(), Failure> {
     if !places.is_empty() {
         return Err(Failure::new(Exit::Usage, anyhow::anyhow!(places.join("\n"))));
     }
-    output::line(format_args!("{}: nothing is wrong, options set: {}", file.display(), loaded.config.overrides().len()))
+    let verdict = match loaded.warnings.len() {
+        0 => "nothing is wrong".to_owned(),
+        count => format!("valid with {}", output::counted(count as u64, "warning")),
+    };
+    output::line(format_args!("{}: {verdict}, options set: {}", file.display(), loaded.config.overrides().len()))
 }
 
 /// Prints the options with this text in their key or meaning.
@@ -138,5 +142,14 @@ mod tests {
             };
             assert_eq!(shown(&loaded), shown(&config), "{value:?}");
         }
+    }
+
+    #[test]
+    fn a_file_in_utf16_is_checked() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = "\u{feff}rest.port: none\r\n";
+        std::fs::write(&file, Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
+        let failure = check(file.path()).unwrap_err().to_string();
+        assert!(failure.contains("rest.port"), "{failure}");
     }
 }

@@ -1,7 +1,7 @@
 //! `perennial endpoint status`, `perennial member list`, `perennial raft list-peers`: how the members stand.
 
 use perennial_client::query::ReasonKind;
-use perennial_client::{Client, ClusterStatus, MemberSummary};
+use perennial_client::{Client, ClusterStatus, MemberSummary, Unavailable};
 use perennial_types::{Configuration, format_duration};
 use serde_json::json;
 
@@ -76,6 +76,11 @@ pub(crate) async fn status(
         }
     });
     print(rows.collect(), format)?;
+    if view.is_none()
+        && let denied @ Unavailable::Denied { .. } = survey::nobody(&answers)
+    {
+        return Err(denied.into());
+    }
     let all = answers.iter().all(|(_, answer)| answer.is_ok());
     Ok(if all { Exit::Done } else { Exit::Degraded })
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::Context;
-use perennial_client::{DispatcherGateway, Prepared};
+use perennial_client::{Ask, Client, DispatcherGateway, Prepared, query};
 use perennial_types::config::options;
 use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings};
 
@@ -64,7 +64,21 @@ pub async fn submit(
             )
         });
     }
+    warn_of_duplicate(&client, &prepared.plan.graph.name).await?;
     run::submit_with_savepoint(&client, &prepared, restore, config).await
+}
+
+/// By default, a job is named after its sink tables.
+async fn warn_of_duplicate(client: &Client, name: &str) -> Result<(), Failure> {
+    let jobs = client.ask(query::Jobs).await?;
+    if let Some(other) = jobs.iter().find(|job| job.name == name && !job.status.is_globally_terminal()) {
+        eprintln!(
+            "warning: a job named {name} is already running. If both run the same statement, each row is written \
+             twice; to end the older job, run `perennial cancel {}`",
+            other.job
+        );
+    }
+    Ok(())
 }
 
 /// Prints what each operator of a job of this executable would restore from a savepoint.

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::signals::StopSignals;
 use super::survey::{self, age_of};
+use super::taskmanagers::Versions;
 use super::verdict;
 use crate::args::{Format, Global, Status};
 use crate::failure::{Exit, Failure};
@@ -49,6 +50,7 @@ async fn watch(client: &Client, stale: bool, format: Format, config: &Configurat
                 Ok(seen) if is_terminal => format!("\x1b[H\x1b[2J\n{}", seen.render(format)?),
                 Ok(seen) if !format.is_for_people() => seen.render(format)?,
                 Ok(seen) => seen.summary() + "\n",
+                Err(error @ Unavailable::Denied { .. }) => format!("{error}\n"),
                 Err(error) => output::highlight(&format!("unavailable: {error}\n"), &std::io::stdout()),
             };
             if !output::text(text.as_bytes())? {
@@ -81,18 +83,26 @@ async fn wait(
 ) -> Result<Seen, Failure> {
     let deadline = tokio::time::Instant::now() + limit;
     let mut last = "no response yet".to_owned();
+    // A refusal does not end the wait, because JobManagers reload tokens and certificates.
+    let mut refusal = None;
     loop {
         match tokio::time::timeout_at(deadline, Seen::look(client, stale, config)).await {
             Ok(Ok(seen)) if is_ready(&seen.health.reasons, accepted) => return Ok(seen),
-            Ok(Ok(seen)) => last = seen.summary() + &verdict::details(&seen.health),
-            Ok(Err(error)) => last = error.to_string(),
+            Ok(Ok(seen)) => (last, refusal) = (seen.summary() + &verdict::details(&seen.health), None),
+            Ok(Err(error @ Unavailable::Denied { .. })) => {
+                if refusal.is_none() {
+                    eprintln!("warning: {error}; still waiting");
+                }
+                refusal = Some(error);
+            }
+            Ok(Err(error)) => (last, refusal) = (error.to_string(), None),
             Err(_) => {}
         }
         let next = tokio::time::Instant::now() + WAIT_INTERVAL;
         if next >= deadline {
             let wanted = if accepted == Verdict::Healthy { "healthy" } else { "available" };
             let text = format!("the cluster did not become {wanted} within {}: {last}", format_duration(limit));
-            return Err(Failure::new(Exit::TimedOut, anyhow::anyhow!(text)));
+            return Err(refusal.map_or_else(|| Failure::new(Exit::TimedOut, anyhow::anyhow!(text)), Failure::from));
         }
         tokio::time::sleep_until(next).await;
     }
@@ -105,6 +115,7 @@ struct Seen {
     missing: Vec<String>,
     health: ClusterHealth,
     taskmanagers: Vec<TaskManagerSummary>,
+    versions: Versions,
     jobs: Vec<JobSummary>,
     /// The files of checkpoints that the JobManagers keep.
     stored: Option<StoredFiles>,
@@ -120,15 +131,13 @@ impl Seen {
             Some(format!("{endpoint}: {}", error.reason_at(endpoint)))
         });
         let missing: Vec<String> = missing.collect();
-        let Some(cluster) = survey::best(&answers).cloned() else {
-            return Err(Unavailable::Unreachable { reason: missing.join("; ") });
-        };
+        let cluster = survey::best(&answers).cloned().ok_or_else(|| survey::nobody(&answers))?;
         let health = match stale {
             true => verdict::assess_now(client, &cluster, &answers, config).await?,
             false => verdict::assess(client, &cluster, &answers, config).await?,
         };
-        let (taskmanagers, jobs) = (Vec::new(), Vec::new());
-        let mut seen = Self { cluster, missing, health, taskmanagers, jobs, stored: None, age: None };
+        let (taskmanagers, versions, jobs) = (Vec::new(), Versions::default(), Vec::new());
+        let mut seen = Self { cluster, missing, health, taskmanagers, versions, jobs, stored: None, age: None };
         if stale {
             let jobs = client.ask(query::AppliedJobs).await?;
             (seen.jobs, seen.age) = (jobs.value, Some(jobs.age));
@@ -137,6 +146,7 @@ impl Seen {
             let (taskmanagers, jobs, stored) =
                 tokio::join!(client.ask(query::TaskManagers), client.ask(query::Jobs), client.ask(query::Stored));
             (seen.taskmanagers, seen.jobs, seen.stored) = (taskmanagers?, jobs?, stored.ok().flatten());
+            seen.versions = Versions::ask(client).await;
         }
         Ok(seen)
     }
@@ -163,6 +173,7 @@ fn answer(seen: &Seen) -> serde_json::Value {
             "id": taskmanager.id,
             "host": taskmanager.host,
             "pid": taskmanager.pid,
+            "version": seen.versions.get(taskmanager),
             "slots": taskmanager.slots,
             "free-slots": taskmanager.free_slots,
             "heartbeat-age-ms": taskmanager.heartbeat_age_ms,
@@ -245,9 +256,10 @@ fn tables(seen: &Seen) -> String {
                 taskmanager.pid.to_string(),
                 format!("{}/{}", taskmanager.free_slots, taskmanager.slots),
                 format!("{} ms", taskmanager.heartbeat_age_ms),
+                seen.versions.cell(taskmanager),
             ]
         });
-        let table = output::table(["TASKMANAGER", "HOST", "PID", "FREE/TOTAL SLOTS", "HEARTBEAT AGE"], rows);
+        let table = output::table(["TASKMANAGER", "HOST", "PID", "FREE/TOTAL SLOTS", "HEARTBEAT AGE", "VERSION"], rows);
         parts.push(format!("\n{table}"));
     }
     if !health.setpoints.is_empty() {

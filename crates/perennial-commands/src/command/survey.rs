@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use perennial_client::health::Replies;
 use perennial_client::{Client, ClusterStatus, Unavailable};
+use perennial_rpc::transport;
 use perennial_types::JobManagerId;
 
 use crate::failure::{Exit, Failure};
@@ -58,12 +59,15 @@ pub(super) async fn ask_unheard(view: &ClusterStatus, answers: &[Answer]) -> Vec
     Client::survey_of(&unheard).await
 }
 
-/// Why nobody was reached.
-pub(crate) fn nobody(answers: &[Answer]) -> Failure {
-    let reasons = answers.iter().filter_map(|(endpoint, answer)| Some((endpoint, answer.as_ref().err()?)));
-    let reasons: Vec<String> =
-        reasons.map(|(endpoint, error)| format!("{endpoint}: {}", error.reason_at(endpoint))).collect();
-    Unavailable::Unreachable { reason: reasons.join("; ") }.into()
+/// Why no endpoint has given its status. One refusal shows that the cluster is not down.
+pub(crate) fn nobody(answers: &[Answer]) -> Unavailable {
+    let errors = || answers.iter().filter_map(|(endpoint, answer)| Some((endpoint.as_str(), answer.as_ref().err()?)));
+    let reasons = errors().map(|(endpoint, error)| (endpoint, error.reason_at(endpoint)));
+    if errors().any(|(_, error)| matches!(error, Unavailable::Denied { .. })) {
+        return transport::denied(reasons);
+    }
+    let reasons: Vec<String> = reasons.map(|(endpoint, reason)| format!("{endpoint}: {reason}")).collect();
+    Unavailable::Unreachable { reason: reasons.join("; ") }
 }
 
 /// Replaces the failure of a command that found no leader by one that says which JobManagers are there.
@@ -161,5 +165,14 @@ mod tests {
         assert!(explanation(&led).is_none());
         assert_eq!(best(&led).unwrap().from, JobManagerId(3));
         assert!(explanation(&answers[1..]).is_none());
+    }
+
+    #[test]
+    fn a_refusal_is_not_an_outage_and_is_shown_once() {
+        let denied = |at: &str| (at.to_owned(), Err(Unavailable::Denied { reason: format!("{at}: no token") }));
+        let down = ("a:1".to_owned(), Err(Unavailable::Unreachable { reason: "a:1: timeout".to_owned() }));
+        let answers = [down, denied("b:1"), denied("c:1")];
+        assert_eq!(nobody(&answers).to_string(), "not allowed: a:1: timeout; b:1, c:1: no token");
+        assert_eq!(nobody(&answers[..1]).to_string(), "no JobManager answers: a:1: timeout");
     }
 }

@@ -1,15 +1,35 @@
 //! `perennial tm`: TaskManagers, their machines and their logs.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use perennial_client::{Ask, TaskManagerSummary, query};
-use perennial_types::{Configuration, format_duration};
+use perennial_client::request::{SendRequest, TaskManagerVersions};
+use perennial_client::{Ask, Client, TaskManagerSummary, query};
+use perennial_types::{Configuration, TaskManagerId, format_duration};
 use serde_json::{Value, json};
 
 use super::maintenance;
 use crate::args::{Format, Global, TaskManagersCommand};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
+
+/// The versions of the TaskManagers. Older TaskManagers and older leaders report none.
+#[derive(Default)]
+pub(super) struct Versions(BTreeMap<TaskManagerId, String>);
+
+impl Versions {
+    pub(super) async fn ask(client: &Client) -> Self {
+        Self(client.request(TaskManagerVersions).await.unwrap_or_default())
+    }
+
+    pub(super) fn get(&self, at: &TaskManagerSummary) -> Option<&str> {
+        self.0.get(&at.id).map(String::as_str)
+    }
+
+    pub(super) fn cell(&self, at: &TaskManagerSummary) -> String {
+        self.get(at).unwrap_or("-").to_owned()
+    }
+}
 
 pub(crate) async fn run(
     command: TaskManagersCommand,
@@ -18,11 +38,14 @@ pub(crate) async fn run(
 ) -> Result<Exit, Failure> {
     let client = settings::client(global, config)?;
     match command {
-        TaskManagersCommand::List { output } => list(&client.ask(query::TaskManagers).await?, output.format)?,
+        TaskManagersCommand::List { output } => {
+            list(&client.ask(query::TaskManagers).await?, &Versions::ask(&client).await, output.format)?
+        }
         TaskManagersCommand::Get { id, output } => {
             let all = client.ask(query::TaskManagers).await?;
             let found = all.iter().find(|at| at.id.0 == id).ok_or_else(|| unknown(&id))?;
-            output::show(output.format, [&found.id], &answer(found), || about(found))?;
+            let versions = Versions::ask(&client).await;
+            output::show(output.format, [&found.id], &answer(found, &versions), || about(found, &versions))?;
         }
         TaskManagersCommand::Logs { id, stdout } => {
             let path = format!("/taskmanagers/{id}/{}", if stdout { "stdout" } else { "log" });
@@ -38,38 +61,42 @@ fn unknown(id: &str) -> Failure {
     Failure::new(Exit::NotFound, error).hint("perennial tm list shows the TaskManagers")
 }
 
-fn answer(at: &TaskManagerSummary) -> Value {
+fn answer(at: &TaskManagerSummary, versions: &Versions) -> Value {
     let metrics = at.process.values().into_iter().map(|(name, value)| (name.to_owned(), json!(value)));
     json!({
         "id": at.id, "host": at.host, "pid": at.pid, "slots": at.slots, "free-slots": at.free_slots,
         "heartbeat-age-ms": at.heartbeat_age_ms, "jobs": at.allocated,
         "cpu-cores": at.hardware.cpu_cores, "memory-bytes": at.hardware.memory_bytes,
         "managed-memory-bytes": at.hardware.managed_memory_bytes,
-        "metrics": metrics.collect::<serde_json::Map<_, _>>(), "unfit": at.unfit,
+        "metrics": metrics.collect::<serde_json::Map<_, _>>(), "unfit": at.unfit, "version": versions.get(at),
     })
 }
 
-fn list(taskmanagers: &[TaskManagerSummary], format: Format) -> Result<(), Failure> {
+fn list(taskmanagers: &[TaskManagerSummary], versions: &Versions, format: Format) -> Result<(), Failure> {
     if taskmanagers.is_empty() && format.is_for_people() {
         output::line("No TaskManagers.")?;
         eprintln!("hint: start a TaskManager: perennial taskmanager");
         return Ok(());
     }
-    let answers: Vec<Value> = taskmanagers.iter().map(answer).collect();
+    let answers: Vec<Value> = taskmanagers.iter().map(|at| answer(at, versions)).collect();
     let row = |at: &TaskManagerSummary| {
-        [at.id.0.clone(), at.host.clone(), at.pid.to_string(), slots(at), at.free_slots.to_string(), last_heard(at)]
+        let (pid, free) = (at.pid.to_string(), at.free_slots.to_string());
+        [at.id.0.clone(), at.host.clone(), pid, slots(at), free, last_heard(at), versions.cell(at)]
     };
     let wide = |at: &TaskManagerSummary| {
-        let [id, host, pid, slots, free, heard] = row(at);
+        let [id, host, pid, slots, free, heard, version] = row(at);
         let memory = output::thousands(at.process.data_bytes);
-        [id, host, pid, slots, free, heard, processors(at), memory, jobs(at)]
+        [id, host, pid, slots, free, heard, version, processors(at), memory, jobs(at)]
     };
     output::show(format, taskmanagers.iter().map(|at| &at.id), &answers, || match format {
         Format::Wide => output::table(
-            ["NAME", "HOST", "PID", "SLOTS", "FREE", "LAST HEARTBEAT", "CPUS", "MEMORY (BYTES)", "JOBS"],
+            ["NAME", "HOST", "PID", "SLOTS", "FREE", "LAST HEARTBEAT", "VERSION", "CPUS", "MEMORY (BYTES)", "JOBS"],
             taskmanagers.iter().map(wide),
         ),
-        _ => output::table(["NAME", "HOST", "PID", "SLOTS", "FREE", "LAST HEARTBEAT"], taskmanagers.iter().map(row)),
+        _ => output::table(
+            ["NAME", "HOST", "PID", "SLOTS", "FREE", "LAST HEARTBEAT", "VERSION"],
+            taskmanagers.iter().map(row),
+        ),
     })
 }
 
@@ -98,7 +125,7 @@ fn jobs(at: &TaskManagerSummary) -> String {
     if jobs.is_empty() { "-".to_owned() } else { jobs.into_iter().collect::<Vec<_>>().join(" ") }
 }
 
-fn about(at: &TaskManagerSummary) -> String {
+fn about(at: &TaskManagerSummary, versions: &Versions) -> String {
     let memory = format!(
         "{} bytes used, of {} on the machine",
         output::thousands(at.process.data_bytes),
@@ -107,6 +134,7 @@ fn about(at: &TaskManagerSummary) -> String {
     output::fields([
         ("Name", at.id.to_string()),
         ("Process", format!("{} on {}", at.pid, at.host)),
+        ("Version", versions.cell(at)),
         ("Slots", at.unfit.clone().unwrap_or_else(|| format!("{}, {} free", at.slots, at.free_slots))),
         ("Last heartbeat", last_heard(at)),
         ("CPUs", format!("{} busy", processors(at))),

@@ -3,6 +3,7 @@
 use perennial_rpc::dispatcher::query::{Reason, ReasonKind};
 use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
 use perennial_types::config::options::RESTART_STRATEGY;
+use perennial_types::sql_result::SINK_UID;
 use perennial_types::{CheckpointProgress, CheckpointStats, ExceptionKind, ExecutionState, JobException, JobStatus};
 
 use super::barrier::Holder;
@@ -47,6 +48,10 @@ pub(super) fn unprotected(job: &Symptoms<'_>) -> Option<Reason> {
         return None;
     }
     let operators = job.graph.vertices.iter().flat_map(|vertex| &vertex.operators);
+    // The rows of a `SELECT` go to a client, which could not resume from a checkpoint.
+    if operators.clone().any(|operator| operator.uid == SINK_UID) {
+        return None;
+    }
     let has_keyed_state = operators.flat_map(|operator| &operator.states).any(|state| state.key.is_some());
     (has_keyed_state && !job.takes_checkpoints && job.summary.status == JobStatus::Running).then(|| {
         let detail = match job.summary.restarts {

@@ -241,6 +241,10 @@ fn warnings_leave_the_cluster_healthy() {
     fn failed(cluster: &mut Cluster, minutes: u64) {
         (cluster.job.summary.status, cluster.job.summary.end_ms) = (JobStatus::Failed, Some(NOW_MS - minutes * 60_000));
     }
+    fn select(cluster: &mut Cluster) {
+        with_keyed_state(cluster, false);
+        cluster.job.graph.vertices[0].operators[0].uid = perennial_types::sql_result::SINK_UID.to_owned();
+    }
     fn with_keyed_state(cluster: &mut Cluster, takes_checkpoints: bool) {
         cluster.job.takes_checkpoints = takes_checkpoints;
         cluster.job.graph.vertices[0].operators[0].states.push(StateLayout::keyed::<u64, u64>("sums", kept::<u64>));
@@ -254,6 +258,7 @@ fn warnings_leave_the_cluster_healthy() {
         (|it| sql(it, "none"), "healthy"),
         (|it| sql(it, "fixed-delay"), "healthy; job orders takes no checkpoints"),
         (|it| with_keyed_state(it, true), "healthy"),
+        (select, "healthy"),
         (|it| with_keyed_state(it, false), "healthy; job orders takes no checkpoints"),
         (|it| it.job.takes_checkpoints = false, "healthy"),
         (|it| it.member(2).own.maintenance = true, "healthy; jm-1 is in maintenance"),

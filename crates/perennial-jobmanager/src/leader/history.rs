@@ -9,13 +9,19 @@ use perennial_base::{OnError, boxed};
 use perennial_base::{next_output, unix_ms};
 use perennial_meta::{Beginning, Command};
 use perennial_types::{JobId, JobStatus, TakeOver, TaskManagerId};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::Leader;
 
-/// After so long the take-over is recorded with what is known of it.
-const RECORDED_WITHIN: Duration = Duration::from_secs(60);
+/// A phase that takes longer is not recorded.
+const PHASE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often an incomplete take-over is recorded, if it has advanced. A quick one costs a single log entry.
+const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a take-over is complete with.
 #[derive(Default)]
@@ -27,11 +33,11 @@ pub(super) struct Awaited {
 }
 
 impl Leader {
-    /// Records the take-over once it is complete. A leader that ends before leaves its leadership without phases.
+    /// Records the phases of the take-over as they end. Some never do, as when a TaskManager was lost with the old leader.
     pub(super) fn record_take_over(self: &Arc<Self>, awaited: Awaited) {
         let Some(beginning) = self.meta.beginning().filter(|beginning| beginning.epoch == self.epoch) else { return };
         // A leader that no quorum heard for a moment begins again in its epoch. How it took over is told once.
-        if matches!(self.meta.state().take_over(self.epoch), Ok(Some(_))) {
+        if matches!(self.meta.state().take_over(self.epoch), Ok(Some(TakeOver { adopted_us: Some(_), .. }))) {
             return;
         }
         let this = Arc::clone(self);
@@ -45,25 +51,54 @@ impl Leader {
     async fn measure_take_over(&self, beginning: Beginning, awaited: Awaited) {
         let Beginning { cause, lost, .. } = beginning;
         let since_lost = |at: Instant| at.saturating_duration_since(lost).as_micros() as u64;
-        let (attached, adopted, checkpoint) = tokio::join!(
-            tokio::time::timeout(RECORDED_WITHIN, self.all_attached(&awaited.taskmanagers)),
-            tokio::time::timeout(RECORDED_WITHIN, self.all_reconciled(&awaited.jobs)),
-            tokio::time::timeout(RECORDED_WITHIN, self.first_checkpoint(&awaited.jobs)),
-        );
-        let (jobs_adopted, jobs_restarted) = self.count_adopted(&awaited.jobs);
-        let take_over = TakeOver {
+        let mut take_over = TakeOver {
             cause,
             lost_ms: unix_ms().saturating_sub(lost.elapsed().as_millis() as u64),
             elected_us: since_lost(beginning.elected),
             first_commit_us: since_lost(beginning.serving),
-            attached_us: attached.ok().map(since_lost),
-            adopted_us: adopted.ok().map(since_lost),
-            first_checkpoint_us: checkpoint.ok().flatten().map(since_lost),
+            attached_us: None,
+            adopted_us: None,
+            first_checkpoint_us: None,
             taskmanagers: awaited.taskmanagers.len() as u32,
-            jobs_adopted,
-            jobs_restarted,
+            jobs_adopted: 0,
+            jobs_restarted: 0,
         };
+        let (progress, mut measured) = watch::channel(take_over);
+        measured.mark_changed();
+        let attached = async {
+            let at = self.all_attached(&awaited.taskmanagers).await;
+            progress.send_modify(|phases| phases.attached_us = Some(since_lost(at)));
+        };
+        let adopted = async {
+            let at = self.all_reconciled(&awaited.jobs).await;
+            progress.send_modify(|phases| phases.adopted_us = Some(since_lost(at)));
+        };
+        let checkpoint = async {
+            let at = self.first_checkpoint(&awaited.jobs).await;
+            progress.send_modify(|phases| phases.first_checkpoint_us = at.map(since_lost));
+        };
+        let ended = CancellationToken::new();
+        let measure = async {
+            _ = timeout(PHASE_TIMEOUT, async { tokio::join!(attached, adopted, checkpoint) }).await;
+            ended.cancel();
+        };
+        // Concurrent, so that a slow write does not lengthen a phase.
+        let record = async {
+            let mut is_last = false;
+            while !is_last {
+                is_last = timeout(RECORD_INTERVAL, ended.cancelled()).await.is_ok();
+                if measured.has_changed().unwrap_or(false) {
+                    take_over = *measured.borrow_and_update();
+                    (take_over.jobs_adopted, take_over.jobs_restarted) = self.count_adopted(&awaited.jobs);
+                    self.write_take_over(take_over).await;
+                }
+            }
+        };
+        tokio::join!(boxed(measure), boxed(record));
         info!(epoch = %self.epoch, %cause, ?take_over, "took over");
+    }
+
+    async fn write_take_over(&self, take_over: TakeOver) {
         if let Err(error) = self.meta.write(Command::RecordTakeOver { epoch: self.epoch, take_over }).await {
             warn!(epoch = %self.epoch, %error, "cannot record how long the JobManager failover took");
         }

@@ -22,7 +22,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const HTTP2_PREFACE: &[u8] = b"PRI ";
 
 /// What a peer is told that does not speak TLS.
-const SPEAK_TLS: &str =
+pub(super) const SPEAK_TLS: &str =
     "this port speaks TLS: use https://, and give all processes of a cluster the same security.ssl options";
 
 /// HTTP/2's `INADEQUATE_SECURITY`.

@@ -105,6 +105,13 @@ impl Dialect {
             prefix: format.prefix.clone(),
         })
     }
+
+    /// Whether a row is a spreadsheet's blank row: only delimiters, in a file with a header. Elsewhere it is a row of nulls, as in
+    /// Flink. So it is if an empty field is declared to be null, or if a writer has no quotes to mark such a row.
+    fn is_blank(&self, row: &[u8], delimiter: u8) -> bool {
+        let has_blank_rows = self.format.header && self.format.quote.is_some() && self.null.as_deref() != Some("");
+        has_blank_rows && !row.is_empty() && row.iter().all(|byte| *byte == delimiter)
+    }
 }
 
 /// A character, or one of Java's escapes for it.

@@ -3,6 +3,7 @@
 mod decode;
 mod encode;
 mod scanner;
+mod spelling;
 
 pub(super) use self::scanner::KeyPattern;
 

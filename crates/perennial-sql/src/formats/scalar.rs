@@ -63,8 +63,16 @@ pub(super) fn invalid(input: &str, ty: &DataType) -> RowError {
         _ if ty.is_integer() && input.trim_ascii().parse::<f64>().is_ok_and(|number| number.fract().abs() > 0.0) => {
             error.hint("declare the column as DOUBLE or DECIMAL to read a number with a fraction")
         }
+        _ if ty.is_numeric() && is_number_with_commas(input.trim_ascii()) => error.hint(format!(
+            "declare a STRING column x, and convert it: CAST(REPLACE(x, ',', '') AS {ty}) reads 1,300.50, and \
+             CAST(REPLACE(REPLACE(x, '.', ''), ',', '.') AS {ty}) reads 1.300,50"
+        )),
         _ => error,
     }
+}
+
+fn is_number_with_commas(input: &str) -> bool {
+    input.contains(',') && input.replace([',', '.'], "").parse::<i128>().is_ok()
 }
 
 /// Intervals are stored as their months or milliseconds.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use perennial_client::{JobSummary, TaskManagerSummary};
-use perennial_types::JobId;
+use perennial_types::{JobId, TaskManagerId};
 
 use self::order::{Order, matches, processors};
 use self::slots::Letters;
@@ -29,6 +29,7 @@ pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Mis
         return Ok(sections(form(context, view, search), html! {}, unknown(context)));
     };
     let names = names(context.jobs().await?.value);
+    let versions = context.taskmanager_versions().await;
     let sum = sum(context, &taskmanagers);
     let found = taskmanagers.into_iter().filter(|at| matches(at, &names, search)).collect();
     let order = Order::of(view);
@@ -37,7 +38,7 @@ pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Mis
         @if paged.items.is_empty() {
             p.empty { (context.text("No matching TaskManagers.", "沒有符合的 TaskManager。")) }
         } @else {
-            (table(context, view, order, &paged.items, &names))
+            (table(context, view, order, &paged.items, &names, &versions))
             (paged.pager(context, view))
         }
     } };
@@ -94,6 +95,7 @@ fn table(
     order: Order,
     taskmanagers: &[TaskManagerSummary],
     names: &BTreeMap<JobId, String>,
+    versions: &BTreeMap<TaskManagerId, String>,
 ) -> Markup {
     let letters = Letters::of(taskmanagers.iter().flat_map(|at| &at.allocated));
     let head = |by: Order, label: &str| parts::sortable(view, by.key(), label, by == order, by == Order::Name);
@@ -108,7 +110,11 @@ fn table(
                 (head(Order::Heartbeat, context.text("Last heartbeat", "上次心跳")))
             } }
             tbody { @for at in taskmanagers { tr {
-                td { a href={ "ui/taskmanagers/" (link::escape(&at.id.0)) } { (at.id) } div.muted { (at.host) } }
+                td {
+                    a href={ "ui/taskmanagers/" (link::escape(&at.id.0)) } { (at.id) }
+                    div.muted { (at.host) }
+                    @if let Some(version) = versions.get(&at.id) { div.muted { (version) } }
+                }
                 td { (state(context, at)) }
                 td { (slots::cells(context, at, &letters, names)) }
                 td { (load(context, at)) }
@@ -143,8 +149,6 @@ fn heartbeat(context: &Context<'_>, at: &TaskManagerSummary) -> String {
 
 #[cfg(test)]
 mod testing {
-    use perennial_types::TaskManagerId;
-
     use super::*;
 
     pub(super) fn taskmanager(name: &str, allocated: &[u8]) -> TaskManagerSummary {

@@ -28,6 +28,10 @@ pub(super) fn read(path: &Path, client: &Configuration) -> Result<JobFile, Failu
         return Err(usage(anyhow!("{name} is larger than 1 MiB, so it is not a job file")));
     }
     let mut file = JobFile::parse(&name, &bytes).map_err(|error| {
+        if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql")) {
+            let hint = format!("deploy a YAML file with the lines `name: NAME` and `sql: {name}`");
+            return Failure::new(Exit::Usage, anyhow!("{name} is a SQL script, not a job file")).hint(hint);
+        }
         Failure::new(Exit::Usage, error).hint("nothing was changed; fix the file and run the command again")
     })?;
     file.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));

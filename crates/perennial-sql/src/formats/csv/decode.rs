@@ -102,7 +102,7 @@ impl Decoder {
 
     fn read(&self, row: &[u8], format: &CsvFormat, out: &mut Vec<Row>) -> Result<(), RowError> {
         // In a single column, an empty line is an empty field.
-        if !row.is_empty() || self.targets.len() == 1 {
+        if (!row.is_empty() || self.targets.len() == 1) && !self.dialect.is_blank(row, format.delimiter) {
             let row = utf8(row)?;
             out.push(Row::insert(self.values(row, format).map_err(|error| self.explain(error, row, format))?));
         }

@@ -1,9 +1,12 @@
 //! Reads JSON into values, in one pass and without a tree in between.
 
+use std::sync::Arc;
+
 use perennial_sql_expr::{DataType, Value, decimal, text};
 use perennial_sql_planner::SqlError;
 
 use super::scanner::Scanner;
+use super::spelling::SpellingCheck;
 use super::{FAIL_ON_MISSING, MULTI_LINE, TIMESTAMPS};
 use crate::formats::error::{Problem, RowError, utf8};
 use crate::formats::node::{self, Member, Node};
@@ -23,6 +26,7 @@ pub(in crate::formats) struct Decoder {
     reads_lines: bool,
     is_debezium: bool,
     fails_on_missing: bool,
+    spelling: Arc<SpellingCheck>,
 }
 
 impl Decoder {
@@ -42,6 +46,7 @@ impl Decoder {
             reads_lines: format.transport == Transport::Files && !is_multi_line,
             is_debezium: format.spec.kind == Kind::Debezium,
             fails_on_missing,
+            spelling: Arc::new(SpellingCheck::new(&format.table.name)),
         })
     }
 
@@ -80,13 +85,16 @@ impl Decoder {
     fn object(&self, json: &mut Scanner<'_>, members: &[Member], capacity: usize) -> Result<Vec<Value>, RowError> {
         let start = *json;
         let mut values = node::nulls(members.len(), capacity);
-        let (mut next, mut local) = (0, start);
+        let (mut next, mut local, mut has_unknown_key) = (0, start, false);
         local.items(b'}', |json| {
             let found = match members.get(next) {
                 Some(member) if json.eat_key(&member.key) => Some((next, member)),
                 _ => json.with_copy(|json| other_key(json, members, next))?,
             };
-            let Some((index, member)) = found else { return json.skip() };
+            let Some((index, member)) = found else {
+                has_unknown_key = true;
+                return json.skip();
+            };
             next = index + 1;
             match values.get_mut(index).filter(|_| member.is_used()) {
                 Some(slot) => self.value(json, &member.node, slot),
@@ -95,6 +103,9 @@ impl Decoder {
             .map_err(|error| error.within(&member.name))
         })?;
         json.advance_to(local);
+        if has_unknown_key && self.spelling.is_active() {
+            self.spelling.examine(start, members);
+        }
         if self.fails_on_missing {
             check_complete(start, members, &values)?;
         }

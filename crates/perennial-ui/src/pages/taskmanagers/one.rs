@@ -18,6 +18,7 @@ pub(in crate::pages) async fn page(context: &Context<'_>, view: &View, id: &str)
     };
     // The path has the name as a link wrote it, or as somebody typed it.
     let at = all.into_iter().find(|at| at.id.0 == id || link::escape(&at.id.0) == id).ok_or(Missing::NotFound)?;
+    let version = context.taskmanager_versions().await.remove(&at.id);
     let tab = match view.parameters.get("tab").map_or("", String::as_str) {
         "metrics" => metrics(context, &at),
         "threads" => threads(context, view, &at).await,
@@ -33,7 +34,7 @@ pub(in crate::pages) async fn page(context: &Context<'_>, view: &View, id: &str)
         ],
     );
     let tab = html! { div.card { (tab) } };
-    Ok(sections(at.id.to_string(), [buttons(context, &at), facts(context, &at), tabs, tab]))
+    Ok(sections(at.id.to_string(), [buttons(context, &at), facts(context, &at, version), tabs, tab]))
 }
 
 fn sections(title: String, [buttons, facts, tabs, tab]: [Markup; 4]) -> Page {
@@ -70,7 +71,7 @@ fn buttons(context: &Context<'_>, at: &TaskManagerSummary) -> Markup {
     } }
 }
 
-fn facts(context: &Context<'_>, at: &TaskManagerSummary) -> Markup {
+fn facts(context: &Context<'_>, at: &TaskManagerSummary, version: Option<String>) -> Markup {
     html! { div.card { div.figures {
         div { span.muted { (context.text("State", "狀態")) } span { (state(context, at)) } }
         div { span.muted { (context.text("Free slots", "可用 slot")) } strong { (at.free_slots) " / " (at.slots) } }
@@ -78,6 +79,9 @@ fn facts(context: &Context<'_>, at: &TaskManagerSummary) -> Markup {
         div { span.muted { (context.text("Memory", "記憶體")) } (memory(context, at)) }
         div { span.muted { (context.text("Last heartbeat", "上次心跳")) } strong { (heartbeat(context, at)) } }
         div { span.muted { (context.text("Process ID and host", "行程")) } strong { (at.pid) " @ " (at.host) } }
+        @if let Some(version) = version {
+            div { span.muted { (context.text("Version", "版本")) } span { (version) } }
+        }
         @if at.stale_commands > 0 {
             div { span.muted { (context.text("Rejected commands from former leaders", "已拒絕的卸任 leader 命令")) } strong { (at.stale_commands) } }
         }
