@@ -296,6 +296,7 @@ impl FakeTaskManager {
                 | ToTaskManager::ProbeLinks(_)
                 | ToTaskManager::Programs(_)
                 | ToTaskManager::GroupWatermark(_)
+                | ToTaskManager::Lease(_)
                 | ToTaskManager::Inquiry { .. } => {}
                 ToTaskManager::Command(command) => {
                     for answer in self.obey(command) {

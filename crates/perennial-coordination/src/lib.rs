@@ -8,12 +8,14 @@
 //! [`restart_strategy`] (what restarts together, and when), [`checkpoint`] (from what) and [`slot`] (how tasks share slots
 //! and jobs share TaskManagers). Beside them stands [`attendance`]: who should lead when the leader does not hear every
 //! TaskManager, and [`suspicion`]: when tasks leave a silent one. [`provisioning`] decides how many TaskManagers should run.
+//! [`lease`] decides when a sink may write.
 
 pub mod attendance;
 pub mod checkpoint;
 pub mod deployment;
 pub mod execution_graph;
 pub mod job;
+pub mod lease;
 pub mod provisioning;
 pub mod region;
 pub mod restart_strategy;

@@ -1,6 +1,6 @@
 //! When a silent TaskManager is suspected, long before `heartbeat.timeout`.
 //!
-//! A suspicion moves tasks to free slots. That is cheap and safe, but not free, so it takes a majority of the JobManagers as
+//! A suspicion moves tasks to free slots. That is not free, so it takes a majority of the JobManagers as
 //! witnesses, and a TaskManager that was suspected gets twice the time afterwards.
 
 use std::collections::BTreeMap;
@@ -18,6 +18,12 @@ const SIMULTANEOUS: Duration = Duration::from_secs(5);
 
 /// If more than this part of the TaskManagers is silent, the cause is probably the network or a common overload.
 const SUSPECTED_PART: usize = 3;
+
+/// Whether a job leaves a suspect before `heartbeat_timeout`. Without leases, the old tasks could overwrite the output of the new
+/// ones. Without a recent checkpoint, the replay would cost more than the wait.
+pub fn should_move(has_leases: bool, checkpoint_age: Option<Duration>, heartbeat_timeout: Duration) -> bool {
+    has_leases && checkpoint_age.is_some_and(|age| age < heartbeat_timeout)
+}
 
 /// The suspicions of one JobManager. Times are since any fixed moment, and do not go back.
 #[derive(Debug)]
@@ -105,6 +111,14 @@ mod tests {
         for (own, others, voters, expected) in rows {
             let found = suspected(&mut Suspicions::new(TIMEOUT), 0, own, others, voters);
             assert_eq!(found, expected, "{own:?} {others:?} {voters}");
+        }
+    }
+
+    #[test]
+    fn a_job_moves_only_with_leases_and_a_recent_checkpoint() {
+        let rows = [(true, Some(4), true), (true, Some(5), false), (true, None, false), (false, Some(0), false)];
+        for (has_leases, age_s, moves) in rows {
+            assert_eq!(should_move(has_leases, age_s.map(Duration::from_secs), Duration::from_secs(5)), moves);
         }
     }
 

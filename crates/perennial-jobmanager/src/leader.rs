@@ -9,6 +9,7 @@ mod autoscale;
 mod deployments;
 mod history;
 mod jobs;
+mod leases;
 mod links;
 mod metrics;
 mod recover;
@@ -30,7 +31,7 @@ use perennial_diagnosis::LinkMonitor;
 use perennial_meta::{MetaStore, ReadError};
 use perennial_rpc::taskmanager::Action;
 use perennial_types::{ClusterId, JobId, LeaderEpoch, TaskManagerId};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, error, info, info_span};
@@ -87,6 +88,7 @@ pub(crate) struct Leader {
     /// When a write with an unknown outcome may last have been tried.
     unsure: std::sync::Mutex<Option<Instant>>,
     group_watermarks: std::sync::Mutex<GroupWatermarks>,
+    lease_requests: mpsc::Sender<leases::Request>,
     links: std::sync::Mutex<LinkMonitor>,
 }
 
@@ -159,6 +161,7 @@ impl Leader {
             token.run_until_cancelled(signs).await;
             Ok::<(), std::convert::Infallible>(())
         });
+        let (lease_requests, lease_inbox) = mpsc::channel(leases::REQUESTS_MAX);
         let this = Arc::new(Self {
             cluster_places: ClusterPlaces::watch(&tasks, meta.clone()),
             epoch,
@@ -181,10 +184,12 @@ impl Leader {
             next_session: AtomicU64::new(1),
             started: Instant::now(),
             group_watermarks: std::sync::Mutex::default(),
+            lease_requests,
             writes: tokio::sync::RwLock::default(),
             unsure: std::sync::Mutex::default(),
             links: std::sync::Mutex::default(),
         });
+        tasks.spawn("leases", OnError::Report, leases::run(Arc::clone(&this), lease_inbox));
         tasks.spawn("autoscaler", OnError::Report, autoscale::run(Arc::clone(&this)));
         tasks.spawn("link-probes", OnError::Report, links::run(Arc::clone(&this)));
         tasks.spawn("retention", OnError::Report, retention::run(Arc::clone(&this), tasks.token().clone()));

@@ -55,6 +55,12 @@ pub(crate) struct JobView {
 }
 
 impl JobView {
+    /// The time since its last checkpoint was completed.
+    pub(crate) fn checkpoint_age(&self, now_ms: u64) -> Option<Duration> {
+        let end_ms = self.checkpoints.latest_completed.as_ref()?.end_ms?;
+        Some(Duration::from_millis(now_ms.saturating_sub(end_ms)))
+    }
+
     /// What the job is diagnosed from. `summary` may be newer than the view's own.
     pub(crate) fn symptoms<'a>(&'a self, summary: &'a JobSummary, now_ms: u64) -> Symptoms<'a> {
         let Self { graph, executions, checkpoints, exceptions, .. } = self;

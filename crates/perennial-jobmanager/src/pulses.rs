@@ -39,6 +39,7 @@ struct Sender {
     /// The observed time of its last pulse.
     heard: Duration,
     executors: Vec<(JobId, String)>,
+    jobs_with_leases: Vec<JobId>,
 }
 
 impl State {
@@ -69,13 +70,13 @@ impl Pulses {
         state.senders.retain(|_, sender| sender.stream.is_some() || observed - sender.heard < DEPARTED_REMEMBERED);
     }
 
-    pub(crate) fn heard(&self, stream: u64, Pulse { from, executors }: Pulse) {
+    pub(crate) fn heard(&self, stream: u64, Pulse { from, executors, jobs_with_leases }: Pulse) {
         let mut state = self.lock();
         let now = state.now();
         let sender = state.senders.entry(from).or_default();
         (sender.stream, sender.heard) = (Some(stream), now);
         if let Some(executors) = executors {
-            sender.executors = executors;
+            (sender.executors, sender.jobs_with_leases) = (executors, jobs_with_leases);
         }
     }
 
@@ -93,6 +94,11 @@ impl Pulses {
         connected.map(|(id, sender)| (id.clone(), silence(sender).unwrap_or_default())).collect()
     }
 
+    /// The jobs whose executors on this TaskManager have leases.
+    pub(crate) fn jobs_with_leases(&self, taskmanager: &TaskManagerId) -> Vec<JobId> {
+        self.lock().senders.get(taskmanager).map(|sender| sender.jobs_with_leases.clone()).unwrap_or_default()
+    }
+
     /// The executors of the TaskManagers whose streams have ended, each once.
     pub(crate) fn take_departed(&self) -> Vec<(TaskManagerId, JobId, String)> {
         let mut departed = Vec::new();
@@ -108,7 +114,7 @@ mod tests {
     use super::*;
 
     fn pulse(executors: Option<Vec<(JobId, String)>>) -> Pulse {
-        Pulse { from: TaskManagerId("tm".to_owned()), executors }
+        Pulse { from: TaskManagerId("tm".to_owned()), executors, jobs_with_leases: Vec::new() }
     }
 
     /// Lets so many ticks pass, each so many ms late, and returns the silence in ms.

@@ -12,6 +12,7 @@ use perennial_coordination::execution_graph::Assignment;
 use perennial_coordination::job::Event;
 use perennial_coordination::provisioning::{Provisioner, Target};
 use perennial_coordination::slot::{Fault, Ledger, Priority};
+use perennial_coordination::suspicion::should_move;
 use perennial_rpc::dispatcher::TaskManagerSummary;
 use perennial_rpc::taskmanager::ToTaskManager;
 use perennial_types::{AllocationId, ClusterId, Incarnation, JobId, LeaderEpoch, TaskManagerId};
@@ -54,7 +55,7 @@ pub(crate) struct GrantedSlot {
 enum Request {
     Register { session: Arc<Session>, done: oneshot::Sender<()> },
     Detached { taskmanager: TaskManagerId, number: u64 },
-    Suspect { taskmanager: TaskManagerId, silence: Duration },
+    Suspect { taskmanager: TaskManagerId, silence: Duration, jobs_with_leases: Vec<JobId> },
     Slots { job: JobId, count: u32, priority: Priority, offers: watch::Sender<Offer> },
     Relocate { job: JobId, slots: Vec<Assignment>, faults: Vec<Fault>, offers: watch::Sender<Offer> },
     ReleaseSlot { job: JobId, slot: Assignment },
@@ -89,8 +90,8 @@ impl ResourceManagerHandle {
     }
 
     /// Most JobManagers have not heard a TaskManager for so long.
-    pub(crate) async fn suspect(&self, taskmanager: TaskManagerId, silence: Duration) {
-        _ = self.inbox.send(Request::Suspect { taskmanager, silence }).await;
+    pub(crate) async fn suspect(&self, taskmanager: TaskManagerId, silence: Duration, jobs_with_leases: Vec<JobId>) {
+        _ = self.inbox.send(Request::Suspect { taskmanager, silence, jobs_with_leases }).await;
     }
 
     /// Asks for so many slots instead of those asked for before. What comes of it is told through `offers`.
@@ -278,7 +279,9 @@ impl ResourceManager {
                     self.grant();
                 }
             }
-            Request::Suspect { taskmanager, silence } => self.suspect(&taskmanager, silence),
+            Request::Suspect { taskmanager, silence, jobs_with_leases } => {
+                self.suspect(&taskmanager, silence, &jobs_with_leases)
+            }
             Request::Slots { job, count, priority, offers } => {
                 self.offers.insert(job, offers);
                 self.ledger.request(job, count);
@@ -329,9 +332,9 @@ impl ResourceManager {
         }
     }
 
-    /// Moves the jobs with checkpoints for which slots are free, oldest first. The others wait for the TaskManager, as for any that has
+    /// Moves the jobs that [`should_move`] as far as slots are free, oldest first. The others wait for the TaskManager, as for any that has
     /// disconnected. Its stream is closed, so it registers again if it returns, and what has moved is stopped there.
-    fn suspect(&mut self, taskmanager: &TaskManagerId, silence: Duration) {
+    fn suspect(&mut self, taskmanager: &TaskManagerId, silence: Duration, jobs_with_leases: &[JobId]) {
         if let Some(Known { session, .. }) = self.known.get(taskmanager) {
             if session.is_superseded() || self.ledger.is_cordoned(taskmanager) {
                 return;
@@ -341,9 +344,13 @@ impl ResourceManager {
         }
         self.ledger.lose(taskmanager);
         let held = self.ledger.jobs_on(taskmanager).filter_map(|job| self.masters.get(job));
-        let with_checkpoints = held.filter(|master| master.about.checkpointing.when.interval.is_some());
+        let candidates = held.filter(|master| {
+            let age = master.view.borrow().checkpoint_age(perennial_base::unix_ms());
+            master.about.checkpointing.when.interval.is_some()
+                && should_move(jobs_with_leases.contains(&master.about.job), age, self.heartbeat_timeout)
+        });
         let by_age: BTreeSet<(u64, JobId)> =
-            with_checkpoints.map(|master| (master.about.submitted_ms, master.about.job)).collect();
+            candidates.map(|master| (master.about.submitted_ms, master.about.job)).collect();
         let moving = self.ledger.movable(taskmanager, by_age.into_iter().map(|(_, job)| job).collect());
         let silent_ms = silence.as_millis() as u64;
         warn!(%taskmanager, silent_ms, moving_jobs = moving.len(), "TaskManager sends no heartbeats and is suspected to have failed");
@@ -375,7 +382,7 @@ impl ResourceManager {
             }
             old.broken.cancel();
         }
-        session.send(ToTaskManager::Registered { cluster: self.cluster });
+        session.send(ToTaskManager::Registered { cluster: self.cluster, grants_leases: true });
         self.ledger.register(id.clone(), session.slots);
         self.expected.remove(&id);
         self.known.insert(id, Known { session, is_detached: false, silence: Duration::ZERO });

@@ -77,7 +77,8 @@ impl Detector {
             let own = pulses.silences();
             let suspects = suspicions.confirm(started.elapsed(), &own, &answers, voters);
             for taskmanager in &suspects {
-                leader.resources.suspect(taskmanager.clone(), own.get(taskmanager).copied().unwrap_or_default()).await;
+                let silence = own.get(taskmanager).copied().unwrap_or_default();
+                leader.resources.suspect(taskmanager.clone(), silence, pulses.jobs_with_leases(taskmanager)).await;
             }
             if !suspects.is_empty() {
                 return Some(ASK_INTERVAL);

@@ -19,8 +19,8 @@ pub use framing::{receive_from_executor, send_to_executor};
 use perennial_types::{ExecutionAttemptId, Fence, JobGraph, JobId, OperatorId, VertexId};
 
 use crate::taskmanager::{
-    CheckpointReport, CommandError, Deploy, ExecutionReport, GroupWatermark, NotifyCheckpoint, TaskProgress,
-    TriggerCheckpoint,
+    CheckpointReport, CommandError, Deploy, ExecutionReport, GroupWatermark, LeaseGrant, LeaseRequest,
+    NotifyCheckpoint, TaskProgress, TriggerCheckpoint,
 };
 
 /// From an executor to its TaskManager.
@@ -41,6 +41,8 @@ pub enum FromExecutor {
     Progress(Vec<TaskProgress>),
     /// The minimum watermark of an alignment group in one executor, once per update interval.
     GroupWatermark(GroupWatermark),
+    /// Asks the leader to confirm the attempts of sinks.
+    Lease(LeaseRequest),
     /// What became of a checkpoint in one execution. Kept until it is settled, and said again in the next hello.
     Checkpoint(CheckpointReport),
 }
@@ -70,6 +72,8 @@ pub struct Hello {
     pub uses_relay: bool,
     /// Whether its tasks share the download of a run that several of them start from.
     pub shares_downloads: bool,
+    /// Whether leases keep its sinks from overwriting the output of a later attempt.
+    pub has_leases: bool,
     /// Whether it reads the [compact encoding](Deploy::compact) of deployments.
     pub reads_compact_deploy: bool,
 }
@@ -132,9 +136,13 @@ pub enum ExecutorAction {
     Heartbeat {
         /// Whether it is registered at no leader.
         leaderless: bool,
+        /// Whether it has a leader that answers lease requests.
+        grants_leases: bool,
     },
     /// Answers the report of an alignment group with the minimum watermark of all other executors.
     GroupWatermark(GroupWatermark),
+    /// Answers a lease request.
+    Lease(LeaseGrant),
     /// Begin a checkpoint.
     TriggerCheckpoint(TriggerCheckpoint),
     /// Settle checkpoints.

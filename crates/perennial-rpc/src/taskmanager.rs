@@ -11,6 +11,7 @@ mod checkpoint;
 #[cfg(feature = "grpc")]
 mod gateway;
 mod inquiry;
+mod lease;
 mod links;
 #[cfg(feature = "grpc")]
 mod look;
@@ -25,6 +26,7 @@ pub use checkpoint::{CheckpointReport, NotifyCheckpoint, TriggerCheckpoint};
 #[cfg(feature = "grpc")]
 pub use gateway::{AttachError, Attached, Incoming, STREAM_CAPACITY, TaskManagerGateway, TaskManagerServer, attach};
 pub use inquiry::{Finding, Inquiry, LOG_CHUNK_BYTES_MAX, LogFile, LogName, ThreadState};
+pub use lease::{LeaseGrant, LeaseRequest};
 pub use links::{LinkProbe, LinkProbeResult, ProbePort};
 #[cfg(feature = "grpc")]
 pub use look::look;
@@ -65,6 +67,8 @@ pub enum FromTaskManager {
     Progress(Vec<TaskProgress>),
     /// The minimum watermark of an alignment group in one executor, once per update interval.
     GroupWatermark(GroupWatermark),
+    /// Asks the leader to confirm the attempts of sinks.
+    Lease(LeaseRequest),
     /// An executor process ended; its executions that were not terminal have failed with it.
     ExecutorLost {
         /// The job it ran.
@@ -195,6 +199,8 @@ pub enum ToTaskManager {
     Registered {
         /// The cluster; a TaskManager of another cluster refuses it.
         cluster: ClusterId,
+        /// Whether the leader answers lease requests. Releases up to 0.1.4 do not.
+        grants_leases: bool,
     },
     /// The registration was refused, for a reason only a person can mend.
     Refused {
@@ -207,6 +213,8 @@ pub enum ToTaskManager {
     Programs(Vec<Program>),
     /// Answers the report of an alignment group with the minimum watermark of all other executors.
     GroupWatermark(GroupWatermark),
+    /// Answers a lease request.
+    Lease(LeaseGrant),
     /// Something to do.
     Command(Command),
     /// Offer no slots, until this process ends or is told otherwise. Answered by a registration.

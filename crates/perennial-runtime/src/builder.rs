@@ -11,6 +11,7 @@ use perennial_types::{KeyGroupRange, MaxParallelism, OperatorId, OperatorInfo, R
 use crate::batch::BatchLimit;
 use crate::chain_thread::ChainThread;
 use crate::event_time::{PausedSplits, StartingTask, WatermarkGroups};
+use crate::lease::Leases;
 use crate::settings::TaskSettings;
 use crate::{
     ChainEvent, OperatorMeters, OperatorState, Output, Restored, RuntimeContext, StateContext, TaskClock, TaskContext,
@@ -75,6 +76,7 @@ pub struct TaskBuilder {
     /// Whether the task reads from exchanges.
     pub(crate) has_gate: bool,
     paused_splits: Arc<PausedSplits>,
+    leases: Option<Arc<Leases>>,
 }
 
 impl TaskBuilder {
@@ -106,6 +108,7 @@ impl TaskBuilder {
             starting: WatermarkGroups::default().starting_task(),
             has_gate: false,
             paused_splits: Arc::default(),
+            leases: None,
         }
     }
 
@@ -117,6 +120,11 @@ impl TaskBuilder {
     /// With the watermark groups of its process.
     pub(crate) fn with_watermark_groups(self, groups: &WatermarkGroups, has_gate: bool) -> Self {
         Self { starting: groups.starting_task(), has_gate, ..self }
+    }
+
+    /// With the leases of its executor, if it runs in a cluster.
+    pub(crate) fn with_leases(self, leases: Option<Arc<Leases>>) -> Self {
+        Self { leases, ..self }
     }
 
     /// With a limit to the memory of its state.
@@ -213,7 +221,10 @@ impl TaskBuilder {
     pub fn runtime_context(&self, operator: OperatorId) -> RuntimeContext {
         let waker = Waker::new(self.clock(), Arc::clone(&self.room));
         let context = RuntimeContext::new(self.context.clone(), operator, self.operator(operator).own.clone(), waker);
-        context.ending_with(Arc::clone(&self.ended)).with_paused_splits(Arc::clone(&self.paused_splits))
+        context
+            .ending_with(Arc::clone(&self.ended))
+            .with_paused_splits(Arc::clone(&self.paused_splits))
+            .with_leases(self.leases.clone())
     }
 
     /// Has the end of a chain run on a thread of its own, where `build` makes it with the clock of that thread.

@@ -88,11 +88,15 @@ pub(crate) fn check() {
     }
 }
 
+/// Whether this thread is polling a task that was cancelled.
+pub(crate) fn is_current_cancelled() -> bool {
+    CURRENT.with_borrow(|current| current.as_ref().is_some_and(|task| task.is_requested()))
+}
+
 #[cold]
 #[inline(never)]
 fn interrupt() {
-    let is_cancelled = CURRENT.with_borrow(|current| current.as_ref().is_some_and(|task| task.is_requested()));
-    if cfg!(panic = "unwind") && is_cancelled {
+    if cfg!(panic = "unwind") && is_current_cancelled() {
         std::panic::resume_unwind(Box::new(Interrupted));
     }
 }

@@ -9,6 +9,7 @@ use perennial_types::config::options;
 use perennial_types::{ExecutionAttemptId, JobId, JobOrigin, MaxParallelism, OperatorId, VertexId};
 
 use crate::event_time::PausedSplits;
+use crate::lease::{Lease, Leases, WriteMode};
 use crate::metrics::MetricGroup;
 use crate::{SuppressRestarts, TaskClock, TaskContext, UserError};
 
@@ -22,12 +23,22 @@ pub struct RuntimeContext {
     ended: Arc<AtomicBool>,
     origin: Option<JobOrigin>,
     paused_splits: Arc<PausedSplits>,
+    leases: Option<Arc<Leases>>,
 }
 
 impl RuntimeContext {
     /// The context of an operator of this task.
     pub fn new(task: TaskContext, operator: OperatorId, metrics: MetricGroup, waker: Waker) -> Self {
-        Self { task, operator, metrics, waker, ended: Arc::default(), origin: None, paused_splits: Arc::default() }
+        Self {
+            task,
+            operator,
+            metrics,
+            waker,
+            ended: Arc::default(),
+            origin: None,
+            paused_splits: Arc::default(),
+            leases: None,
+        }
     }
 
     /// The same for an operator that begins with what the job was started from.
@@ -43,6 +54,17 @@ impl RuntimeContext {
     /// With the paused splits that all operators of the task share.
     pub(crate) fn with_paused_splits(self, paused_splits: Arc<PausedSplits>) -> Self {
         Self { paused_splits, ..self }
+    }
+
+    /// With the leases of its executor, if it runs in a cluster.
+    pub(crate) fn with_leases(self, leases: Option<Arc<Leases>>) -> Self {
+        Self { leases, ..self }
+    }
+
+    /// A lease for a built-in sink that retries or buffers writes. Not a stable API.
+    #[doc(hidden)]
+    pub fn lease(&self, mode: WriteMode) -> Lease {
+        Lease::new(self.leases.as_ref(), self.task.attempt, mode, Arc::clone(&self.ended))
     }
 
     pub(crate) fn paused_splits(&self) -> Arc<PausedSplits> {

@@ -41,6 +41,7 @@ use self::relayed::Relayed;
 use self::stuck::Watch;
 pub(crate) use self::task_executor::{About, StartSlot, TaskExecutor};
 use crate::ExecutableJob;
+use crate::lease::Leases;
 use crate::settings::{TaskSettings, configuration};
 use crate::slot::{Slot, TaskEvent};
 use crate::state_memory::StateMemory;
@@ -112,6 +113,8 @@ pub(crate) enum Event {
     Task(TaskEvent),
     Taken(Box<Taken>),
     Uploaded(Uploaded),
+    /// A sink has taken or dropped a lease, or needs a confirmation.
+    LeasesChanged,
     Connected {
         connection: u64,
         stream: UnixStream,
@@ -182,8 +185,11 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
         memory: StateMemory::new(spec.state.clone()),
     };
     let uploads = Uploads::new(events.clone(), places);
+    let wake = events.clone();
+    let leases = Leases::new(config.get(&options::SINK_FENCING), move || _ = wake.send(Event::LeasesChanged));
     let start_slot = Box::new(move |name: &str| Slot::start(name, settings, events.clone()));
-    let tasks = TaskExecutor::new(about, settings, Some(network), uploads, start_slot);
+    let mut tasks = TaskExecutor::new(about, settings, Some(network), uploads, start_slot);
+    tasks.leases = Some(Arc::clone(&leases));
     Executor {
         spec,
         tasks,
@@ -192,6 +198,8 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
         stale_commands: 0,
         peer: None,
         leadership: Leadership::default(),
+        leases,
+        leases_due: None,
         last_contact: Instant::now(),
         write_timeout: timeout.max(WRITE_TIMEOUT),
         orphan_timeout: config.get(&options::EXECUTOR_ORPHAN_TIMEOUT),
@@ -233,6 +241,8 @@ struct Executor<'a> {
     /// The TaskManager connected last.
     peer: Option<(u64, UnixStream)>,
     leadership: Leadership,
+    leases: Arc<Leases>,
+    leases_due: Option<Instant>,
     last_contact: Instant,
     orphan_timeout: Duration,
     write_timeout: Duration,
@@ -248,7 +258,7 @@ impl Executor<'_> {
     fn serve(mut self, heard: &Receiver<Event>) -> Result<(), ExecutorError> {
         let mut next_tick = Instant::now() + TICK;
         loop {
-            let due = [self.leadership.due(), self.tasks.watermark_groups.due()];
+            let due = [self.leadership.due(), self.tasks.watermark_groups.due(), self.leases_due];
             let wake = due.into_iter().flatten().fold(next_tick, Instant::min);
             match heard.recv_timeout(wake.saturating_duration_since(Instant::now())) {
                 Ok(event) => self.apply(event),
@@ -261,6 +271,7 @@ impl Executor<'_> {
                 }
             }
             self.let_nobody_wait();
+            self.renew_leases();
             for report in self.tasks.watermark_groups.take_reports(self.spec.job, Instant::now()) {
                 self.tell(&FromExecutor::GroupWatermark(report));
             }
@@ -274,6 +285,16 @@ impl Executor<'_> {
                     let _ = std::fs::remove_file(&self.spec.socket);
                 }
                 return self.abandoned.map_or(Ok(()), Err);
+            }
+        }
+    }
+
+    fn renew_leases(&mut self) {
+        if self.leases_due.is_some_and(|due| due <= Instant::now()) {
+            let (request, due) = self.leases.poll(self.spec.job);
+            self.leases_due = due;
+            if let Some(request) = request {
+                self.tell(&FromExecutor::Lease(request));
             }
         }
     }
@@ -296,6 +317,7 @@ impl Executor<'_> {
             Event::Task(event) => self.tasks.on_task(&event),
             Event::Taken(taken) => self.tasks.on_taken(*taken),
             Event::Uploaded(uploaded) => self.tasks.on_uploaded(uploaded),
+            Event::LeasesChanged => self.leases_due = Some(Instant::now()),
             Event::Connected { connection, stream } => self.on_connected(connection, stream),
             Event::Command { connection, command, taken } => {
                 if self.peer.as_ref().is_some_and(|(current, _)| *current == connection) {
@@ -336,14 +358,23 @@ impl Executor<'_> {
             beats: true,
             uses_relay: self.spec.relay.is_some(),
             shares_downloads: true,
+            has_leases: self.leases.are_enforced(),
             reads_compact_deploy: true,
         }));
     }
 
     fn on_command(&mut self, ToExecutor { fence, id, action }: ToExecutor) {
         self.last_contact = Instant::now();
-        if let ExecutorAction::Heartbeat { leaderless } = action {
-            return if leaderless { self.leadership.lost() } else { self.leadership.found() };
+        if let ExecutorAction::Heartbeat { leaderless, grants_leases } = action {
+            if leaderless {
+                return self.leadership.lost();
+            }
+            self.leases.set_waived(!grants_leases);
+            return self.leadership.found();
+        }
+        // Needs no fence: a new leader respects the grants of earlier ones.
+        if let ExecutorAction::Lease(grant) = &action {
+            return self.leases.grant(grant);
         }
         // Needs no fence: a stale minimum affects no result, and lapses.
         if let ExecutorAction::GroupWatermark(remote) = &action {

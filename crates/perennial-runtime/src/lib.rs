@@ -27,6 +27,7 @@ mod event_time;
 mod head;
 mod held_time;
 mod keyed;
+mod lease;
 mod leaving;
 mod lineage;
 mod mailbox;
@@ -58,6 +59,7 @@ pub use event_time::{
 };
 pub use head::{InputHead, TwoInputHead, TwoInputs};
 pub use keyed::{HashBy, KeyedFold, keyed_state};
+pub use lease::{Lease, LeaseError, WriteMode};
 pub use meters::{EdgeMeter, Metered, OperatorMeters, TaskMeters};
 pub use metrics::{Counter, Gauge, MetricGroup};
 pub use operator::{ChainEvent, Output, SuppressRestarts, Sweeping, TaskError, UserError};

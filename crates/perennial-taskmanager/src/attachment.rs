@@ -109,9 +109,9 @@ async fn send_pulses(to: mpsc::Sender<FromTaskManager>, mut pulse: watch::Receiv
         if to.capacity() > to.max_capacity() / 2 && Instant::now() < pulse.borrow().until {
             let next = {
                 let current = pulse.borrow_and_update();
-                Pulse {
-                    from: current.pulse.from.clone(),
-                    executors: current.pulse.executors.clone().filter(|_| current.has_changed()),
+                match current.has_changed() {
+                    true => current.pulse.clone(),
+                    false => Pulse { from: current.pulse.from.clone(), executors: None, jobs_with_leases: Vec::new() },
                 }
             };
             _ = to.try_send(FromTaskManager::Pulse(next));

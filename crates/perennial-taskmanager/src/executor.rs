@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use perennial_rpc::executor::{ExecutorAction, ExecutorSpec, Hello, JobNames};
 use perennial_rpc::taskmanager::{
-    CheckpointReport, CommandError, ExecutionReport, GroupWatermark, StartExecutor, TaskProgress,
+    CheckpointReport, CommandError, ExecutionReport, GroupWatermark, LeaseRequest, StartExecutor, TaskProgress,
 };
 use perennial_state::LegacyFormat;
 use perennial_types::config::{Origin as ConfigOrigin, options};
@@ -98,6 +98,8 @@ pub(crate) enum ExecutorEvent {
         lazy_runs: LazyRuns,
         /// Which state it can read; none if it reads all.
         legacy_format: Option<LegacyFormat>,
+        /// Whether its sinks have leases.
+        has_leases: bool,
     },
     /// It has answered an order.
     Answer {
@@ -114,6 +116,8 @@ pub(crate) enum ExecutorEvent {
     Progress(Vec<TaskProgress>),
     /// Its minimum watermark of an alignment group.
     GroupWatermark(GroupWatermark),
+    /// A request for the leader.
+    Lease(LeaseRequest),
     /// It has refused so many more commands of deposed leaders.
     Stale(u64),
     /// It never took commands.
@@ -174,13 +178,18 @@ impl ExecutorHandle {
         self.orders.try_send(order).is_ok()
     }
 
-    /// Passes on the leader's answer about an alignment group, unless it would take the room of commands. Another one follows soon.
-    pub(crate) fn pass_watermark(&self, answer: GroupWatermark) {
+    /// Passes on the leader's answer to a periodic request, unless it would take the room of commands. Another one follows soon.
+    pub(crate) fn pass_answer(&self, action: ExecutorAction) {
         if self.orders.capacity() > ORDERS_MAX / 2 {
-            let action = ExecutorAction::GroupWatermark(answer);
             _ = self.order(Order::Do { fence: Fence::default(), ticket: 0, action });
         }
     }
+}
+
+/// What executors are told about the leader that has accepted their TaskManager.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct LeaderFeatures {
+    pub(crate) grants_leases: bool,
 }
 
 /// What the executors of a TaskManager have in common.
@@ -196,8 +205,8 @@ pub(crate) struct Surroundings {
     pub(crate) carried: PathBuf,
     /// Where its relay listens, if it does.
     pub(crate) relay: Option<PathBuf>,
-    /// Whether it has a leader.
-    pub(crate) is_led: watch::Receiver<bool>,
+    /// Its leader, if it has one.
+    pub(crate) leader: watch::Receiver<Option<LeaderFeatures>>,
     /// Ends the tasks of executors and leaves their processes alone.
     pub(crate) leave: CancellationToken,
 }
@@ -214,8 +223,8 @@ pub(crate) struct Supervisor<S> {
     files: ExecutorFiles,
     events: S,
     orders: mpsc::Receiver<Order>,
-    /// Whether the TaskManager has a leader.
-    is_led: watch::Receiver<bool>,
+    /// The TaskManager's leader, if it has one.
+    leader: watch::Receiver<Option<LeaderFeatures>>,
     /// Ends this task and leaves the process alone.
     leave: CancellationToken,
 }
@@ -248,10 +257,10 @@ impl<S: Sink> Supervisor<S> {
         files: ExecutorFiles,
         events: S,
     ) -> (Self, ExecutorHandle) {
-        let Surroundings { taskmanager, settings, cache, carried, relay, is_led, leave } = surroundings;
+        let Surroundings { taskmanager, settings, cache, carried, relay, leader, leave } = surroundings;
         let (sender, orders) = mpsc::channel(ORDERS_MAX);
         let supervisor =
-            Self { job, taskmanager, settings, cache, carried, relay, files, events, orders, is_led, leave };
+            Self { job, taskmanager, settings, cache, carried, relay, files, events, orders, leader, leave };
         (supervisor, ExecutorHandle { orders: sender })
     }
 

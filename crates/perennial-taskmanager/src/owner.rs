@@ -13,9 +13,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use perennial_base::{OnError, ProcessMeter, TaskGroup, telemetry};
+use perennial_rpc::executor::ExecutorAction;
 use perennial_rpc::taskmanager::{
-    CheckpointReport, Decision, Deploy, FromTaskManager, LogLevel, Program, Pulse, Registrar, Registration,
-    STREAM_CAPACITY, StreamId, ToTaskManager, look,
+    CheckpointReport, Decision, Deploy, FromTaskManager, LeaseRequest, LogLevel, Program, Pulse, Registrar,
+    Registration, STREAM_CAPACITY, StreamId, ToTaskManager, look,
 };
 use perennial_types::{ClusterId, Fence, Incarnation, JobId, JobManagerId, LeaderEpoch, ProcessMetrics};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -26,7 +27,7 @@ use tracing::{debug, error, info, warn};
 use crate::artifacts::ArtifactCache;
 use crate::attachment::{self, Pulsing, Stream};
 use crate::courier::Courier;
-use crate::executor::{ExecutorEvent, Sink};
+use crate::executor::{ExecutorEvent, LeaderFeatures, Sink};
 use crate::fitness::Fitness;
 use crate::ledger::Ledger;
 use crate::links::Prober;
@@ -145,6 +146,8 @@ struct Peer {
     /// When it last said something.
     heard: Instant,
     knows_leader: bool,
+    /// As announced when it accepted a registration.
+    features: LeaderFeatures,
 }
 
 /// The owner's state.
@@ -164,8 +167,8 @@ pub(crate) struct Owner {
     events: Events,
     inbox: mpsc::Receiver<Event>,
     status: watch::Sender<TaskManagerStatus>,
-    /// Whether a leader has accepted this TaskManager: executors want to know.
-    is_led: watch::Sender<bool>,
+    /// The leader at which this TaskManager is registered, for its executors.
+    led_by: watch::Sender<Option<LeaderFeatures>>,
     pulse: watch::Sender<Pulsing>,
     /// The programs that are downloaded in advance.
     prefetched: watch::Sender<prefetch::Wanted>,
@@ -227,9 +230,9 @@ impl Owner {
             events: events.clone(),
             inbox,
             status,
-            is_led: watch::Sender::new(false),
+            led_by: watch::Sender::new(None),
             pulse: watch::Sender::new(Pulsing {
-                pulse: Pulse { from: dir.id().clone(), executors: None },
+                pulse: Pulse { from: dir.id().clone(), executors: None, jobs_with_leases: Vec::new() },
                 until: Instant::now(),
             }),
             prefetched: watch::Sender::default(),
@@ -295,7 +298,10 @@ impl Owner {
     fn apply(&mut self, event: Event) {
         match event {
             Event::Attached(id, stream) => {
-                self.peers.insert(id, Peer { stream, heard: Instant::now(), knows_leader: false });
+                self.peers.insert(
+                    id,
+                    Peer { stream, heard: Instant::now(), knows_leader: false, features: LeaderFeatures::default() },
+                );
             }
             Event::Heard(id, message) => self.heard(id, message),
             Event::Detached(id) => self.detached(id),
@@ -319,7 +325,12 @@ impl Owner {
             ToTaskManager::Programs(programs) => self.prefetch(programs),
             ToTaskManager::GroupWatermark(answer) => {
                 if let Some(executor) = self.executors.get(&answer.job) {
-                    executor.handle.pass_watermark(answer);
+                    executor.handle.pass_answer(ExecutorAction::GroupWatermark(answer));
+                }
+            }
+            ToTaskManager::Lease(grant) => {
+                if let Some(executor) = self.executors.get(&grant.job) {
+                    executor.handle.pass_answer(ExecutorAction::Lease(grant));
                 }
             }
             ToTaskManager::Leadership(leadership) => {
@@ -333,7 +344,10 @@ impl Owner {
                 }
                 self.decided(decision);
             }
-            ToTaskManager::Registered { cluster } => self.registered(id, cluster),
+            ToTaskManager::Registered { cluster, grants_leases } => {
+                peer.features = LeaderFeatures { grants_leases };
+                self.registered(id, cluster);
+            }
             ToTaskManager::Refused { reason } => {
                 let jobmanager = &peer.stream.address;
                 error!(%jobmanager, reason, "TaskManager registration refused by the JobManager, retrying later");
@@ -379,11 +393,15 @@ impl Owner {
         });
     }
 
-    /// Has the next pulses say where the executors listen.
+    /// Has the next pulses say where the executors listen, and which have leases.
     fn update_pulse(&self) {
         let addresses =
             self.executors.keys().filter_map(|job| Some((*job, self.ledger.data_address(*job)?.to_owned())));
-        self.pulse.send_modify(|pulsing| pulsing.pulse.executors = Some(addresses.collect()));
+        let with_leases = self.executors.iter().filter(|(_, executor)| executor.has_leases).map(|(job, _)| *job);
+        self.pulse.send_modify(|pulsing| {
+            pulsing.pulse.executors = Some(addresses.collect());
+            pulsing.pulse.jobs_with_leases = with_leases.collect();
+        });
     }
 
     fn detached(&mut self, id: StreamId) {
@@ -623,6 +641,14 @@ impl Owner {
         }
     }
 
+    /// Executors repeat their requests, so those that piled up during a pause of this process must not fill the leader's queue.
+    fn request_lease(&self, request: LeaseRequest) {
+        let leader = self.registrar.leader().and_then(|(stream, _)| self.peers.get(&stream));
+        if let Some(peer) = leader.filter(|peer| peer.stream.to.capacity() > STREAM_CAPACITY / 2) {
+            _ = peer.stream.to.try_send(FromTaskManager::Lease(request));
+        }
+    }
+
     /// Tells the leader that an executor has ended. One that has not accepted the registration yet is told by [`Self::tell_lost`].
     fn report_lost(&mut self, job: JobId, cause: String, own_doing: bool) {
         if let Some((leader, _)) = self.registrar.leader() {
@@ -658,7 +684,8 @@ impl Owner {
 
     fn publish(&self) {
         let leader = self.registrar.leader();
-        self.is_led.send_if_modified(|is_led| std::mem::replace(is_led, leader.is_some()) != leader.is_some());
+        let features = leader.and_then(|(stream, _)| Some(self.peers.get(&stream)?.features));
+        self.led_by.send_if_modified(|known| std::mem::replace(known, features) != features);
         let status = TaskManagerStatus {
             leader: leader.and_then(|(stream, epoch)| Some((self.registrar.jobmanager(stream)?, epoch))),
             cluster: self.registrar.cluster(),

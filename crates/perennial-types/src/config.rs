@@ -1,6 +1,7 @@
 //! Options: one registry of typed keys under Flink's flat names, with their defaults and what they mean.
 
 mod checkpoints;
+mod fencing;
 pub mod options;
 mod ports;
 mod restart;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use crate::{ByteSize, JobId, parse_duration};
 
 pub use checkpoints::{CheckpointingMode, ExternalizedCheckpointRetention};
+pub use fencing::SinkFencing;
 pub use ports::PortRanges;
 pub use restart::RestartStrategyType;
 pub use secret::shown;

@@ -22,7 +22,7 @@ pub enum ExceptionKind {
     ExecutorFailed,
     /// The process that ran the tasks was ended, or it is not known how it ended.
     ExecutorLost,
-    /// A TaskManager is gone, or did not come to a new leader.
+    /// A TaskManager is gone, is suspected to be, or did not come to a new leader.
     TaskManagerLost,
     /// Another executor of the job cannot be reached: the echo of a loss.
     ConnectionLost,

@@ -62,6 +62,8 @@ pub use perennial_runtime::{
     Counter, Durable, Flushing, Gauge, KeySelector, MetricGroup, RawSplit, RuntimeContext, Source, SourceOutput,
     SourceStatus, SuppressRestarts, TaskContext, TaskError, TimeDomain, Timer, UserError, Waker, WatermarkGenerator,
 };
+#[doc(hidden)]
+pub use perennial_runtime::{Lease, LeaseError, WriteMode};
 #[expect(deprecated, reason = "released API")]
 pub use perennial_runtime::{SourceReader, SplitReader};
 #[cfg(feature = "serde")]

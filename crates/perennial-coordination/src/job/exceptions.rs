@@ -175,7 +175,12 @@ impl Job {
     /// Whether tasks restart because of this entry that were well: how they end makes no difference.
     pub(super) fn is_move(&self, number: Option<u64>) -> bool {
         let entry = self.exceptions.entries.iter().find(|entry| Some(entry.number) == number);
-        entry.is_some_and(|entry| entry.root.kind == ExceptionKind::TaskManagerDrained)
+        entry.is_some_and(|entry| match entry.root.kind {
+            ExceptionKind::TaskManagerDrained => true,
+            // If the strategy allows no restart after a loss, the entry is that of a suspicion.
+            ExceptionKind::TaskManagerLost => self.strategy.suppresses(FailureKind::Loss).is_some(),
+            _ => false,
+        })
     }
 
     /// Whether the history has a failure of the attempts at which these regions are.

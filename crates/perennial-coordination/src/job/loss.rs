@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use perennial_types::{ExceptionKind, ExecutionAttemptId, ExecutionState, TaskManagerId, format_duration};
 
+use super::exceptions::Failure;
 use super::{Effect, Job, Liveness, Phase, Stage};
+use crate::restart_strategy::FailureKind;
 
 impl Job {
     /// The executor on a TaskManager ended by itself; the TaskManager is well.
@@ -63,6 +65,17 @@ impl Job {
     ) {
         let lost: Vec<ExecutionAttemptId> = self.alive_on(taskmanager).into_iter().map(|(id, _)| id).collect();
         let failure = self.describe_failure(what, cause.to_owned(), &lost);
+        self.remove_host(taskmanager, lost, failure, now_ms, out);
+    }
+
+    fn remove_host(
+        &mut self,
+        taskmanager: &TaskManagerId,
+        lost: Vec<ExecutionAttemptId>,
+        failure: Failure,
+        now_ms: u64,
+        out: &mut Vec<Effect>,
+    ) {
         if self.hosts.remove(taskmanager).is_none() {
             return;
         }
@@ -114,7 +127,10 @@ impl Job {
                 "TaskManager {taskmanager} sent no heartbeat for {silence}, so its tasks move to free slots \
                  (resourcemanager.suspicion-timeout)"
             );
-            self.lose_taskmanager(taskmanager, ExceptionKind::TaskManagerDrained, &cause, now_ms, out);
+            let lost: Vec<ExecutionAttemptId> = self.alive_on(taskmanager).into_iter().map(|(id, _)| id).collect();
+            let mut failure = self.describe_failure(ExceptionKind::TaskManagerLost, cause, &lost);
+            failure.kind = FailureKind::Move;
+            self.remove_host(taskmanager, lost, failure, now_ms, out);
         }
     }
 

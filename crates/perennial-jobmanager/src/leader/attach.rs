@@ -130,7 +130,7 @@ impl Leader {
     }
 
     /// Takes one message of a registered TaskManager.
-    pub(crate) async fn hear(&self, session: &Session, message: FromTaskManager) {
+    pub(crate) async fn hear(&self, session: &Arc<Session>, message: FromTaskManager) {
         session.heard();
         let taskmanager = session.taskmanager.clone();
         match message {
@@ -165,6 +165,7 @@ impl Leader {
                 warn!(%taskmanager, job_id = %job, cause, own_doing, "executor lost");
                 self.masters.tell(job, Mail::Event(Event::ExecutorLost { taskmanager, cause, own_doing })).await;
             }
+            FromTaskManager::Lease(request) => _ = self.lease_requests.try_send((Arc::clone(session), request)),
             FromTaskManager::Found { id, finding } => session.found(id, finding),
             FromTaskManager::LinksProbed(results) => self.record_link_probes(&taskmanager, results),
             // The conversation takes these.

@@ -51,7 +51,7 @@ impl TaskManager {
                 let decision = self.registrar.heard(StreamId(conn), leadership);
                 self.decided(decision, net);
             }
-            ToTaskManager::Registered { cluster } => {
+            ToTaskManager::Registered { cluster, .. } => {
                 self.registrar.accepted(StreamId(conn), cluster);
             }
             ToTaskManager::Command(command) => {
@@ -68,6 +68,7 @@ impl TaskManager {
             | ToTaskManager::ProbeLinks(_)
             | ToTaskManager::Programs(_)
             | ToTaskManager::GroupWatermark(_)
+            | ToTaskManager::Lease(_)
             | ToTaskManager::Inquiry { .. } => {}
         }
     }
@@ -167,7 +168,11 @@ impl Conversations {
         match (message, self.cluster) {
             (FromTaskManager::Register(_), Some(cluster)) if self.view.serving.is_some() => {
                 self.registered.insert(from, conn);
-                net.push(conn, Way::Down, Frame::ToTaskManager(ToTaskManager::Registered { cluster }));
+                net.push(
+                    conn,
+                    Way::Down,
+                    Frame::ToTaskManager(ToTaskManager::Registered { cluster, grants_leases: false }),
+                );
             }
             (FromTaskManager::Heartbeat { .. }, _) => {
                 net.push(conn, Way::Down, Frame::ToTaskManager(ToTaskManager::Heartbeat))

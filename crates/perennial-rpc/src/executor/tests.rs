@@ -7,7 +7,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::taskmanager::arbitrary::{
-    attempt, checkpoint, command_error, deploy, execution, fence, group_watermark, job, notify, progress, trigger,
+    attempt, checkpoint, command_error, deploy, execution, fence, group_watermark, job, lease_grant, lease_request,
+    notify, progress, trigger,
 };
 
 fn names() -> impl Strategy<Value = JobNames> {
@@ -32,6 +33,7 @@ fn from_executor() -> impl Strategy<Value = FromExecutor> {
             beats: stale_commands % 2 == 0,
             uses_relay: stale_commands % 3 == 0,
             shares_downloads: stale_commands % 7 == 0,
+            has_leases: stale_commands % 11 < 5,
             reads_compact_deploy: stale_commands % 5 == 0,
         },
     );
@@ -43,6 +45,7 @@ fn from_executor() -> impl Strategy<Value = FromExecutor> {
         vec(progress(), 0..4).prop_map(FromExecutor::Progress),
         checkpoint().prop_map(FromExecutor::Checkpoint),
         group_watermark().prop_map(FromExecutor::GroupWatermark),
+        lease_request().prop_map(FromExecutor::Lease),
     ]
 }
 
@@ -52,7 +55,9 @@ fn to_executor() -> impl Strategy<Value = ToExecutor> {
         vec(attempt(), 0..4).prop_map(|attempts| ExecutorAction::Cancel { attempts }),
         Just(ExecutorAction::Stop),
         group_watermark().prop_map(ExecutorAction::GroupWatermark),
-        any::<bool>().prop_map(|leaderless| ExecutorAction::Heartbeat { leaderless }),
+        lease_grant().prop_map(ExecutorAction::Lease),
+        any::<(bool, bool)>()
+            .prop_map(|(leaderless, grants_leases)| ExecutorAction::Heartbeat { leaderless, grants_leases }),
         trigger().prop_map(ExecutorAction::TriggerCheckpoint),
         notify().prop_map(ExecutorAction::NotifyCheckpoint),
     ];

@@ -21,6 +21,9 @@ impl From<FromExecutor> for pb::ExecutorMessage {
             FromExecutor::GroupWatermark(report) => {
                 Message::Progress(pb::ProgressReport { group_watermark: Some(report.into()), ..Default::default() })
             }
+            FromExecutor::Lease(request) => {
+                Message::Progress(pb::ProgressReport { lease: Some(request.into()), ..Default::default() })
+            }
             FromExecutor::Checkpoint(report) => Message::Checkpoint(report.into()),
         };
         Self { message: Some(message) }
@@ -42,6 +45,7 @@ impl TryFrom<pb::ExecutorMessage> for FromExecutor {
             Message::Progress(pb::ProgressReport { group_watermark: Some(report), .. }) => {
                 Self::GroupWatermark(report.try_into()?)
             }
+            Message::Progress(pb::ProgressReport { lease: Some(request), .. }) => Self::Lease(request.try_into()?),
             Message::Progress(progress) => Self::Progress(each(progress.tasks)?),
             Message::Checkpoint(report) => Self::Checkpoint(report.try_into()?),
         })
@@ -62,6 +66,7 @@ impl From<Hello> for pb::ExecutorHello {
             beats: hello.beats,
             uses_relay: hello.uses_relay,
             shares_downloads: hello.shares_downloads,
+            has_leases: hello.has_leases,
             reads_compact_deploy: hello.reads_compact_deploy,
         }
     }
@@ -85,6 +90,7 @@ impl TryFrom<pb::ExecutorHello> for Hello {
             beats: hello.beats,
             uses_relay: hello.uses_relay,
             shares_downloads: hello.shares_downloads,
+            has_leases: hello.has_leases,
             reads_compact_deploy: hello.reads_compact_deploy,
         })
     }
@@ -123,11 +129,14 @@ impl From<ToExecutor> for pb::ExecutorCommand {
             ExecutorAction::Deploy(deploy) => Wire::Deploy(deploy.into()),
             ExecutorAction::Cancel { attempts } => Wire::Cancel(pb::CancelExecutions { attempts: all(attempts) }),
             ExecutorAction::Stop => Wire::Stop(pb::StopAll {}),
-            ExecutorAction::Heartbeat { leaderless } => {
-                Wire::Heartbeat(pb::ExecutorHeartbeat { leaderless, group_watermark: None })
+            ExecutorAction::Heartbeat { leaderless, grants_leases } => {
+                Wire::Heartbeat(pb::ExecutorHeartbeat { leaderless, grants_leases, ..Default::default() })
             }
             ExecutorAction::GroupWatermark(answer) => {
-                Wire::Heartbeat(pb::ExecutorHeartbeat { leaderless: false, group_watermark: Some(answer.into()) })
+                Wire::Heartbeat(pb::ExecutorHeartbeat { group_watermark: Some(answer.into()), ..Default::default() })
+            }
+            ExecutorAction::Lease(grant) => {
+                Wire::Heartbeat(pb::ExecutorHeartbeat { lease: Some(grant.into()), ..Default::default() })
             }
             ExecutorAction::TriggerCheckpoint(trigger) => Wire::TriggerCheckpoint(trigger.into()),
             ExecutorAction::NotifyCheckpoint(notice) => Wire::NotifyCheckpoint(notice.into()),
@@ -148,7 +157,12 @@ impl TryFrom<pb::ExecutorCommand> for ToExecutor {
             Wire::Heartbeat(pb::ExecutorHeartbeat { group_watermark: Some(answer), .. }) => {
                 ExecutorAction::GroupWatermark(answer.try_into()?)
             }
-            Wire::Heartbeat(pb::ExecutorHeartbeat { leaderless, .. }) => ExecutorAction::Heartbeat { leaderless },
+            Wire::Heartbeat(pb::ExecutorHeartbeat { lease: Some(grant), .. }) => {
+                ExecutorAction::Lease(grant.try_into()?)
+            }
+            Wire::Heartbeat(pb::ExecutorHeartbeat { leaderless, grants_leases, .. }) => {
+                ExecutorAction::Heartbeat { leaderless, grants_leases }
+            }
             Wire::TriggerCheckpoint(trigger) => ExecutorAction::TriggerCheckpoint(trigger.try_into()?),
             Wire::NotifyCheckpoint(notice) => ExecutorAction::NotifyCheckpoint(notice.try_into()?),
         };

@@ -46,6 +46,21 @@ pub(crate) fn group_watermark() -> impl Strategy<Value = super::GroupWatermark> 
     })
 }
 
+pub(crate) fn lease_request() -> impl Strategy<Value = LeaseRequest> {
+    (job(), any::<u64>(), vec(attempt(), FEW), vec(attempt(), FEW)).prop_map(|(job, sent, attempts, exclusive)| {
+        LeaseRequest { job, sent: Duration::from_nanos(sent), attempts, exclusive }
+    })
+}
+
+pub(crate) fn lease_grant() -> impl Strategy<Value = LeaseGrant> {
+    (lease_request(), any::<u64>()).prop_map(|(LeaseRequest { job, sent, attempts, .. }, delay)| LeaseGrant {
+        job,
+        sent,
+        attempts,
+        delay: Duration::from_nanos(delay),
+    })
+}
+
 pub(crate) fn progress() -> impl Strategy<Value = TaskProgress> {
     let numbers = (any::<[u64; 3]>(), any::<[u32; 4]>(), any::<bool>(), any::<[i64; 2]>(), any::<Option<u64>>());
     (job(), attempt(), counts(), counts(), numbers, vec(operator_metrics(), FEW)).prop_map(
@@ -338,6 +353,7 @@ pub(crate) fn from_taskmanager() -> impl Strategy<Value = FromTaskManager> {
         execution().prop_map(FromTaskManager::Execution),
         vec(progress(), FEW).prop_map(FromTaskManager::Progress),
         group_watermark().prop_map(FromTaskManager::GroupWatermark),
+        lease_request().prop_map(FromTaskManager::Lease),
         (
             ".{0,8}",
             proptest::option::of(proptest::collection::vec(
@@ -347,6 +363,7 @@ pub(crate) fn from_taskmanager() -> impl Strategy<Value = FromTaskManager> {
         )
             .prop_map(|(from, executors)| FromTaskManager::Pulse(super::Pulse {
                 from: TaskManagerId(from),
+                jobs_with_leases: executors.iter().flatten().skip(1).map(|(job, _)| *job).collect(),
                 executors
             })),
         (job(), any::<String>(), any::<bool>()).prop_map(|(job, cause, own_doing)| FromTaskManager::ExecutorLost {
@@ -462,13 +479,15 @@ pub(crate) fn to_taskmanager() -> impl Strategy<Value = ToTaskManager> {
     );
     prop_oneof![
         leadership.prop_map(ToTaskManager::Leadership),
-        cluster().prop_map(|cluster| ToTaskManager::Registered { cluster }),
+        (cluster(), any::<bool>())
+            .prop_map(|(cluster, grants_leases)| ToTaskManager::Registered { cluster, grants_leases }),
         any::<String>().prop_map(|reason| ToTaskManager::Refused { reason }),
         Just(ToTaskManager::Heartbeat),
         any::<([u8; 32], u64)>().prop_map(|(digest, size)| {
             ToTaskManager::Programs(vec![super::Program { artifact: ArtifactDigest::from_bytes(digest), size }])
         }),
         group_watermark().prop_map(ToTaskManager::GroupWatermark),
+        lease_grant().prop_map(ToTaskManager::Lease),
         command().prop_map(ToTaskManager::Command),
         (address(), address(), any::<Option<[u8; 16]>>()).prop_map(|(name, address, bytes)| {
             let incarnation = bytes.map(Incarnation::from_bytes);

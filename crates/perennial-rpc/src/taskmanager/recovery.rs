@@ -18,6 +18,8 @@ pub struct Pulse {
     /// The data address of each job's executor, in the first pulse of a stream and after a change. A new leader probes them if the
     /// TaskManager has crashed together with the old one.
     pub executors: Option<Vec<(JobId, String)>>,
+    /// The jobs whose executors [have leases](crate::executor::Hello::has_leases). Sent together with `executors`.
+    pub jobs_with_leases: Vec<JobId>,
 }
 
 /// The executable of a job.
@@ -30,10 +32,15 @@ pub struct Program {
 }
 
 impl From<Pulse> for pb::Pulse {
-    fn from(Pulse { from, executors }: Pulse) -> Self {
+    fn from(Pulse { from, executors, jobs_with_leases }: Pulse) -> Self {
         let has_executors = executors.is_some();
         let port = |(job, data_address): (JobId, String)| pb::ExecutorPort { job: raw(job.as_bytes()), data_address };
-        Self { taskmanager: from.0, has_executors, executors: executors.into_iter().flatten().map(port).collect() }
+        Self {
+            taskmanager: from.0,
+            has_executors,
+            executors: executors.into_iter().flatten().map(port).collect(),
+            jobs_with_leases: jobs_with_leases.iter().map(|job| raw(job.as_bytes())).collect(),
+        }
     }
 }
 
@@ -43,7 +50,13 @@ impl TryFrom<pb::Pulse> for Pulse {
     fn try_from(pulse: pb::Pulse) -> Result<Self, WireError> {
         let port = |port: pb::ExecutorPort| Ok((id(&port.job, "pulse.executors.job")?, port.data_address));
         let executors = pulse.executors.into_iter().map(port).collect::<Result<_, WireError>>()?;
-        Ok(Self { from: TaskManagerId(pulse.taskmanager), executors: pulse.has_executors.then_some(executors) })
+        let jobs = pulse.jobs_with_leases.iter().map(|job| id(job, "pulse.jobs_with_leases"));
+        let jobs_with_leases = jobs.collect::<Result<_, WireError>>()?;
+        Ok(Self {
+            from: TaskManagerId(pulse.taskmanager),
+            executors: pulse.has_executors.then_some(executors),
+            jobs_with_leases,
+        })
     }
 }
 

@@ -64,6 +64,9 @@ impl From<FromTaskManager> for pb::TaskManagerMessage {
             FromTaskManager::GroupWatermark(report) => {
                 Message::Progress(pb::ProgressReport { group_watermark: Some(report.into()), ..Default::default() })
             }
+            FromTaskManager::Lease(request) => {
+                Message::Progress(pb::ProgressReport { lease: Some(request.into()), ..Default::default() })
+            }
             FromTaskManager::Pulse(pulse) => {
                 Message::Progress(pb::ProgressReport { pulse: Some(pulse.into()), ..Default::default() })
             }
@@ -100,6 +103,7 @@ impl TryFrom<pb::TaskManagerMessage> for FromTaskManager {
                 Self::GroupWatermark(report.try_into()?)
             }
             Message::Progress(pb::ProgressReport { pulse: Some(pulse), .. }) => Self::Pulse(pulse.try_into()?),
+            Message::Progress(pb::ProgressReport { lease: Some(request), .. }) => Self::Lease(request.try_into()?),
             Message::Progress(progress) => Self::Progress(each(progress.tasks)?),
             Message::ExecutorLost(lost) => Self::ExecutorLost {
                 job: id(&lost.job, "executor_lost.job")?,
@@ -263,18 +267,21 @@ impl From<ToTaskManager> for pb::JobManagerMessage {
         use pb::job_manager_message::Message;
         let message = match message {
             ToTaskManager::Leadership(leadership) => Message::Leadership(leadership.into()),
-            ToTaskManager::Registered { cluster } => {
-                Message::Registered(pb::Registered { cluster: raw(cluster.as_bytes()) })
+            ToTaskManager::Registered { cluster, grants_leases } => {
+                Message::Registered(pb::Registered { cluster: raw(cluster.as_bytes()), grants_leases })
             }
             ToTaskManager::Refused { reason } => Message::Refused(pb::RegistrationRefused { reason }),
             ToTaskManager::Heartbeat => Message::Heartbeat(pb::JobManagerHeartbeat::default()),
             ToTaskManager::Programs(programs) => {
-                Message::Heartbeat(pb::JobManagerHeartbeat { group_watermark: None, programs: all(programs) })
+                Message::Heartbeat(pb::JobManagerHeartbeat { programs: all(programs), ..Default::default() })
             }
             ToTaskManager::GroupWatermark(answer) => Message::Heartbeat(pb::JobManagerHeartbeat {
                 group_watermark: Some(answer.into()),
-                programs: Vec::new(),
+                ..Default::default()
             }),
+            ToTaskManager::Lease(grant) => {
+                Message::Heartbeat(pb::JobManagerHeartbeat { lease: Some(grant.into()), ..Default::default() })
+            }
             ToTaskManager::Command(command) => Message::Command(command.into()),
             ToTaskManager::Drain { fence, on } => Message::Drain(pb::Drain { fence: Some(fence.into()), on }),
             ToTaskManager::LogLevel(level) => Message::LogLevel(level.into()),
@@ -294,13 +301,15 @@ impl TryFrom<pb::JobManagerMessage> for ToTaskManager {
         use pb::job_manager_message::Message;
         Ok(match required(message.message, "message")? {
             Message::Leadership(leadership) => Self::Leadership(leadership.try_into()?),
-            Message::Registered(registered) => {
-                Self::Registered { cluster: id(&registered.cluster, "registered.cluster")? }
-            }
+            Message::Registered(registered) => Self::Registered {
+                cluster: id(&registered.cluster, "registered.cluster")?,
+                grants_leases: registered.grants_leases,
+            },
             Message::Refused(refused) => Self::Refused { reason: refused.reason },
             Message::Heartbeat(pb::JobManagerHeartbeat { group_watermark: Some(answer), .. }) => {
                 Self::GroupWatermark(answer.try_into()?)
             }
+            Message::Heartbeat(pb::JobManagerHeartbeat { lease: Some(grant), .. }) => Self::Lease(grant.try_into()?),
             Message::Heartbeat(heartbeat) if heartbeat.programs.is_empty() => Self::Heartbeat,
             Message::Heartbeat(heartbeat) => Self::Programs(each(heartbeat.programs)?),
             Message::Command(command) => Self::Command(command.try_into()?),

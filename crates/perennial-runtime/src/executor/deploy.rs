@@ -87,6 +87,7 @@ impl TaskExecutor {
         let builder = TaskBuilder::new(context, outputs, self.settings, meters, restore, room);
         let builder = builder.with_places(self.about.places.clone()).with_memory(self.about.memory.of(task.slot));
         let builder = builder.with_watermark_groups(&self.watermark_groups, input.gate().is_some());
+        let builder = builder.with_leases(self.leases.clone());
         let builder = match &self.clock {
             Some(clock) => builder.with_clock(clock.of_another_task()),
             None => builder,

@@ -16,6 +16,7 @@ use perennial_types::{ClusterId, ExecutionAttemptId, ExecutionState, JobId, Slot
 use super::checkpoints::Checkpoints;
 use super::executions::Executions;
 use crate::event_time::WatermarkGroups;
+use crate::lease::Leases;
 use crate::mailbox::TaskCommand;
 use crate::settings::TaskSettings;
 use crate::slot::{Slot, TaskEvent};
@@ -53,6 +54,8 @@ pub(crate) struct TaskExecutor {
     pub(super) clock: Option<TaskClock>,
     pub(super) executions: Executions,
     pub(super) watermark_groups: WatermarkGroups,
+    /// `None` without a cluster.
+    pub(super) leases: Option<Arc<Leases>>,
     checkpoints: Checkpoints,
     uploads: Uploads,
     pub(super) stopping: bool,
@@ -77,6 +80,7 @@ impl TaskExecutor {
             clock: None,
             executions: Executions::new(about.id),
             watermark_groups: WatermarkGroups::default(),
+            leases: None,
             about,
             checkpoints: Checkpoints::new(),
             uploads,
@@ -122,7 +126,7 @@ impl TaskExecutor {
             ExecutorAction::Deploy(deploy) => return self.deploy(&deploy),
             ExecutorAction::Cancel { attempts } => attempts.into_iter().for_each(|attempt| self.cancel(attempt)),
             ExecutorAction::Stop => self.stop(),
-            ExecutorAction::Heartbeat { .. } | ExecutorAction::GroupWatermark(_) => {}
+            ExecutorAction::Heartbeat { .. } | ExecutorAction::GroupWatermark(_) | ExecutorAction::Lease(_) => {}
             ExecutorAction::TriggerCheckpoint(trigger) => self.trigger(&trigger),
             ExecutorAction::NotifyCheckpoint(notice) => self.notify(&notice),
         }

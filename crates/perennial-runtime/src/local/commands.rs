@@ -99,6 +99,7 @@ pub(super) fn event(taskmanager: TaskManagerId, said: FromExecutor) -> Option<Ev
         FromExecutor::Hello(_)
         | FromExecutor::Answer { .. }
         | FromExecutor::Progress(_)
-        | FromExecutor::GroupWatermark(_) => return None,
+        | FromExecutor::GroupWatermark(_)
+        | FromExecutor::Lease(_) => return None,
     })
 }

@@ -6,7 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::pacing::CallCost;
-use crate::{ChainEvent, Counters, Flushing, Output, RuntimeContext, TaskClock, TaskError, UserError};
+use crate::{
+    ChainEvent, Counters, Flushing, Lease, Output, RuntimeContext, TaskClock, TaskError, UserError, WriteMode,
+};
 
 /// Writes records somewhere outside the job: one instance per subtask. Flink's `SinkWriter`.
 ///
@@ -15,6 +17,9 @@ use crate::{ChainEvent, Counters, Flushing, Output, RuntimeContext, TaskClock, T
 ///
 /// A sink is called on the slot's thread, and while it works nothing else runs on that slot. One that waits for a server or a disk says so
 /// with [`is_blocking`](Self::is_blocking).
+///
+/// After a pause of the process, calls wait up to 3 s for the leader to confirm that the task has not been replaced. With
+/// `execution.sink.fencing: lease`, a replaced task's sink is not called once its successor's is.
 pub trait Sink<T>: Send {
     /// Connects to what it writes to, and registers its metrics. Called once, first.
     fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
@@ -106,6 +111,8 @@ impl<T> Sink<T> for Box<dyn Sink<T>> {
 pub struct SinkOperator<T, S> {
     name: String,
     sink: S,
+    /// Dropped after the sink, which may write until then.
+    lease: Lease,
     write_cost: CallCost,
     counters: Arc<Counters>,
     clock: TaskClock,
@@ -124,9 +131,20 @@ impl<T, S: Sink<T>> SinkOperator<T, S> {
         clock: TaskClock,
         counters: Arc<Counters>,
     ) -> Result<Self, TaskError> {
+        let lease = context.lease(WriteMode::Append);
         sink.open(context).map_err(|error| TaskError::user(name, error))?;
         let (name, write_cost) = (name.to_owned(), CallCost::default());
-        Ok(Self { name, sink, write_cost, counters, clock, flush_at_ms: None, is_finished: false, input: PhantomData })
+        Ok(Self {
+            name,
+            sink,
+            lease,
+            write_cost,
+            counters,
+            clock,
+            flush_at_ms: None,
+            is_finished: false,
+            input: PhantomData,
+        })
     }
 
     /// Has the clock ask for a flush, unless one is asked for.
@@ -141,7 +159,12 @@ impl<T, S: Sink<T>> SinkOperator<T, S> {
         }
     }
 
+    fn wait_for_lease(&self) -> Result<(), TaskError> {
+        self.lease.wait().map_err(|error| TaskError::user(&self.name, error))
+    }
+
     fn flush(&mut self) -> Result<(), TaskError> {
+        self.wait_for_lease()?;
         self.flush_at_ms = None;
         self.sink.flush().map_err(|error| TaskError::user(&self.name, error))
     }
@@ -149,6 +172,7 @@ impl<T, S: Sink<T>> SinkOperator<T, S> {
 
 impl<T: Send, S: Sink<T>> Output<T> for SinkOperator<T, S> {
     fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
+        self.wait_for_lease()?;
         let count = batch.len() as u64;
         let written = self.write_cost.write(batch, &mut |batch| self.sink.write(batch));
         self.counters.records_out.fetch_add(count, Ordering::Relaxed);
@@ -160,6 +184,9 @@ impl<T: Send, S: Sink<T>> Output<T> for SinkOperator<T, S> {
         if self.sink.flush_interval().is_some() {
             return Ok(()); // The clock of its own thread has to be told.
         }
+        if !self.lease.is_held() {
+            return Ok(()); // Its own thread waits for the lease.
+        }
         let before = batch.len();
         let written = self.sink.try_write(batch);
         self.counters.records_out.fetch_add((before - batch.len()) as u64, Ordering::Relaxed);
@@ -169,6 +196,7 @@ impl<T: Send, S: Sink<T>> Output<T> for SinkOperator<T, S> {
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         match (event, self.flush_at_ms) {
             (ChainEvent::Snapshot(writer), _) if !self.is_finished => {
+                self.wait_for_lease()?;
                 self.flush_at_ms = None;
                 if let Some(flush) = self.sink.begin_flush().map_err(|error| TaskError::user(&self.name, error))? {
                     writer.add_flush(&self.name, flush);

@@ -158,6 +158,7 @@ mod tests {
                 beats: true,
                 uses_relay: false,
                 shares_downloads: false,
+                has_leases: false,
                 reads_compact_deploy,
             };
             let [mut greeting, mut received, mut expected]: [Vec<u8>; 3] = Default::default();

@@ -129,12 +129,13 @@ impl Running {
                     (true, true) => LazyRuns::All,
                 };
                 let legacy_format = legacy_format(&hello);
-                let Hello { pid, data_port, fence, executions, stale_commands, names, beats, .. } = hello;
+                let Hello { pid, data_port, fence, executions, stale_commands, names, beats, has_leases, .. } = hello;
                 (self.beats, self.unheard) = (beats, 0);
                 self.fence = self.fence.max(fence);
                 self.refused(supervisor, stale_commands).await;
                 let executions = self.ours(executions);
-                let ready = ExecutorEvent::Ready { data_port, executions, pid, names, lazy_runs, legacy_format };
+                let ready =
+                    ExecutorEvent::Ready { data_port, executions, pid, names, lazy_runs, legacy_format, has_leases };
                 supervisor.events.tell(ready).await;
             }
             match self.next_wake(supervisor, &mut heartbeat).await {
@@ -229,7 +230,7 @@ impl Running {
             biased;
             () = supervisor.leave.cancelled() => Wake::Leave,
             // That there is a leader comes before its orders.
-            Ok(()) = supervisor.is_led.changed() => Wake::Leadership,
+            Ok(()) = supervisor.leader.changed() => Wake::Leadership,
             Some(order) = supervisor.orders.recv() => Wake::Ordered(order),
             () = until(deadline) => Wake::Deadline,
             said = next(link) => Wake::Said(said),
@@ -264,7 +265,8 @@ impl Running {
             FromExecutor::GroupWatermark(report) if report.job == self.record.job => {
                 ExecutorEvent::GroupWatermark(report)
             }
-            FromExecutor::Checkpoint(_) | FromExecutor::GroupWatermark(_) => return,
+            FromExecutor::Lease(request) if request.job == self.record.job => ExecutorEvent::Lease(request),
+            FromExecutor::Checkpoint(_) | FromExecutor::GroupWatermark(_) | FromExecutor::Lease(_) => return,
             FromExecutor::Progress(mut tasks) => {
                 tasks.retain(|task| task.job == self.record.job);
                 if tasks.is_empty() {
@@ -312,8 +314,9 @@ impl Running {
 
     /// Says that the TaskManager lives, and whether it has a leader.
     async fn beat<S>(&mut self, supervisor: &mut Supervisor<S>) {
-        let leaderless = !*supervisor.is_led.borrow_and_update();
-        self.send(self.fence, 0, ExecutorAction::Heartbeat { leaderless }).await;
+        let leader = *supervisor.leader.borrow_and_update();
+        let grants_leases = leader.is_some_and(|leader| leader.grants_leases);
+        self.send(self.fence, 0, ExecutorAction::Heartbeat { leaderless: leader.is_none(), grants_leases }).await;
     }
 
     /// Sends a message now, or once the connection is up again. Heartbeats are not worth keeping.
@@ -330,8 +333,10 @@ impl Running {
                 }
             }
         }
-        let is_periodic =
-            matches!(message.action, ExecutorAction::Heartbeat { .. } | ExecutorAction::GroupWatermark(_));
+        let is_periodic = matches!(
+            message.action,
+            ExecutorAction::Heartbeat { .. } | ExecutorAction::GroupWatermark(_) | ExecutorAction::Lease(_)
+        );
         if !is_periodic && self.backlog.len() < ORDERS_MAX {
             self.backlog.push(message);
         }

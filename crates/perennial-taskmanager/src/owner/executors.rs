@@ -37,6 +37,8 @@ pub(super) struct Executor {
     pub(super) lazy_runs: LazyRuns,
     /// Which state it can read; none if it reads all.
     pub(super) legacy_format: Option<LegacyFormat>,
+    /// Whether its sinks have leases.
+    pub(super) has_leases: bool,
     /// Whether this process has started it and has not given it tasks yet.
     pub(super) is_standby: bool,
 }
@@ -88,6 +90,7 @@ impl Owner {
                 measured: None,
                 lazy_runs: LazyRuns::None,
                 legacy_format: None,
+                has_leases: false,
                 is_standby: true,
             },
         );
@@ -102,7 +105,7 @@ impl Owner {
             cache: self.cache.clone(),
             carried: self.dir.checkpoints(),
             relay: self.carrying.has_relay().then(|| self.dir.relay()),
-            is_led: self.is_led.subscribe(),
+            leader: self.led_by.subscribe(),
             leave: self.leave.clone(),
         };
         let (supervisor, handle) = Supervisor::new(job, surroundings, self.files(job), events);
@@ -180,6 +183,7 @@ impl Owner {
                     measured: None,
                     lazy_runs: LazyRuns::None,
                     legacy_format: None,
+                    has_leases: false,
                     is_standby: false,
                 },
             );
@@ -193,11 +197,12 @@ impl Owner {
 
     pub(super) fn executor(&mut self, job: JobId, event: ExecutorEvent) {
         match event {
-            ExecutorEvent::Ready { data_port, executions, pid, names, lazy_runs, legacy_format } => {
+            ExecutorEvent::Ready { data_port, executions, pid, names, lazy_runs, legacy_format, has_leases } => {
                 if let Some(executor) = self.executors.get_mut(&job) {
                     executor.measured = Some(MeasuredExecutor::new(pid, names));
                     executor.lazy_runs = lazy_runs;
                     executor.legacy_format = legacy_format;
+                    executor.has_leases = has_leases;
                 }
                 self.ready(job, data_port, executions);
             }
@@ -211,6 +216,7 @@ impl Owner {
                 self.report(FromTaskManager::Progress(tasks));
             }
             ExecutorEvent::GroupWatermark(report) => self.report(FromTaskManager::GroupWatermark(report)),
+            ExecutorEvent::Lease(request) => self.request_lease(request),
             ExecutorEvent::Stale(more) => {
                 self.stale_commands += more;
                 warn!(%job, more, total = self.stale_commands, "a job's process refused commands from a JobManager \

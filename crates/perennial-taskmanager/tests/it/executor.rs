@@ -65,6 +65,7 @@ fn serve(mode: &str, spec: &ExecutorSpec) -> ! {
             beats: false,
             uses_relay: false,
             shares_downloads: false,
+            has_leases: false,
             reads_compact_deploy: false,
         };
         let say = |stream: &mut UnixStream, message| _ = write_from_executor(stream, &message);
@@ -111,7 +112,9 @@ fn serve(mode: &str, spec: &ExecutorSpec) -> ! {
                         std::process::exit(0);
                     }
                     ExecutorAction::TriggerCheckpoint(_) | ExecutorAction::NotifyCheckpoint(_) => {}
-                    ExecutorAction::Heartbeat { .. } | ExecutorAction::GroupWatermark(_) => continue,
+                    ExecutorAction::Heartbeat { .. } | ExecutorAction::GroupWatermark(_) | ExecutorAction::Lease(_) => {
+                        continue;
+                    }
                 }
             }
             say(&mut stream, FromExecutor::Answer { id: command.id, result });

@@ -93,7 +93,7 @@ impl JobManager {
     /// Accepts the registration it has heard.
     pub(crate) fn accept(&self) {
         for stream in &self.state.lock().unwrap().streams {
-            _ = stream.try_send(ToTaskManager::Registered { cluster: self.cluster });
+            _ = stream.try_send(ToTaskManager::Registered { cluster: self.cluster, grants_leases: false });
         }
     }
 
@@ -188,7 +188,8 @@ impl TaskManagerGateway for JobManager {
                 match &message {
                     FromTaskManager::Heartbeat { .. } => _ = to.try_send(ToTaskManager::Heartbeat),
                     FromTaskManager::Register(_) if !jobmanager.state.lock().unwrap().hesitates => {
-                        _ = to.try_send(ToTaskManager::Registered { cluster: jobmanager.cluster });
+                        _ = to
+                            .try_send(ToTaskManager::Registered { cluster: jobmanager.cluster, grants_leases: false });
                     }
                     _ => {}
                 }

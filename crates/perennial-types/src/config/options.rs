@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{
     AnyOption, CheckpointingMode, ConfigOption, ExternalizedCheckpointRetention, PortRanges, RestartStrategyType,
+    SinkFencing,
 };
 use crate::{ByteSize, ClaimMode, JobId};
 
@@ -140,9 +141,9 @@ options! {
     HEARTBEAT_TIMEOUT: Duration = "heartbeat.timeout", "5 s",
         "Time without a heartbeat after which a process is considered lost.";
     SUSPICION_TIMEOUT: Option<Duration> = "resourcemanager.suspicion-timeout", "",
-        "If a majority of JobManagers hear nothing from a TaskManager for this long, jobs with checkpoints move their \
-         tasks from that TaskManager to free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns \
-         this off.";
+        "If a majority of JobManagers hear nothing from a TaskManager for this long, jobs whose last checkpoint is \
+         younger than heartbeat.timeout move their tasks from that TaskManager to free slots. By default 8 % of \
+         heartbeat.timeout, and at least 400 ms. 0 turns this off.";
     LINK_PROBE_INTERVAL: Duration = "resourcemanager.link-probe-interval", "2 s",
         "Interval at which TaskManagers test whether they reach each other, for the health verdict. 0 turns this off.";
     TASK_CANCELLATION_TIMEOUT: Duration = "task.cancellation.timeout", "3 min",
@@ -190,6 +191,10 @@ options! {
     // --- data plane
     BUFFER_TIMEOUT: Duration = "execution.buffer-timeout.interval", "5 ms",
         "Maximum time that a record waits in a batch that is not full. 0 sends every batch at once.";
+    SINK_FENCING: SinkFencing = "execution.sink.fencing", "auto",
+        "How at-least-once sinks are stopped when their task has been replaced. `auto`: sinks that write by key are \
+         fenced by the database, or else need a lease from the leader. `lease`: all need a lease, and so wait while \
+         the JobManagers have no quorum. `best-effort`: none needs a lease, and late writes can overwrite newer rows.";
     PROCESS_MEMORY_SIZE: Option<ByteSize> = "taskmanager.memory.process.size", "",
         "Total memory of a TaskManager and its job processes. It sizes the memory for state and is not a hard limit. \
          If the container or machine has less memory, that amount is used instead. 0 means unset.";

@@ -160,6 +160,10 @@ fn tasks_leave_a_suspected_taskmanager_without_asking_the_strategy() {
         Event::TaskManagerSuspected { taskmanager: tm("a"), silence: std::time::Duration::from_millis(400) };
     assert_eq!(f.apply(suspected), ["release a", "record RESTARTING", "b@20: cancel #0"]);
     assert_eq!(f.here("a", Some(&[(0, ExecutionState::Running)])), ["a@20: stop"], "its tasks have moved");
+    let echo = ExecutionUpdate { peer_lost: true, ..update(f.current(1), ExecutionState::Failed) };
+    assert_eq!(f.apply(Event::Execution { taskmanager: tm("b"), update: echo }), ["want 1", "timer Slots"]);
+    assert_eq!(f.job.exceptions()[0].root.kind, ExceptionKind::TaskManagerLost);
+    assert_eq!(f.job.exceptions_since(0).memory, RestartMemory::default(), "no restart is counted");
 }
 
 #[test]

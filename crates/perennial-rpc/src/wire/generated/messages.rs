@@ -251,7 +251,10 @@ impl SnapshotKind {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskManagerMessage {
-    #[prost(oneof = "task_manager_message::Message", tags = "1, 2, 3, 4, 5, 6, 7, 16")]
+    #[prost(
+        oneof = "task_manager_message::Message",
+        tags = "1, 2, 3, 4, 5, 6, 7, 16, 20"
+    )]
     pub message: ::core::option::Option<task_manager_message::Message>,
 }
 /// Nested message and enum types in `TaskManagerMessage`.
@@ -274,6 +277,8 @@ pub mod task_manager_message {
         Checkpoint(super::CheckpointReport),
         #[prost(message, tag = "16")]
         Finding(super::InquiryAnswer),
+        #[prost(message, tag = "20")]
+        LinksProbed(super::LinkProbeResults),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -317,6 +322,45 @@ pub struct Registration {
     pub carries_checkpoints: bool,
     #[prost(bool, tag = "13")]
     pub reads_compact_deploy: bool,
+    #[prost(string, optional, tag = "20")]
+    pub version: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "21")]
+    pub probe_port: ::core::option::Option<ProbePort>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProbePort {
+    #[prost(uint32, tag = "1")]
+    pub port: u32,
+    #[prost(bool, tag = "2")]
+    pub is_data_port: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LinkProbes {
+    #[prost(message, repeated, tag = "1")]
+    pub probes: ::prost::alloc::vec::Vec<LinkProbe>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkProbe {
+    #[prost(string, tag = "1")]
+    pub taskmanager: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub incarnation: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LinkProbeResults {
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<LinkProbeResult>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkProbeResult {
+    #[prost(string, tag = "1")]
+    pub taskmanager: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "3")]
+    pub error: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExecutorReport {
@@ -371,6 +415,30 @@ pub struct ProgressReport {
     pub group_watermark: ::core::option::Option<GroupWatermark>,
     #[prost(message, optional, tag = "3")]
     pub pulse: ::core::option::Option<Pulse>,
+    #[prost(message, optional, tag = "4")]
+    pub lease: ::core::option::Option<LeaseRequest>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeaseRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub job: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub sent_ns: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub attempts: ::prost::alloc::vec::Vec<ExecutionAttemptId>,
+    #[prost(message, repeated, tag = "4")]
+    pub exclusive: ::prost::alloc::vec::Vec<ExecutionAttemptId>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeaseGrant {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub job: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub sent_ns: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub attempts: ::prost::alloc::vec::Vec<ExecutionAttemptId>,
+    #[prost(uint64, tag = "4")]
+    pub delay_ns: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Pulse {
@@ -380,6 +448,8 @@ pub struct Pulse {
     pub has_executors: bool,
     #[prost(message, repeated, tag = "3")]
     pub executors: ::prost::alloc::vec::Vec<ExecutorPort>,
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub jobs_with_leases: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExecutorPort {
@@ -410,7 +480,10 @@ pub struct ExecutorLost {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JobManagerMessage {
-    #[prost(oneof = "job_manager_message::Message", tags = "1, 2, 3, 4, 5, 16, 17, 18")]
+    #[prost(
+        oneof = "job_manager_message::Message",
+        tags = "1, 2, 3, 4, 5, 16, 17, 18, 20"
+    )]
     pub message: ::core::option::Option<job_manager_message::Message>,
 }
 /// Nested message and enum types in `JobManagerMessage`.
@@ -433,6 +506,8 @@ pub mod job_manager_message {
         Drain(super::Drain),
         #[prost(message, tag = "18")]
         LogLevel(super::LogLevel),
+        #[prost(message, tag = "20")]
+        ProbeLinks(super::LinkProbes),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -547,6 +622,8 @@ pub struct JobManagerHeartbeat {
     pub group_watermark: ::core::option::Option<GroupWatermark>,
     #[prost(message, repeated, tag = "2")]
     pub programs: ::prost::alloc::vec::Vec<Program>,
+    #[prost(message, optional, tag = "3")]
+    pub lease: ::core::option::Option<LeaseGrant>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Program {
@@ -574,6 +651,8 @@ pub struct Leadership {
 pub struct Registered {
     #[prost(bytes = "bytes", tag = "1")]
     pub cluster: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub grants_leases: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RegistrationRefused {
@@ -927,6 +1006,8 @@ pub struct ExecutorHello {
     pub reads_compact_deploy: bool,
     #[prost(bool, tag = "12")]
     pub shares_downloads: bool,
+    #[prost(bool, tag = "13")]
+    pub has_leases: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JobNames {
@@ -987,10 +1068,14 @@ pub mod executor_command {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StopAll {}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExecutorHeartbeat {
     #[prost(bool, tag = "1")]
     pub leaderless: bool,
     #[prost(message, optional, tag = "2")]
     pub group_watermark: ::core::option::Option<GroupWatermark>,
+    #[prost(message, optional, tag = "3")]
+    pub lease: ::core::option::Option<LeaseGrant>,
+    #[prost(bool, tag = "4")]
+    pub grants_leases: bool,
 }
