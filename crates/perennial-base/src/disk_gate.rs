@@ -4,10 +4,13 @@
 //! then the disk has a pause as long as the piece took. While the log's own syncs stay about as quick as in quiet times, pieces grow and
 //! pauses shrink.
 
+mod history;
+
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use self::history::History;
 use crate::spawn_blocking;
 
 /// Bytes of the smallest piece, and of the largest.
@@ -33,13 +36,26 @@ pub struct DiskGate(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    turn: tokio::sync::Mutex<()>,
+    turn: Arc<tokio::sync::Mutex<()>>,
     pace: Mutex<Pace>,
+    times: Mutex<Times>,
+}
+
+#[derive(Debug, Default)]
+struct Times {
+    log: History,
+    files: History,
+    /// When the writes in progress began, the oldest first.
+    writes: Vec<Instant>,
 }
 
 impl Default for DiskGate {
     fn default() -> Self {
-        Self(Arc::new(Inner { turn: tokio::sync::Mutex::default(), pace: Mutex::new(Pace::new(Instant::now())) }))
+        Self(Arc::new(Inner {
+            turn: Arc::default(),
+            times: Mutex::default(),
+            pace: Mutex::new(Pace::new(Instant::now())),
+        }))
     }
 }
 
@@ -50,7 +66,38 @@ impl DiskGate {
 
     /// The log has synced, which took so long.
     pub fn log_synced(&self, took: Duration) {
-        self.pace().log_synced(took, Instant::now());
+        let now = Instant::now();
+        self.pace().log_synced(took, now);
+        self.times().log.record(took, now);
+    }
+
+    /// How long the latest syncs of the log took; empty if there were too few lately.
+    pub fn log_sync_times(&self) -> Vec<Duration> {
+        self.times().log.samples(Instant::now())
+    }
+
+    /// The same for the writes of files, without the wait for their turn.
+    pub fn write_times(&self) -> Vec<Duration> {
+        self.times().files.samples(Instant::now())
+    }
+
+    /// The age of the oldest write in progress; zero without one.
+    pub fn oldest_write(&self) -> Duration {
+        self.times().writes.first().map(Instant::elapsed).unwrap_or_default()
+    }
+
+    fn times(&self) -> MutexGuard<'_, Times> {
+        self.0.times.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn timed<T>(&self, write: impl FnOnce() -> T) -> T {
+        let began = Instant::now();
+        self.times().writes.push(began);
+        let written = write();
+        let (now, mut times) = (Instant::now(), self.times());
+        times.writes.retain(|other| *other != began);
+        times.files.record(now - began, now);
+        written
     }
 
     /// How many bytes to gather for the next piece of a file. The first one is large: most files are over with it, and wait for one sync.
@@ -64,17 +111,22 @@ impl DiskGate {
         bytes: usize,
         write: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
+        let gate = self.clone();
         if bytes < SMALL_BYTES {
-            return spawn_blocking(write).await.map_err(io::Error::other)?;
+            return spawn_blocking(move || gate.timed(write)).await.map_err(io::Error::other)?;
         }
-        let _turn = self.0.turn.lock().await;
+        let turn = Arc::clone(&self.0.turn).lock_owned().await;
         let free = self.pace().free;
         tokio::time::sleep_until(free.into()).await;
-        let began = Instant::now();
-        self.pace().writing = true;
-        let written = spawn_blocking(write).await;
-        self.pace().wrote(began, Instant::now());
-        written.map_err(io::Error::other)?
+        let written = spawn_blocking(move || {
+            // The thread holds the turn. Otherwise each cancelled caller would leave another thread on a hanging disk.
+            let (_turn, began) = (turn, Instant::now());
+            gate.pace().writing = true;
+            let written = gate.timed(write);
+            gate.pace().wrote(began, Instant::now());
+            written
+        });
+        written.await.map_err(io::Error::other)?
     }
 }
 

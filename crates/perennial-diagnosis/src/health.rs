@@ -7,6 +7,7 @@ mod automation;
 mod barrier;
 mod jobs;
 mod members;
+mod storage;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ use perennial_types::JobManagerId;
 use crate::{Symptoms, first_line, span};
 
 pub use self::automation::{Automation, Backups, with_automation, with_drill};
+pub use self::storage::with_storage;
 
 /// How a member replied when it was asked for its status.
 #[derive(Debug, Clone, PartialEq)]

@@ -1,8 +1,7 @@
 //! The cluster's store of files: the state of checkpoints, on a majority of the JobManagers before the entry that names it.
 //!
 //! ```text
-//! TaskManager ──> any JobManager ──┬─> follower      DIR/ab/ab12…, synced     <── the leader's repair makes copies that are missing
-//!                                  └─> follower
+//! TaskManager ──> any JobManager ──> every voter: DIR/ab/ab12…, synced <── the leader's repair, in the background
 //! ```
 //! Nobody's log says who has which file: what members list is the truth. Each member deletes by itself what the log, as far as it has
 //! applied it, does not need ([`wanted`]).
@@ -10,6 +9,7 @@
 mod checksums;
 mod cluster;
 mod disk;
+mod feed;
 mod files;
 pub(crate) mod owner;
 mod packed;
@@ -21,7 +21,7 @@ mod spread;
 mod store;
 mod wanted;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
@@ -69,14 +69,12 @@ const LATENCY_MAX: Duration = Duration::from_millis(500);
 /// The members of the group, as one of them sees it.
 pub(crate) struct Roster {
     pub(crate) this: JobManagerId,
-    pub(crate) leader: Option<JobManagerId>,
     pub(crate) members: Vec<Member>,
 }
 
 impl Roster {
     fn of(meta: &MetaStore) -> Self {
-        let leader = meta.leadership().borrow().leader.as_ref().map(|leader| leader.id);
-        Self { this: meta.this(), leader, members: meta.members() }
+        Self { this: meta.this(), members: meta.members() }
     }
 
     fn voters(&self) -> impl Iterator<Item = &Member> {
@@ -89,13 +87,22 @@ impl Roster {
     }
 }
 
+/// Why a replica was not copied, with the name of the member that has failed.
+#[derive(Debug, thiserror::Error)]
+enum CopyError {
+    #[error("cannot read from {0}: {1}")]
+    Read(String, GetBlobError),
+    #[error("cannot write to {0}: {1}")]
+    Write(String, PutBlobError),
+}
+
 /// The store as one member offers it. Cheap to clone.
 #[derive(Clone)]
 pub struct BlobHandle {
     roster: Arc<dyn Fn() -> Roster + Send + Sync>,
     store: Arc<BlobStore>,
     peers: Arc<dyn Peers>,
-    slow_writers: Arc<spread::SlowWriters>,
+    feeds: Arc<feed::Feeds>,
     repaired_count: Arc<AtomicU64>,
     /// None without a log.
     packs: Option<Arc<PackIndex>>,
@@ -123,7 +130,7 @@ impl BlobHandle {
             roster: Arc::new(roster),
             store,
             peers: Arc::new(peers),
-            slow_writers: Arc::default(),
+            feeds: Arc::default(),
             repaired_count: Arc::default(),
             packs: None,
         }
@@ -173,13 +180,10 @@ impl BlobHandle {
     }
 
     /// Copies a file from one member to another. The bytes pass through here.
-    async fn copy(&self, file: Blob, keep: Duration, from: &Member, to: &Member) -> Result<(), String> {
-        let named = |member: &Member, error: String| format!("{}: {error}", member.name);
-        let content = self.get_at(from, file.digest, None).await.map_err(|error| named(from, error.to_string()))?;
-        self.put_at(to, file, keep, content.bytes).await.map_err(|error| match error {
-            error @ PutBlobError::NoRoom { .. } => error.to_string(),
-            error => named(to, error.to_string()),
-        })
+    async fn copy(&self, file: Blob, keep: Duration, from: &Member, to: &Member) -> Result<(), CopyError> {
+        let content = self.get_at(from, file.digest, None).await;
+        let content = content.map_err(|error| CopyError::Read(from.name.clone(), error))?;
+        self.put_at(to, file, keep, content.bytes).await.map_err(|error| CopyError::Write(to.name.clone(), error))
     }
 
     /// What each of these members has; an error for those that do not say it.
@@ -212,14 +216,60 @@ impl BlobHandle {
         lists
     }
 
-    /// Makes sure that a majority of the voters of now has each of these files. The voters may have changed since a file was stored, or one of
-    /// them may be lost.
-    pub(crate) async fn secure(&self, files: Vec<Blob>) -> Result<(), String> {
+    /// Claims files on all voters. Returns for each file whether any of them has it, or a majority if it `needs_majority`.
+    async fn claim_on_voters(
+        &self,
+        files: &[Blob],
+        keep: Duration,
+        needs_majority: impl Fn(&Blob) -> bool,
+    ) -> Vec<bool> {
+        let roster = (self.roster)();
+        let (needed, mut asked) = (roster.needed(), JoinSet::new());
+        let answering = roster.voters().filter(|member| !self.peers.is_silent(&member.address)).count();
+        for member in roster.voters().cloned() {
+            let (handle, files, is_this) = (self.clone(), files.to_vec(), member.id == roster.this);
+            asked.spawn(boxed(async move {
+                if is_this {
+                    return Ok(handle.store.claim(&files, keep));
+                }
+                let is_optional = answering >= needed && handle.peers.is_silent(&member.address);
+                let deadline = if is_optional { SILENT_MEMBER_DEADLINE } else { replica_timeout(MEMBER_DEADLINE) };
+                let client = handle.client(&member)?;
+                let claimed = tokio::time::timeout(deadline, client.claim(files, keep, PutScope::LocalOnly)).await;
+                let claimed = claimed.unwrap_or_else(|_| {
+                    handle.peers.mark_silent(&member.address);
+                    Err(Unavailable::Unreachable { reason: "the JobManager does not answer".to_owned() })
+                });
+                claimed.inspect_err(|error| debug!(jobmanager = member.name, %error, "it does not say what it has"))
+            }));
+        }
+        let mut missing = Vec::from_iter(files.iter().map(|file| if needs_majority(file) { needed } else { 1 }));
+        let mut answers = 0;
+        while (answers < needed || missing.iter().any(|count| *count > 0))
+            && let Some(answered) = next_output(&mut asked).await
+        {
+            answers += usize::from(answered.is_ok());
+            for (count, is_there) in missing.iter_mut().zip(answered.unwrap_or_default()) {
+                *count = count.saturating_sub(usize::from(is_there));
+            }
+        }
+        // The slower voters must keep their replicas too.
+        asked.detach_all();
+        missing.into_iter().map(|count| count == 0).collect()
+    }
+
+    /// Makes sure that a checkpoint with these files may complete. Those `inherited` from a completed checkpoint only have to exist,
+    /// because repair knows them. The others need a majority of the current voters. They lack it only if the voters have changed since
+    /// the upload, or a holder was lost while another voter had missed the file.
+    pub(crate) async fn secure(&self, files: &[Blob], inherited: &HashSet<Blob>) -> Result<(), String> {
         if files.is_empty() {
             return Ok(());
         }
-        let there = self.claim(files.clone(), Duration::ZERO, PutScope::Replicated).await;
-        for (file, _) in files.into_iter().zip(there.map_err(|error| error.to_string())?).filter(|(_, there)| !there) {
+        let secured = self.claim_on_voters(files, Duration::ZERO, |file| !inherited.contains(file)).await;
+        for (&file, is_secured) in files.iter().zip(secured) {
+            if is_secured {
+                continue;
+            }
             let content = self.get_stored(file.digest, None).await.map_err(|error| error.to_string())?;
             let spread = self.spread(file, Duration::ZERO, content.bytes).await;
             spread.map_err(|error| format!("file {}: {error}", file.digest))?;
@@ -270,36 +320,11 @@ async fn next_chunk(bytes: &mut ArtifactBytes, deadline: Duration) -> Result<Opt
 #[async_trait]
 impl BlobGateway for BlobHandle {
     async fn claim(&self, files: Vec<Blob>, keep: Duration, scope: PutScope) -> Result<Vec<bool>, Unavailable> {
-        if scope == PutScope::LocalOnly {
-            return Ok(self.store.claim(&files, keep));
-        }
-        let roster = (self.roster)();
-        let (needed, mut copies, mut asked) = (roster.needed(), vec![0; files.len()], JoinSet::new());
-        let answering = roster.voters().filter(|member| !self.peers.is_silent(&member.address)).count();
-        for member in roster.voters().cloned() {
-            let (handle, files, is_this) = (self.clone(), files.clone(), member.id == roster.this);
-            asked.spawn(boxed(async move {
-                if is_this {
-                    return Ok(handle.store.claim(&files, keep));
-                }
-                let is_optional = answering >= needed && handle.peers.is_silent(&member.address);
-                let deadline = if is_optional { SILENT_MEMBER_DEADLINE } else { replica_timeout(MEMBER_DEADLINE) };
-                let client = handle.client(&member)?;
-                let claimed = tokio::time::timeout(deadline, client.claim(files, keep, PutScope::LocalOnly)).await;
-                let claimed = claimed.unwrap_or_else(|_| {
-                    handle.peers.mark_silent(&member.address);
-                    Err(Unavailable::Unreachable { reason: "the JobManager does not answer".to_owned() })
-                });
-                claimed.inspect_err(|error| debug!(jobmanager = member.name, %error, "it does not say what it has"))
-            }));
-        }
-        while copies.iter().any(|copies| *copies < needed)
-            && let Some(answered) = next_output(&mut asked).await
-        {
-            let there = answered.unwrap_or_default();
-            copies.iter_mut().zip(there).for_each(|(copies, there)| *copies += usize::from(there));
-        }
-        Ok(copies.into_iter().map(|copies| copies >= needed).collect())
+        Ok(match scope {
+            PutScope::LocalOnly => self.store.claim(&files, keep),
+            // A TaskManager uploads the other files again, which only a lost file is worth.
+            PutScope::Replicated => self.claim_on_voters(&files, keep, |_| false).await,
+        })
     }
 
     async fn put(&self, file: Blob, keep: Duration, scope: PutScope, bytes: ArtifactBytes) -> Result<(), PutBlobError> {

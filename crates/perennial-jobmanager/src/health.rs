@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 use perennial_base::{OnError, TaskGroup, boxed, next_output, unix_ms};
 use perennial_diagnosis::{
     Automation, Facts, LeaderFacts, Reply, health, with_artifacts, with_automation, with_blocked_rollouts, with_drill,
-    with_provisioning, with_rollouts,
+    with_provisioning, with_rollouts, with_storage,
 };
 use perennial_meta::MetaStore;
 use perennial_rpc::dispatcher::query::{self, ClusterHealth};
-use perennial_rpc::dispatcher::{Ask, DispatcherClient, JobSummary, Unavailable};
+use perennial_rpc::dispatcher::request::{self, SendRequest};
+use perennial_rpc::dispatcher::{Ask, DiskTimes, DispatcherClient, JobSummary, Unavailable};
 use perennial_rpc::transport;
 use perennial_types::JobManagerId;
 use tokio::task::JoinSet;
@@ -50,6 +51,8 @@ struct State {
     /// By RPC address.
     clients: HashMap<String, DispatcherClient>,
     polled: Replies,
+    /// Of the members that have answered the last poll, the leader included. Releases up to 0.1.4 report none.
+    disks: BTreeMap<JobManagerId, DiskTimes>,
     /// Of each other member that lacks log entries: the last index that it has acknowledged, and since when. Of the leader, while
     /// it has uncommitted entries: the commit index.
     lagging: BTreeMap<JobManagerId, (u64, Instant)>,
@@ -85,11 +88,28 @@ impl Peers {
     async fn poll(&self) {
         let silent = || Reply::Failed(format!("no answer within {} s", POLL_TIMEOUT.as_secs()));
         loop {
-            let replies = self.ask(POLL_TIMEOUT).await.into_iter();
+            let (replies, ()) = tokio::join!(self.ask(POLL_TIMEOUT), self.poll_disks());
+            let replies = replies.into_iter();
             self.lock().polled = replies.map(|(id, reply)| (id, reply.unwrap_or_else(silent))).collect();
             self.track_lag();
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    async fn poll_disks(&self) {
+        let mut asked = JoinSet::new();
+        for member in self.meta.members().into_iter().filter(|member| member.id != self.meta.this()) {
+            let Ok(client) = self.client(&member.address) else { continue };
+            asked.spawn(boxed(async move {
+                let times = tokio::time::timeout(POLL_TIMEOUT, client.request(request::Disks)).await;
+                Some((member.id, times.ok()?.ok()?))
+            }));
+        }
+        let mut disks = BTreeMap::from([(self.meta.this(), disk_times(&self.meta))]);
+        while let Some(answer) = next_output(&mut asked).await {
+            disks.extend(answer);
+        }
+        self.lock().disks = disks;
     }
 
     fn track_lag(&self) {
@@ -158,12 +178,19 @@ impl Peers {
     }
 }
 
+pub(crate) fn disk_times(meta: &MetaStore) -> DiskTimes {
+    let (gate, mut times) = (meta.gate(), DiskTimes::default());
+    (times.log_syncs, times.writes, times.oldest_write) =
+        (gate.log_sync_times(), gate.write_times(), gate.oldest_write());
+    times
+}
+
 /// The verdict of this member as the leader, given the replies of the others.
 pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies) -> Result<ClusterHealth, Unavailable> {
     let (taskmanagers, jobs) = (leader.taskmanagers().await?, leader.summaries()?);
     let cluster = local.cluster_status()?;
     replies.insert(cluster.from, Reply::from(Ok(cluster.clone())));
-    let (stored, now_ms) = (local.repair.copies(), unix_ms());
+    let (count, now_ms) = (local.repair.count(), unix_ms());
     let views = jobs.iter().filter_map(|job| Some((job, Arc::clone(&leader.masters.get(job.job)?.view.borrow()))));
     let views: Vec<_> = views.collect();
     let running = views.iter().map(|(summary, view)| view.symptoms(summary, now_ms));
@@ -176,7 +203,7 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
         heartbeat_timeout: leader.settings.heartbeat_timeout,
         jobs: &jobs,
         running: &running.collect::<Vec<_>>(),
-        stored: stored.as_ref(),
+        stored: count.stored.as_ref(),
     };
     let verdict = health(&Facts { cluster: &cluster, replies: &replies, leader: Some(known), now_ms });
     let switching = leader.switching_deployments()?;
@@ -184,6 +211,7 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
         switching.iter().filter_map(|(name, id)| Some((name.as_str(), jobs.iter().find(|job| job.job == *id)?)));
     let mut verdict = with_rollouts(verdict, &rollouts.collect::<Vec<_>>(), now_ms);
     verdict = with_blocked_rollouts(verdict, &leader.blocked_rollouts()?);
+    verdict = with_storage(verdict, &local.peers.lock().disks, &count.backlogs);
     verdict = with_artifacts(verdict, &replicas_below_majority(&local.meta));
     verdict = leader.links().add_reasons(verdict);
     let mut requested = None;

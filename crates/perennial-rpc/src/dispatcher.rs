@@ -4,6 +4,7 @@ mod access;
 mod client;
 mod convert;
 mod deployment;
+mod disk;
 mod error;
 mod metrics;
 pub mod query;
@@ -36,6 +37,7 @@ use request::{AnyRequest, AnyResponse, SendRequest};
 
 pub use client::DispatcherClient;
 pub use deployment::{ApplyDeployment, DeploymentError, RollBackDeployment};
+pub use disk::DiskTimes;
 pub use error::{ErrorCode, MaybeUnavailable, RequestError, join_unavailable, split_unavailable};
 pub use metrics::cluster_metrics;
 pub use query::{Answer, Ask, Query};

@@ -266,7 +266,7 @@ impl Courier {
         let stored = self.claim_blobs(blobs.clone(), jobmanagers).await?;
         let mut digests = Vec::new();
         for ((of, _), blob) in files.into_iter().zip(blobs) {
-            // The leader restores the replicas of a remote file from those that are left, or fails the checkpoint.
+            // Only the local copy can replace a lost file. Without one, the leader fails the checkpoint.
             if !stored.contains(&blob) && !of.is_remote() {
                 // It may have been damaged since its first upload.
                 self.verified_digest(job, &of).await?;
@@ -277,7 +277,7 @@ impl Courier {
         Ok(digests)
     }
 
-    /// Leases files in the store, and returns those that have all their replicas.
+    /// Leases files in the store, and returns those that need no upload.
     async fn claim_blobs(&self, blobs: Vec<Blob>, jobmanagers: &[String]) -> Result<HashSet<Blob>, Declined> {
         let mut reasons = Vec::new();
         for jobmanager in self.silent_last(jobmanagers) {

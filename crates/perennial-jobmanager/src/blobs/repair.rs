@@ -1,7 +1,8 @@
-//! Copies that are missing: the leader asks all members what they have, and has copies made until every file has enough.
+//! The leader asks all members what they have, and copies missing files to the voters in the background.
 //!
-//! A member that was lost, replaced or added needs nothing else.
+//! A member that was slow, lost, replaced or added needs nothing else.
 
+mod copier;
 mod verify;
 
 use std::collections::{BTreeMap, HashMap};
@@ -10,16 +11,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use perennial_base::{OnError, TaskGroup, boxed, next_output};
+use perennial_base::{OnError, TaskGroup, next_output};
 use perennial_meta::{Member, MembershipWatch, ReadError};
 use perennial_rpc::blob::Blob;
 use perennial_rpc::dispatcher::query::{StoredAt, StoredFiles};
 use perennial_types::{ByteSize, FileDigest, JobManagerId};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 use tracing::{info, warn};
 
+use self::copier::{Copied, Copier, copy_to};
 use self::verify::Verifier;
 use super::wanted::{Named, Reader, Unreadable, Wanted};
 use super::{BlobHandle, Log, Roster};
@@ -32,8 +33,8 @@ const PERIOD_SHORT: Duration = Duration::from_secs(5);
 /// The longer the lists, the less often they are asked for: a second of pause for so many files.
 const FILES_A_SECOND: u64 = 1000;
 
-/// For so long nothing is copied for a member that does not answer: a process that is started again is back before, with all it had.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// How often the copies are counted at most while the health verdict waits for a repair.
+const PERIOD_REPAIRING: Duration = Duration::from_secs(1);
 
 /// Time a change of the members waits for copies. What was copied counts at the next try.
 const BRING_MAX: Duration = Duration::from_secs(100);
@@ -43,22 +44,28 @@ const BRING_MAX: Duration = Duration::from_secs(100);
 const IN_FLIGHT_WAIT_MAX: Duration = Duration::from_secs(20);
 const IN_FLIGHT_POLL: Duration = Duration::from_millis(200);
 
-/// Files that are copied at a time. The disks take one piece after the other in any case.
-const COPIES_AT_ONCE: usize = 4;
-
 /// Makes copies that are missing. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Repair {
     log: Arc<dyn Log>,
     handle: BlobHandle,
     known: Arc<Mutex<Known>>,
-    copies: watch::Sender<Option<StoredFiles>>,
+    count: watch::Sender<Count>,
+}
+
+/// What this member has found last as a leader.
+#[derive(Clone, Default)]
+pub(crate) struct Count {
+    /// `None` when it does not lead, or has not looked yet.
+    pub(crate) stored: Option<StoredFiles>,
+    /// The voters that were replaced or have returned, and how many files each of them still lacks.
+    pub(crate) backlogs: BTreeMap<JobManagerId, usize>,
 }
 
 #[derive(Default)]
 struct Known {
     reader: Reader,
-    lists: Lists,
+    copier: Copier,
     verifier: Verifier,
 }
 
@@ -67,74 +74,72 @@ struct Known {
 struct Lists {
     /// Files with their lengths, of those that have answered.
     files: BTreeMap<JobManagerId, HashMap<FileDigest, u64>>,
-    /// Since when others have not.
-    silent: HashMap<JobManagerId, Instant>,
+    /// The others.
+    silent: Vec<JobManagerId>,
 }
 
-/// A file with too few copies.
+impl Lists {
+    async fn of(handle: &BlobHandle, members: &[Member]) -> Self {
+        let mut lists = Self::default();
+        for (id, answer) in handle.lists(members).await {
+            match answer {
+                Ok(files) => lists.add(id, files),
+                Err(_) => lists.silent.push(id),
+            }
+        }
+        lists
+    }
+
+    fn add(&mut self, id: JobManagerId, files: Vec<Blob>) {
+        self.files.entry(id).or_default().extend(files.into_iter().map(|file| (file.digest, file.bytes)));
+    }
+}
+
+/// A file that not all voters have.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Short {
+struct Gap {
     file: Blob,
+    /// On voters.
     copies: usize,
     from: Vec<JobManagerId>,
-    /// Members that may take it, in this order.
+    /// The voters that answer and lack it.
     to: Vec<JobManagerId>,
 }
 
-/// What is short where these members vote.
-fn find_short(named: &Named, lists: &Lists, roster: &Roster) -> Vec<Short> {
-    let needed = roster.needed();
-    let short = named.iter().filter_map(|(digest, length)| {
+impl Gap {
+    fn can_fill(&self, member: JobManagerId) -> bool {
+        !self.from.is_empty() && self.to.contains(&member)
+    }
+}
+
+fn find_gaps(named: &Named, lists: &Lists, roster: &Roster) -> Vec<Gap> {
+    let gaps = named.iter().filter_map(|(digest, length)| {
         let has = |id: &JobManagerId| {
             let found = lists.files.get(id)?.get(digest).copied();
             found.filter(|found| length.is_none_or(|length| length == *found))
         };
-        let takers = roster.takers(*digest);
         let (holders, lacking): (Vec<_>, Vec<_>) =
-            takers.iter().map(|member| member.id).partition(|id| has(id).is_some());
-        if holders.len() >= needed {
+            roster.voters().map(|member| member.id).partition(|id| has(id).is_some());
+        if lacking.is_empty() && !holders.is_empty() {
             return None;
         }
         let from: Vec<JobManagerId> = lists.files.keys().copied().filter(|id| has(id).is_some()).collect();
         let bytes = from.iter().find_map(has).or(*length).unwrap_or_default();
         let to = lacking.into_iter().filter(|id| lists.files.contains_key(id)).collect();
-        Some(Short { file: Blob { digest: *digest, bytes }, copies: holders.len(), from, to })
+        Some(Gap { file: Blob { digest: *digest, bytes }, copies: holders.len(), from, to })
     });
-    short.collect()
+    gaps.collect()
 }
 
-impl Lists {
-    fn note(&mut self, answers: HashMap<JobManagerId, Result<Vec<Blob>, String>>, now: Instant) {
-        self.files.clear();
-        self.silent.retain(|id, _| answers.contains_key(id));
-        for (id, answer) in answers {
-            match answer {
-                Ok(files) => {
-                    self.silent.remove(&id);
-                    self.files.insert(id, files.into_iter().map(|file| (file.digest, file.bytes)).collect());
-                }
-                Err(_) => _ = self.silent.entry(id).or_insert(now),
-            }
-        }
-    }
-
-    /// Whether a member may be back in a moment.
-    fn may_grow(&self, now: Instant) -> bool {
-        self.silent.values().any(|since| now.duration_since(*since) < SILENCE_MAX)
-    }
-}
-
-/// Whether to wait for members that may be back in a moment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Begin {
-    WhenSettled,
-    Now,
+/// The files that are on no majority of these voters.
+fn find_short(named: &Named, lists: &Lists, roster: &Roster) -> Vec<Gap> {
+    find_gaps(named, lists, roster).into_iter().filter(|gap| gap.copies < roster.needed()).collect()
 }
 
 /// What has come of a repair.
 #[derive(Default)]
 struct Repaired {
-    short: Vec<Short>,
+    short: Vec<Gap>,
     /// Members that did not list their files.
     silent: Vec<JobManagerId>,
     /// Why copies were not made.
@@ -175,12 +180,22 @@ impl Repaired {
 
 impl Repair {
     pub(crate) fn new(log: impl Log + 'static, handle: BlobHandle) -> Self {
-        Self { log: Arc::new(log), handle, known: Arc::default(), copies: watch::Sender::new(None) }
+        Self { log: Arc::new(log), handle, known: Arc::default(), count: watch::Sender::new(Count::default()) }
     }
 
     /// What this member has found last as a leader; `None` when it does not lead, or has not looked yet.
     pub(crate) fn copies(&self) -> Option<StoredFiles> {
-        self.copies.borrow().clone()
+        self.count().stored
+    }
+
+    pub(crate) fn count(&self) -> Count {
+        self.count.borrow().clone()
+    }
+
+    /// Stops the repair, because this member does not lead.
+    pub(super) async fn stop(&self) {
+        self.count.send_replace(Count::default());
+        self.known.lock().await.copier = Copier::default();
     }
 
     /// How many replicas this member has created as a leader.
@@ -199,7 +214,7 @@ impl Repair {
                 let waiting = tokio::time::timeout(IN_FLIGHT_WAIT_MAX, self.wait_for_checkpoints());
                 (first_answers, _) = tokio::join!(self.handle.lists(&leaving), waiting);
             }
-            self.repair(&roster, Begin::Now).await
+            self.repair_now(&roster).await
         };
         let Ok(repaired) = tokio::time::timeout(BRING_MAX, repair).await else {
             return Err("checkpoint files are still being copied between the JobManagers; try again".to_owned());
@@ -220,7 +235,7 @@ impl Repair {
     async fn wait_for_checkpoints(&self) -> Result<(), ReadError> {
         let mut last_awaited = None;
         loop {
-            let Wanted { oldest, newest, .. } = self.known.lock().await.reader.look(&*self.log, &self.handle).await?;
+            let Wanted { oldest, newest, .. } = self.wanted().await?;
             let last_awaited = *last_awaited.get_or_insert(newest);
             if oldest.is_none_or(|oldest| oldest > last_awaited) {
                 return Ok(());
@@ -229,118 +244,92 @@ impl Repair {
         }
     }
 
-    /// Repairs once, and returns the time until the next round. `reported` is the last logged number of under-replicated files.
-    pub(super) async fn round(&self, reported: &mut usize) -> Duration {
-        let repaired = self.repair(&(self.handle.roster)(), Begin::WhenSettled).await;
-        // Garbage collection logs this error.
-        let Ok(Repaired { short, silent, reasons, .. }) = repaired else { return PERIOD_SHORT };
-        let bytes = ByteSize(short.iter().map(|short| short.file.bytes).sum());
-        if *reported != short.len() && !short.is_empty() {
-            warn!(files = short.len(), %bytes, ?reasons, "checkpoint files have too few copies");
-        }
-        *reported = short.len();
-        let files = self.copies().map_or(0, |copies| copies.needed);
-        if short.is_empty() && silent.is_empty() { pause(files) } else { PERIOD_SHORT }
+    async fn wanted(&self) -> Result<Wanted, ReadError> {
+        self.known.lock().await.reader.look(&*self.log, &self.handle).await
     }
 
-    /// Makes copies until nothing is short, as far as that goes.
-    async fn repair(&self, roster: &Roster, begin: Begin) -> Result<Repaired, ReadError> {
-        let Wanted { named: before, mut unreadable, .. } =
-            self.known.lock().await.reader.look(&*self.log, &self.handle).await?;
-        if begin == Begin::Now && before.is_empty() {
+    /// Lists the members' files. Returns the lists, and the files that were needed both `before` and after, so that no member had a
+    /// reason to lack them.
+    async fn survey(&self, members: &[Member], before: &Named) -> Result<(Named, Lists), ReadError> {
+        let lists = Lists::of(&self.handle, members).await;
+        let mut named = self.wanted().await?.named;
+        named.retain(|file, _| before.contains_key(file));
+        Ok((named, lists))
+    }
+
+    /// Counts the replicas and starts to copy missing ones. Returns the time until the next round. `reported` is the last logged number of
+    /// under-replicated files.
+    pub(super) async fn round(&self, reported: &mut usize) -> Duration {
+        let reasons = self.known.lock().await.copier.collect();
+        // Garbage collection logs these errors.
+        let Ok(before) = self.wanted().await else { return PERIOD_SHORT };
+        let roster = (self.handle.roster)();
+        let Ok((named, lists)) = self.survey(&roster.members, &before.named).await else { return PERIOD_SHORT };
+        let copier = &mut self.known.lock().await.copier;
+        let gaps = self.publish(copier, &named, &lists);
+        copier.start(&self.handle, &roster, &gaps);
+        let short = Vec::from_iter(gaps.iter().filter(|gap| gap.copies < roster.needed()));
+        let is_complete = short.is_empty() && self.count.borrow().backlogs.is_empty();
+        let files = named.len() as u64;
+        if !is_complete && copier.is_running() && reasons.is_empty() {
+            return Duration::from_secs(files / FILES_A_SECOND).clamp(PERIOD_REPAIRING, PERIOD_SHORT);
+        }
+        if std::mem::replace(reported, short.len()) != short.len() && !short.is_empty() {
+            let bytes = ByteSize(short.iter().map(|gap| gap.file.bytes).sum());
+            warn!(files = short.len(), %bytes, ?reasons, "checkpoint files have too few copies");
+        } else if short.is_empty() && !is_complete {
+            info!(?reasons, "the repair of a JobManager is incomplete, and is retried");
+        }
+        if is_complete && lists.silent.is_empty() { pause(files) } else { PERIOD_SHORT }
+    }
+
+    /// Brings every file to a majority of these future voters, as far as that is possible.
+    async fn repair_now(&self, roster: &Roster) -> Result<Repaired, ReadError> {
+        let Wanted { named: before, mut unreadable, .. } = self.wanted().await?;
+        if before.is_empty() {
             // Nobody has to wait for members that do not answer.
             return Ok(Repaired::default());
         }
-        let answers = self.handle.lists(&roster.members).await;
+        let (named, mut lists) = self.survey(&roster.members, &before).await?;
         let mut known = self.known.lock().await;
-        let Known { reader, lists, verifier, .. } = &mut *known;
-        lists.note(answers, Instant::now());
-        // What was needed before and after was needed all the time, and members had no reason to lack it.
-        let mut named = reader.look(&*self.log, &self.handle).await?.named;
-        named.retain(|file, _| before.contains_key(file));
-        let mut unverified = 0;
-        if begin == Begin::Now {
-            unverified = verifier.verify_remaining(&self.handle, roster, &named, lists).await;
+        let unverified = known.verifier.verify_remaining(&self.handle, roster, &named, &mut lists).await;
+        self.publish(&mut known.copier, &named, &lists);
+        let mut short = find_short(&named, &lists, roster);
+        let mut tasks = JoinSet::from_iter(roster.voters().filter_map(|to| copy_to(&self.handle, roster, to, &short)));
+        if !tasks.is_empty() {
+            // Its tasks would copy the same files.
+            known.copier.stop();
         }
-        let mut short = find_short(&named, lists, roster);
-        self.tell(&named, lists, &short);
         let mut reasons = Vec::new();
-        if begin == Begin::Now || !lists.may_grow(Instant::now()) {
-            reasons = make_copies(&self.handle, roster, short, lists).await;
-            short = find_short(&named, lists, roster);
-            self.tell(&named, lists, &short);
+        while !short.is_empty()
+            && let Some(Copied { to, files, failure, .. }) = next_output(&mut tasks).await
+        {
+            lists.add(to, files);
+            reasons.extend(failure);
+            short = find_short(&named, &lists, roster);
+            self.publish(&mut known.copier, &named, &lists);
         }
         // Metadata that no member has stays unreadable, and must not hold up other checkpoints.
         let is_listed = |file: FileDigest| lists.files.values().any(|files| files.contains_key(&file));
         unreadable.retain(|checkpoint| checkpoint.file.is_some_and(is_listed));
-        Ok(Repaired { short, silent: lists.silent.keys().copied().collect(), reasons, unreadable, unverified })
+        Ok(Repaired { short, silent: lists.silent, reasons, unreadable, unverified })
     }
 
-    fn tell(&self, named: &Named, lists: &Lists, short: &[Short]) {
-        let mut by_copies = BTreeMap::new();
-        short.iter().for_each(|short| *by_copies.entry(short.copies as u64).or_default() += 1);
+    /// Publishes the count among the current voters, and returns their gaps.
+    fn publish(&self, copier: &mut Copier, named: &Named, lists: &Lists) -> Vec<Gap> {
+        let roster = (self.handle.roster)();
+        let gaps = find_gaps(named, lists, &roster);
+        let mut short = BTreeMap::new();
+        for gap in gaps.iter().filter(|gap| gap.copies < roster.needed()) {
+            *short.entry(gap.copies as u64).or_default() += 1;
+        }
         let members = lists.files.iter();
-        let mut members: Vec<StoredAt> = members
-            .map(|(id, files)| StoredAt { id: *id, files: files.len() as u64, bytes: files.values().sum() })
-            .collect();
-        members.sort_by_key(|at| at.id);
-        self.copies.send_replace(Some(StoredFiles { needed: named.len() as u64, short: by_copies, members }));
+        let members =
+            members.map(|(id, files)| StoredAt { id: *id, files: files.len() as u64, bytes: files.values().sum() });
+        let stored = Some(StoredFiles { needed: named.len() as u64, short, members: members.collect() });
+        self.count.send_replace(Count { stored, backlogs: copier.update(lists, &gaps) });
+        gaps
     }
-}
-
-/// Has members copy what is short, and notes who has it then. Returns why others did not take it.
-async fn make_copies(handle: &BlobHandle, roster: &Roster, short: Vec<Short>, lists: &mut Lists) -> Vec<String> {
-    let (mut queue, mut copying) = (short.into_iter(), JoinSet::new());
-    let (mut made, mut bytes, mut reasons) = (0, 0, Vec::<String>::new());
-    loop {
-        while copying.len() < COPIES_AT_ONCE
-            && let Some(short) = queue.next()
-        {
-            let (handle, members, needed) = (handle.clone(), roster.members.clone(), roster.needed());
-            copying.spawn(boxed(async move { copy_one(&handle, &members, needed, short).await }));
-        }
-        let Some((file, takers, failures)) = next_output(&mut copying).await else { break };
-        for taker in takers {
-            (made, bytes) = (made + 1, bytes + file.bytes);
-            handle.repaired_count.fetch_add(1, Ordering::Relaxed);
-            lists.files.entry(taker).or_default().insert(file.digest, file.bytes);
-        }
-        for failure in failures {
-            if !reasons.contains(&failure) {
-                reasons.push(failure);
-            }
-        }
-    }
-    if made > 0 {
-        info!(copies = made, bytes = %ByteSize(bytes), "files of checkpoints were copied to other JobManagers");
-    }
-    reasons
-}
-
-/// Copies a file to members that lack it until enough have it. Returns those that took it, and why others did not.
-async fn copy_one(
-    handle: &BlobHandle,
-    members: &[Member],
-    needed: usize,
-    short: Short,
-) -> (Blob, Vec<JobManagerId>, Vec<String>) {
-    let (mut takers, mut failures) = (Vec::new(), Vec::new());
-    let member = |id: &JobManagerId| members.iter().find(|member| member.id == *id);
-    for to in short.to.iter().filter_map(member) {
-        if short.copies + takers.len() >= needed {
-            break;
-        }
-        for from in short.from.iter().filter_map(member) {
-            match handle.copy(short.file, Duration::ZERO, from, to).await {
-                Ok(()) => {
-                    takers.push(to.id);
-                    break;
-                }
-                Err(failure) => failures.push(failure),
-            }
-        }
-    }
-    (short.file, takers, failures)
 }
 
 /// Time until so many files are counted again, when none of them is short.
@@ -356,7 +345,7 @@ pub(crate) fn spawn_repair(tasks: &TaskGroup, repair: Repair, mut membership: Me
             let mut reported = 0;
             loop {
                 if !matches!(&*role.borrow_and_update(), Role::Leader(_)) {
-                    repair.copies.send_replace(None);
+                    repair.stop().await;
                     if role.changed().await.is_err() {
                         return;
                     }

@@ -6,8 +6,9 @@
 //! A seed injects faults for a while, but never destroys the last good copy of a needed file. Then everything heals. It checks that:
 //!
 //! - every file of a retained checkpoint or savepoint always has a good copy on a member;
+//! - each such file has a majority of good copies, less those that faults took, so it survives the loss of any minority;
 //! - a read returns the right bytes, and succeeds whenever a healthy member has a good copy in use;
-//! - after healing, every such file is on a majority, all garbage is gone, and every member accepts writes.
+//! - after healing, every such file is on all voters, all garbage is gone, and every member accepts writes.
 
 mod checker;
 mod disk;
@@ -25,7 +26,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use perennial_types::JobManagerId;
+use perennial_types::{FileDigest, JobManagerId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
@@ -81,6 +82,8 @@ struct World {
     leaving: Mutex<Option<JobManagerId>>,
     /// A read that overlaps the start of a fault may fail.
     last_fault: Mutex<Instant>,
+    /// How many copies of each needed file were destroyed. A promotion counts too, because it may raise the majority.
+    losses: Mutex<BTreeMap<FileDigest, usize>>,
     report: Mutex<Report>,
 }
 
@@ -107,13 +110,22 @@ impl World {
             self.add_member(true);
         }
         let world = Arc::clone(self);
-        perennial_base::spawn(async move { world.hold_elections().await });
+        let elections = perennial_base::spawn(async move { world.hold_elections().await });
         tokio::join!(self.run_jobs(), self.run_jobs(), self.inject_faults(), self.operate(), self.check_reads());
+        // All faults are over, so the next leader stays. Timers are most of a seed's cost.
+        while self.leader().is_none() {
+            sleep(Duration::from_secs(1)).await;
+        }
+        elections.abort();
         self.check_convergence().await;
     }
 }
 
 fn run(seed: u64) -> Report {
+    simulate(seed, async |world| world.run().await)
+}
+
+fn simulate(seed: u64, scenario: impl AsyncFnOnce(&Arc<World>)) -> Report {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         let world = Arc::new(World {
@@ -125,9 +137,10 @@ fn run(seed: u64) -> Report {
             nodes: Mutex::default(),
             leaving: Mutex::default(),
             last_fault: Mutex::new(Instant::now()),
+            losses: Mutex::default(),
             report: Mutex::default(),
         });
-        if tokio::time::timeout(2 * HEALING_MAX, Box::pin(world.run())).await.is_err() {
+        if tokio::time::timeout(2 * HEALING_MAX, Box::pin(scenario(&world))).await.is_err() {
             world.violation("a call never returned".to_owned());
         }
         std::mem::take(&mut *lock(&world.report))

@@ -1,75 +1,33 @@
-//! A file on its way to several members at once.
+//! Sends a file to all voters at the pace of the fastest majority, and returns when that majority has it.
+//!
+//! The other voters finish in the background, as far as their [feeds](super::feed) allow. Repair brings them the rest.
 
-use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use perennial_base::{boxed, next_output};
 use perennial_meta::Member;
-use perennial_rpc::artifact::{ArtifactBytes, bytes_after};
+use perennial_rpc::artifact::ArtifactBytes;
 use perennial_rpc::blob::{Blob, PutBlobError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::transport::replica_timeout;
-use perennial_types::{FileDigest, JobManagerId};
-use tokio::sync::mpsc;
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, timeout, timeout_at};
-use tokio_stream::wrappers::ReceiverStream;
+use perennial_types::JobManagerId;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
+use super::feed::Feed;
 use super::{BlobHandle, MEMBER_DEADLINE, Roster, next_chunk};
 
-/// Chunks on their way to each member.
-const CHUNKS_AHEAD: usize = 4;
-
-/// Longest time a member may take for a chunk while others wait. Its disk may be busy with larger pieces.
+/// Longest time that a majority may take for a chunk. Its disks may be busy with other files.
 const CHUNK_DEADLINE: Duration = Duration::from_secs(20);
 
-/// For so long, a member whose write was overdue is the last choice for replicas.
-const SLOW_WRITER_MEMORY: Duration = Duration::from_secs(120);
-
-/// When each member's write was last overdue. A member with a hanging disk still answers, so it does not count as silent.
-#[derive(Default)]
-pub(super) struct SlowWriters(Mutex<HashMap<JobManagerId, Instant>>);
-
-impl SlowWriters {
-    fn mark(&self, member: JobManagerId) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(member, Instant::now());
-    }
-
-    fn last(&self, members: VecDeque<Member>) -> Vec<Member> {
-        let mut marked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        marked.retain(|_, at| at.elapsed() < SLOW_WRITER_MEMORY);
-        let mut members = Vec::from(members);
-        members.sort_by_key(|member| marked.get(&member.id).copied());
-        members
-    }
-}
-
-/// What goes to a member that has asked for the bytes.
-type Feed = mpsc::Sender<std::io::Result<Bytes>>;
-
-/// A member that is to store the file.
-struct Taker {
-    member: Member,
-    task: AbortHandle,
-    /// When it has to have said whether it takes the file.
-    deadline: Instant,
-}
-
-impl Roster {
-    /// The voters in the order in which they are asked to take a file. Followers first, so that the leader's disk is left to the log.
-    pub(super) fn takers(&self, digest: FileDigest) -> VecDeque<Member> {
-        let (leader, mut followers): (Vec<_>, Vec<_>) =
-            self.voters().cloned().partition(|member| Some(member.id) == self.leader);
-        let first = digest.as_bytes().last().map_or(0, |byte| usize::from(*byte)) % followers.len().max(1);
-        followers.rotate_left(first);
-        followers.into_iter().chain(leader).collect()
-    }
-}
+/// Overloaded members get a file only if no majority of the others has accepted it within this time.
+const OVERLOADED_DELAY: Duration = Duration::from_secs(1);
 
 impl BlobHandle {
-    /// Stores a file at as many members as have to have it. Its bytes are taken when enough members are ready for them.
+    /// Stores a file on a majority of the voters. Its bytes are read only when a majority is ready for them.
     pub(super) async fn spread(
         &self,
         file: Blob,
@@ -77,135 +35,145 @@ impl BlobHandle {
         mut bytes: ArtifactBytes,
     ) -> Result<(), PutBlobError> {
         let roster = (self.roster)();
-        let needed = roster.needed();
-        let mut takers = VecDeque::from(self.silent_last(self.slow_writers.last(roster.takers(file.digest))));
-        let (ask, mut asked) = mpsc::channel::<(JobManagerId, Feed)>(takers.len().max(1));
-        let (mut puts, mut offered) = (JoinSet::new(), Vec::<Taker>::new());
-        let (mut ready, mut holders, mut refused) = (Vec::<(Taker, Feed)>::new(), Vec::<Member>::new(), Vec::new());
-        loop {
-            while holders.len() + ready.len() + offered.len() < needed
-                && let Some(member) = takers.pop_front()
-            {
-                let (feed, chunks) = mpsc::channel(CHUNKS_AHEAD);
-                let (ask, id) = (ask.clone(), member.id);
-                let begin = async move { _ = ask.send((id, feed)).await };
-                let chunks = bytes_after(begin, Box::pin(ReceiverStream::new(chunks)));
-                let (handle, to) = (self.clone(), member.clone());
-                let task = puts.spawn(boxed(async move {
-                    let put = handle.put_at(&to, file, keep, chunks).await.map_err(|error| refusal(&to, error));
-                    (to, put)
-                }));
-                offered.push(Taker { member, task, deadline: Instant::now() + replica_timeout(MEMBER_DEADLINE) });
-            }
-            let Some(deadline) = offered.iter().map(|taker| taker.deadline).min() else { break };
-            let answer = async {
-                tokio::select! {
-                    // In this order: who has asked may have failed since.
-                    biased;
-                    Some(asked) = asked.recv() => Ok(asked),
-                    Some(put) = next_output(&mut puts) => Err(put),
-                }
+        let mut upload = Upload {
+            handle: self,
+            roster: &roster,
+            file,
+            keep,
+            writes: JoinSet::new(),
+            feeds: BTreeMap::new(),
+            progress: Arc::default(),
+            holders: Vec::new(),
+            failures: BTreeMap::new(),
+        };
+        let (overloaded, others): (Vec<_>, Vec<_>) = roster.voters().partition(|it| self.feeds.is_overloaded(it.id));
+        others.into_iter().for_each(|member| upload.start(member, None));
+        if !overloaded.is_empty() && upload.wait_until_ready(OVERLOADED_DELAY).await.is_err() {
+            overloaded.into_iter().for_each(|member| upload.start(member, None));
+        }
+        upload.wait_until_ready(replica_timeout(MEMBER_DEADLINE)).await?;
+        while !upload.is_stored() {
+            let Some(chunk) = next_chunk(&mut bytes, CHUNK_DEADLINE).await? else { return upload.finish().await };
+            upload.wait_until_ready(replica_timeout(CHUNK_DEADLINE)).await?;
+            upload.feeds.values().for_each(|feed| self.feeds.push(feed, chunk.clone()));
+        }
+        Ok(())
+    }
+}
+
+struct Upload<'a> {
+    handle: &'a BlobHandle,
+    roster: &'a Roster,
+    file: Blob,
+    keep: Duration,
+    writes: JoinSet<(Member, Result<(), String>)>,
+    /// One for each write in progress.
+    feeds: BTreeMap<JobManagerId, Arc<Feed>>,
+    progress: Arc<Notify>,
+    holders: Vec<Member>,
+    failures: BTreeMap<JobManagerId, String>,
+}
+
+impl Upload<'_> {
+    /// Starts a member's write, from the replica of `source` or else from the upload.
+    fn start(&mut self, member: &Member, source: Option<Member>) {
+        let feed = self.handle.feeds.open(member.id, Arc::clone(&self.progress));
+        self.feeds.insert(member.id, Arc::clone(&feed));
+        let (handle, to, file, keep) = (self.handle.clone(), member.clone(), self.file, self.keep);
+        self.writes.spawn(boxed(async move {
+            let written = match source {
+                Some(from) => handle.copy(file, keep, &from, &to).await.map_err(|error| error.to_string()),
+                None => handle.put_at(&to, file, keep, feed.reader()).await.map_err(|error| refusal(&to, &feed, error)),
             };
-            match timeout_at(deadline, answer).await {
-                Ok(Ok((id, feed))) => {
-                    ready.extend(
-                        offered.extract_if(.., |taker| taker.member.id == id).map(|taker| (taker, feed.clone())),
-                    );
-                }
-                Ok(Err((member, put))) => {
-                    offered.retain(|taker| taker.member.id != member.id);
-                    ready.retain(|(taker, _)| taker.member.id != member.id);
-                    note(member, put, &mut holders, &mut refused);
-                }
-                Err(_) => {
-                    for late in offered.extract_if(.., |taker| taker.deadline <= deadline) {
-                        late.task.abort();
-                        self.peers.mark_silent(&late.member.address);
-                        refused.push(silent(&late.member));
-                    }
+            feed.finish();
+            (to, written)
+        }));
+    }
+
+    fn is_stored(&self) -> bool {
+        self.holders.len() >= self.roster.needed()
+    }
+
+    fn is_holder(&self, member: &Member) -> bool {
+        self.holders.iter().any(|holder| holder.id == member.id)
+    }
+
+    /// The number of members that have the file, or whose feed `counts`.
+    fn count(&self, counts: fn(&Feed) -> bool) -> usize {
+        self.holders.len() + self.feeds.values().filter(|feed| counts(feed)).count()
+    }
+
+    /// Waits until that number is a majority, or too few members are left for one. Cancel-safe.
+    async fn wait_for_majority(&mut self, counts: fn(&Feed) -> bool) -> Result<(), PutBlobError> {
+        let may_succeed: fn(&Feed) -> bool = |feed| !feed.is_cancelled();
+        while self.count(counts) < self.roster.needed() {
+            if self.count(may_succeed) < self.roster.needed() {
+                return Err(self.too_few(may_succeed));
+            }
+            let (member, written) = tokio::select! {
+                // The simulation needs a fixed order.
+                biased;
+                Some(ended) = next_output(&mut self.writes) => ended,
+                () = self.progress.notified() => continue,
+            };
+            self.feeds.remove(&member.id);
+            match written {
+                Ok(()) => self.holders.push(member),
+                Err(reason) => _ = self.failures.insert(member.id, reason),
+            }
+        }
+        Ok(())
+    }
+
+    async fn wait_until_ready(&mut self, deadline: Duration) -> Result<(), PutBlobError> {
+        let ready = timeout(deadline, self.wait_for_majority(Feed::is_ready)).await;
+        ready.unwrap_or_else(|_| Err(self.too_few(Feed::is_ready)))
+    }
+
+    /// Waits for the syncs. Their deadline is that of the calls.
+    async fn finish(&mut self) -> Result<(), PutBlobError> {
+        self.feeds.values().for_each(|feed| feed.close());
+        let roster = self.roster;
+        loop {
+            if let Ok(result) = timeout(replica_timeout(MEMBER_DEADLINE), self.wait_for_majority(|_| false)).await {
+                return result;
+            }
+            // A needed disk may hang, while a member that was down is back by now.
+            let Some(source) = self.holders.first().cloned() else { continue };
+            for member in roster.voters() {
+                if !self.is_holder(member) && !self.feeds.contains_key(&member.id) {
+                    self.start(member, Some(source.clone()));
                 }
             }
         }
-        if holders.len() + ready.len() < needed {
-            return Err(too_few(holders.len() + ready.len(), needed, &refused));
-        }
-        while !ready.is_empty()
-            && let Some(chunk) = next_chunk(&mut bytes, CHUNK_DEADLINE).await?
-        {
-            for (taker, feed) in std::mem::take(&mut ready) {
-                match timeout(replica_timeout(CHUNK_DEADLINE), feed.send(Ok(chunk.clone()))).await {
-                    Ok(Ok(())) => ready.push((taker, feed)),
-                    // It says why below.
-                    Ok(Err(_)) => {}
-                    Err(_) => {
-                        taker.task.abort();
-                        self.peers.mark_silent(&taker.member.address);
-                        self.slow_writers.mark(taker.member.id);
-                        refused.push(silent(&taker.member));
-                    }
-                }
-            }
-        }
-        // Dropping the feeds ends the streams.
-        let mut writing = Vec::from_iter(ready.into_iter().map(|(taker, _)| taker.member.id));
-        let mut is_overdue = false;
-        while holders.len() < needed {
-            // A member that has failed is replaced at once. If a disk may hang, another member gets a replica too, and the first to finish counts.
-            while (std::mem::take(&mut is_overdue) || holders.len() + writing.len() < needed)
-                && let Some(from) = holders.first().cloned()
-                && let Some(to) = takers.pop_front()
-            {
-                writing.push(to.id);
-                let handle = self.clone();
-                puts.spawn(boxed(async move {
-                    let copied = handle.copy(file, keep, &from, &to).await;
-                    (to, copied)
-                }));
-            }
-            match timeout(replica_timeout(MEMBER_DEADLINE), next_output(&mut puts)).await {
-                Ok(Some((member, put))) => {
-                    writing.retain(|id| *id != member.id);
-                    note(member, put, &mut holders, &mut refused);
-                }
-                Ok(None) => break,
-                // They may all be slow for a good reason, such as a large file.
-                Err(_) if holders.is_empty() && writing.len() >= needed => {}
-                Err(_) => {
-                    writing.iter().for_each(|id| self.slow_writers.mark(*id));
-                    // Only the sender still has the bytes, and it tries again.
-                    if holders.is_empty() {
-                        break;
-                    }
-                    if takers.is_empty() {
-                        // A member that has failed may be back by now.
-                        takers = roster.takers(file.digest);
-                        takers
-                            .retain(|it| !writing.contains(&it.id) && holders.iter().all(|holder| holder.id != it.id));
-                    }
-                    is_overdue = true;
-                }
-            }
-        }
-        match holders.len() < needed {
-            true => Err(too_few(holders.len(), needed, &refused)),
-            false => Ok(()),
-        }
+    }
+
+    fn too_few(&self, counts: fn(&Feed) -> bool) -> PutBlobError {
+        let reason = |member: &Member| match self.feeds.get(&member.id) {
+            Some(feed) if counts(feed) => None,
+            Some(feed) if !feed.is_cancelled() => Some(silent(member)),
+            _ => Some(self.failures.get(&member.id).cloned().unwrap_or_else(|| too_slow(member))),
+        };
+        let reasons = Vec::from_iter(self.roster.voters().filter(|member| !self.is_holder(member)).filter_map(reason));
+        let [copies, needed] =
+            [self.count(counts), self.roster.needed()].map(|it| u32::try_from(it).unwrap_or(u32::MAX));
+        PutBlobError::TooFewCopies { copies, needed, reason: reasons.join("; ") }
     }
 }
 
-/// Notes what became of the file at a member.
-fn note(member: Member, put: Result<(), String>, holders: &mut Vec<Member>, refused: &mut Vec<String>) {
-    match put {
-        Ok(()) if holders.iter().any(|holder| holder.id == member.id) => {}
-        Ok(()) => holders.push(member),
-        Err(reason) => refused.push(reason),
+impl Drop for Upload<'_> {
+    /// Aborting a write would not free the member's disk, but would hide that the member is overloaded.
+    fn drop(&mut self) {
+        self.feeds.values().for_each(|feed| feed.detach());
+        self.writes.detach_all();
     }
 }
 
-fn refusal(member: &Member, error: PutBlobError) -> String {
+fn refusal(member: &Member, feed: &Feed, error: PutBlobError) -> String {
     match error {
         error @ PutBlobError::NoRoom { .. } => error.to_string(),
         PutBlobError::Unavailable(Unavailable::Unreachable { .. }) => silent(member),
+        PutBlobError::DigestMismatch { .. } if feed.is_cancelled() => too_slow(member),
         error => format!("{}: {error}", member.name),
     }
 }
@@ -214,7 +182,6 @@ fn silent(member: &Member) -> String {
     format!("{} does not answer", member.name)
 }
 
-fn too_few(copies: usize, needed: usize, refused: &[String]) -> PutBlobError {
-    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-    PutBlobError::TooFewCopies { copies: count(copies), needed: count(needed), reason: refused.join("; ") }
+fn too_slow(member: &Member) -> String {
+    format!("{} writes too slowly", member.name)
 }

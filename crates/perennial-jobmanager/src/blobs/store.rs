@@ -21,6 +21,7 @@ use perennial_rpc::artifact::ArtifactBytes;
 use perennial_rpc::blob::{Blob, BlobContent, PutBlobError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{ByteSize, FileDigest, sync_directory};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -36,8 +37,11 @@ use super::wanted::Wanted;
 /// believes no more than this of it: the clock may have been set back.
 const KEEP_FOUND_MAX: Duration = Duration::from_secs(3600);
 
-/// Longest wait for a chunk. The member that forwards it may first wait for a slow third one.
+/// Longest wait for a chunk. The member that forwards it may first wait for other members.
 const SENDER_DEADLINE: Duration = Duration::from_secs(60);
+
+/// Files that are being synced at a time. A sync outlasts a cancelled upload, so a hanging disk would otherwise take all threads.
+const COMMITS_MAX: usize = 64;
 
 /// What is left free on the disk when nobody has said it: a twentieth of it, and no more than this.
 const MIN_FREE_MAX: u64 = 1 << 30;
@@ -54,6 +58,7 @@ pub(crate) struct BlobStore {
     held: Mutex<BTreeMap<FileDigest, Held>>,
     /// Held while a whole replica is verified for a reader.
     verifying: tokio::sync::Mutex<()>,
+    commits: Arc<Semaphore>,
     damaged_count: AtomicU64,
 }
 
@@ -138,6 +143,7 @@ impl BlobStore {
             has_room: AtomicBool::new(true),
             held: Mutex::new(held),
             verifying: tokio::sync::Mutex::default(),
+            commits: Arc::new(Semaphore::new(COMMITS_MAX)),
             damaged_count: AtomicU64::new(0),
         })
     }
@@ -239,8 +245,14 @@ impl BlobStore {
         if digest != file.digest {
             return Err(PutBlobError::DigestMismatch { actual: digest });
         }
+        // The semaphore is never closed.
+        let permit = Arc::clone(&self.commits).acquire_owned().await;
+        let commit = Arc::clone(self).commit(draft, hashed, keep);
         // An upload that is cancelled now must not leave a file that garbage collection does not know.
-        let committed = perennial_base::spawn(Arc::clone(self).commit(draft, hashed, keep));
+        let committed = perennial_base::spawn(async move {
+            let _permit = permit;
+            commit.await
+        });
         Ok(committed.await.map_err(io::Error::other).flatten().map_err(failed)?)
     }
 
@@ -287,8 +299,8 @@ impl BlobStore {
         let has_room = free >= keeps.0.saturating_add(bytes);
         if self.has_room.swap(has_room, Ordering::Relaxed) && !has_room {
             let (dir, free) = (self.files.dir.display(), ByteSize(free));
-            warn!(%dir, %free, %keeps, "low disk space on this JobManager, so new checkpoint files are stored on \
-                other JobManagers instead");
+            warn!(%dir, %free, %keeps, "low disk space on this JobManager, so new checkpoint files are stored only \
+                on other JobManagers");
         }
         match has_room {
             true => Ok(()),

@@ -25,7 +25,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Members `jm-1` and so on, of which the first leads. Those whose numbers are in `full` have no room.
+    /// Members `jm-1` and so on. Those whose numbers are in `full` have no room.
     pub(super) async fn start(count: u64, full: &[u64]) -> Self {
         let (mut members, mut listeners) = (Vec::new(), Vec::new());
         for number in 1..=count {
@@ -51,7 +51,7 @@ impl Group {
         let min_free = is_full.then_some(ByteSize(1 << 60));
         let dir = self.dirs[at].path().join("blobs");
         let store = BlobStore::open(dir, member.name, min_free, DiskGate::default()).unwrap();
-        let roster = move || Roster { this: member.id, leader: Some(JobManagerId(1)), members: members.clone() };
+        let roster = move || Roster { this: member.id, members: members.clone() };
         let handle = BlobHandle::among(roster, Arc::new(store), BlobPeers::default());
         let mut routes = tonic::service::RoutesBuilder::default();
         BlobServer::new(handle.clone()).add_to(&mut routes);
@@ -84,6 +84,24 @@ impl Group {
         self.servers[number - 1].cancel();
     }
 
+    /// Returns when the member accepts no more connections.
+    pub(super) async fn stop_and_wait(&self, number: usize) {
+        self.stop(number);
+        drop(self.bind_again(number).await);
+    }
+
+    pub(super) async fn wait_for_holders(&self, file: Blob, expected: &[usize]) {
+        wait_until(|| self.holders(file) == expected).await;
+    }
+
+    pub(super) async fn put_only_at(&self, numbers: &[usize], content: &'static [u8]) -> Blob {
+        let file = blob(content);
+        for number in numbers {
+            self.handles[number - 1].store.write(file, Duration::ZERO, stream(content)).await.unwrap();
+        }
+        file
+    }
+
     /// Numbers of the members that have a file on their disk.
     pub(super) fn holders(&self, file: Blob) -> Vec<usize> {
         (1..=self.handles.len()).filter(|number| self.handles[number - 1].store.list().contains(&file)).collect()
@@ -93,6 +111,14 @@ impl Group {
     pub(super) async fn put(&self, by: usize, content: &'static [u8]) -> Result<Blob, PutBlobError> {
         let file = blob(content);
         self.client(by).put(file, Duration::ZERO, PutScope::Replicated, stream(content)).await.map(|()| file)
+    }
+}
+
+pub(super) async fn wait_until(is_done: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !is_done() {
+        assert!(Instant::now() < deadline, "timed out");
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
@@ -154,19 +180,26 @@ async fn read(from: &BlobClient, file: Blob) -> Result<Vec<u8>, String> {
     Ok(read)
 }
 
-static CONTENT: &[u8] = &[7; 1_234_567];
+pub(super) static CONTENT: &[u8] = &[7; 1_234_567];
 
 #[tokio::test]
-async fn a_file_goes_to_the_followers_and_is_read_and_claimed_at_any_member() {
-    let group = Group::start(3, &[]).await;
+async fn a_file_is_on_a_majority_when_its_upload_returns_and_then_reaches_all_voters() {
+    let group = Group::start(5, &[]).await;
     let file = group.put(1, CONTENT).await.unwrap();
-    assert_eq!(group.holders(file), [2, 3]);
+    assert!(group.holders(file).len() >= 3);
+    group.wait_for_holders(file, &[1, 2, 3, 4, 5]).await;
+}
+
+#[tokio::test]
+async fn a_file_is_read_and_claimed_at_any_member() {
+    let group = Group::start(3, &[]).await;
+    let file = group.put_only_at(&[2], CONTENT).await;
     for number in 1..=3 {
         let client = group.client(number);
         assert_eq!(read(&client, file).await.unwrap(), CONTENT);
         let claimed = client.claim(vec![file, blob(b"other")], Duration::ZERO, PutScope::Replicated).await;
         assert_eq!(claimed, Ok(vec![true, false]));
-        assert_eq!(client.list().await.unwrap().contains(&file), number != 1);
+        assert_eq!(client.list().await.unwrap().contains(&file), number == 2);
     }
     let missing = blob(b"other").digest;
     assert_eq!(group.client(1).get(missing, None).await.unwrap_err(), GetBlobError::NotFound { digest: missing });
@@ -175,7 +208,7 @@ async fn a_file_goes_to_the_followers_and_is_read_and_claimed_at_any_member() {
 #[tokio::test]
 async fn a_file_that_is_there_is_not_sent_again() {
     let group = Group::start(3, &[]).await;
-    let file = group.put(2, CONTENT).await.unwrap();
+    let file = group.put_only_at(&[1, 2, 3], CONTENT).await;
     let taken = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&taken);
     let bytes = bytes_after(async move { _ = count.fetch_add(1, Ordering::Relaxed) }, stream(CONTENT));
@@ -210,7 +243,7 @@ async fn members_without_room_are_passed_over_and_named_when_too_few_are_left() 
 }
 
 #[tokio::test]
-async fn a_member_that_fails_on_the_way_is_replaced_by_the_next() {
+async fn a_member_that_fails_on_the_way_fails_no_upload() {
     let group = Group::start(3, &[]).await;
     let lost = group.dirs[2].path().join("blobs");
     let mut chunks = 0;
@@ -232,7 +265,7 @@ async fn a_damaged_file_is_read_from_another_member() {
     // The member that is asked has the damaged replica, or asks its holder first.
     for (asked, range) in [(2, None), (2, Some(1000..2000)), (1, None), (1, Some(1000..2000))] {
         let group = Group::start(3, &[]).await;
-        let file = group.put(1, CONTENT).await.unwrap();
+        let file = group.put_only_at(&[2, 3], CONTENT).await;
         group.handles[1].store.damage(file.digest);
         let read = perennial_rpc::blob_bytes::read(&group.client(asked), file.digest, range.clone()).await.unwrap();
         assert!(read == range.map_or(CONTENT, |_| &CONTENT[1000..2000]));
@@ -243,53 +276,50 @@ async fn a_damaged_file_is_read_from_another_member() {
 #[tokio::test]
 async fn files_get_their_copies_among_the_voters_of_now_before_an_entry_names_them() {
     let group = Group::start(4, &[]).await;
-    let file = blob(CONTENT);
-    // As three voters have stored it.
-    for number in [2, 3] {
-        group.client(number).put(file, Duration::ZERO, PutScope::LocalOnly, stream(CONTENT)).await.unwrap();
-    }
-    group.handles[0].secure(vec![file]).await.unwrap();
-    assert_eq!(group.holders(file), [2, 3, 4]);
-    let refused = group.handles[0].secure(vec![file, blob(b"lost")]).await.unwrap_err();
-    assert!(refused.contains(&blob(b"lost").digest.to_string()), "{refused}");
+    // As two of three voters have stored it.
+    let file = group.put_only_at(&[2, 3], CONTENT).await;
+    group.handles[0].secure(&[file], &HashSet::new()).await.unwrap();
+    assert!(group.holders(file).len() >= 3);
 }
 
-/// The member is back before the second upload, so only the memory of its silence keeps that file from it.
 #[tokio::test]
-#[ignore = "depends on real time"]
-async fn a_member_that_did_not_answer_is_asked_last_until_it_does() {
-    let mut group = Group::start(3, &[]).await;
+async fn a_checkpoint_copies_no_inherited_file_and_fails_if_any_file_is_lost() {
+    let group = Group::start(3, &[]).await;
+    let (file, lost) = (group.put_only_at(&[2], b"state").await, blob(b"lost"));
+    group.handles[0].secure(&[file], &HashSet::from([file])).await.unwrap();
+    for inherited in [HashSet::from([file]), HashSet::from([file, lost])] {
+        let refused = group.handles[0].secure(&[file, lost], &inherited).await.unwrap_err();
+        assert!(refused.contains(&lost.digest.to_string()), "{refused}");
+    }
+    assert_eq!(group.holders(file), [2]);
+}
+
+#[tokio::test]
+async fn a_paused_member_holds_up_no_checkpoint() {
+    let group = Group::start(3, &[]).await;
     group.stop(3);
     // Like a paused process, it accepts connections and says nothing.
-    let paused = group.bind_again(3).await;
-    let first = group.put(2, b"first").await.unwrap();
-    assert_eq!(group.holders(first), [1, 2]);
-    drop(paused);
-    group.restart(3).await;
-    let second = group.put(2, b"second").await.unwrap();
-    assert_eq!(group.holders(second), [1, 2]);
-    while group.handles[1].peers.is_silent(&group.members[2].address) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    let third = group.put(2, b"third").await.unwrap();
-    assert_eq!(group.holders(third), [2, 3]);
+    let _paused = group.bind_again(3).await;
+    let file = group.put(2, b"state").await.unwrap();
+    group.handles[0].secure(&[file], &HashSet::new()).await.unwrap();
+    assert_eq!(group.holders(file), [1, 2]);
 }
 
 #[tokio::test]
 async fn members_that_did_not_answer_still_count_when_they_are_needed() {
     let group = Group::start(3, &[]).await;
-    let file = group.put(2, CONTENT).await.unwrap();
+    let file = group.put_only_at(&[2, 3], CONTENT).await;
     let silence = || group.members[1..].iter().for_each(|member| group.handles[0].peers.mark_silent(&member.address));
     silence();
     assert_eq!(read(&group.client(1), file).await.unwrap(), CONTENT);
     silence();
     assert_eq!(group.client(1).claim(vec![file], Duration::ZERO, PutScope::Replicated).await, Ok(vec![true]));
     silence();
-    assert_eq!(group.holders(group.put(1, b"new").await.unwrap()).len(), 2);
+    group.wait_for_holders(group.put(1, b"new").await.unwrap(), &[1, 2, 3]).await;
 }
 
 /// Blocks the disk of a member until the result is dropped.
-async fn hang_disk(group: &Group, number: usize) -> std::sync::mpsc::Sender<()> {
+pub(super) async fn hang_disk(group: &Group, number: usize) -> std::sync::mpsc::Sender<()> {
     let (release, released) = std::sync::mpsc::channel::<()>();
     let (hangs, is_hanging) = tokio::sync::oneshot::channel();
     let disk = group.handles[number - 1].store.disk().clone();
@@ -322,8 +352,7 @@ async fn spread_beside_hanging_leader(mut group: Group, bytes: ArtifactBytes) {
 #[tokio::test]
 async fn a_member_that_was_down_replaces_one_with_a_hanging_disk() {
     let group = Group::start(3, &[]).await;
-    group.stop(3);
-    drop(group.bind_again(3).await);
+    group.stop_and_wait(3).await;
     spread_beside_hanging_leader(group, stream(&CONTENT[..200_000])).await;
 }
 
@@ -336,14 +365,32 @@ async fn a_member_whose_write_failed_replaces_one_with_a_hanging_disk() {
 }
 
 #[tokio::test]
-async fn a_follower_with_a_hanging_disk_is_replaced_and_then_avoided() {
+async fn a_member_with_a_hanging_disk_gets_a_bounded_number_of_files_and_finishes_them_later() {
     let group = Group::start(3, &[]).await;
-    let release = hang_disk(&group, 2).await;
-    let first = group.put(2, &CONTENT[..200_000]).await.unwrap();
-    assert_eq!(group.holders(first), [1, 3]);
-    drop(release);
-    let second = group.put(2, &CONTENT[..300_000]).await.unwrap();
-    assert_eq!(group.holders(second), [1, 3]);
+    let hanging = hang_disk(&group, 2).await;
+    let mut files = Vec::new();
+    for index in 0..feed::LATE_WRITES_MAX {
+        files.push(group.put(1, &CONTENT[..70_000 + index]).await.unwrap());
+    }
+    let is_overloaded = || group.handles[0].feeds.is_overloaded(JobManagerId(2));
+    assert!(is_overloaded());
+    // A small file bypasses the hanging write, and the overloaded member is needed for it.
+    std::fs::remove_dir_all(group.dirs[2].path().join("blobs")).unwrap();
+    assert_eq!(group.holders(group.put(1, b"needed").await.unwrap()), [1, 2]);
+    drop(hanging);
+    wait_until(|| !is_overloaded() && files.iter().all(|file| group.holders(*file).contains(&2))).await;
+}
+
+#[tokio::test]
+async fn a_large_file_passes_a_hanging_minority_that_includes_the_receiver() {
+    let group = Group::start(5, &[]).await;
+    let _hanging = [hang_disk(&group, 1).await, hang_disk(&group, 2).await];
+    // More chunks follow the first sync than may be queued.
+    let (head, tail) = CONTENT.split_at(1 << 20);
+    let chunks = head.chunks(1 << 18).chain(tail.chunks(1000)).map(|chunk| Ok(Bytes::from_static(chunk)));
+    let file = blob(CONTENT);
+    group.handles[0].spread(file, Duration::ZERO, Box::pin(tokio_stream::iter(Vec::from_iter(chunks)))).await.unwrap();
+    assert_eq!(group.holders(file), [3, 4, 5]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -74,6 +74,7 @@ pub(super) async fn handle(
         AnyRequest::Health(_) => {
             AnyResponse::Health(Some(health::assess(local, leader()?, local.peers.current().await).await?))
         }
+        AnyRequest::Disks(_) => AnyResponse::Disks(health::disk_times(&local.meta)),
         AnyRequest::CheckSavepoint(request::CheckSavepoint(location)) => {
             leader()?.check_savepoint(location).await.map(AnyResponse::CheckSavepoint)?
         }

@@ -1,6 +1,6 @@
 //! What a JobMaster has written and deleted where checkpoints lie. All of it blocks, so it is done beside the job.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -292,13 +292,16 @@ impl JobMaster {
         }
     }
 
-    /// Makes the metadata of a checkpoint durable, once the files that the cluster keeps of it have all their copies.
+    /// Makes the metadata of a checkpoint durable, once the files that the cluster keeps of it are durable.
     pub(super) fn write_metadata(&mut self, metadata: CheckpointMetadata, location: String, started_ms: u64) {
         let (checkpoint, places) = (metadata.checkpoint, self.about.places.clone());
         let blobs = self.about.blobs.clone();
+        let previous = self.job.checkpoints().completed().filter(|it| Home::of(&it.location) == Home::Cluster).cloned();
         let writing = perennial_base::spawn(async move {
             let files = checkpoints::stored_files(&metadata);
-            perennial_rpc::blob::persist(|_| true, || blobs.secure(files.clone()))
+            let inherited: HashSet<_> =
+                previous.iter().flat_map(|it| checkpoints::stored_files(&it.metadata)).collect();
+            perennial_rpc::blob::persist(|_| true, || blobs.secure(&files, &inherited))
                 .await
                 .map_err(std::io::Error::other)?;
             let store = move || checkpoints::store(&places, location, metadata, started_ms);

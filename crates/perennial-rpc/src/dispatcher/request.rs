@@ -232,6 +232,8 @@ requests! {
         TaskManagerVersions {
             name: "TaskManagerVersions", role: Viewer, responder: Leader, response: BTreeMap<TaskManagerId, String>
         }
+        /// How fast the disks of the asked member are.
+        Disks { name: "Disks", role: Viewer, responder: AnyMember, response: super::DiskTimes }
         /// Checks that the leader can read the checkpoint or savepoint at a location. Refused with
         /// [`ErrorCode::NotFound`](super::ErrorCode::NotFound) if there is none.
         CheckSavepoint(String) { name: "CheckSavepoint", role: Submitter, responder: Leader, response: () }

@@ -129,13 +129,13 @@ impl Courier {
         let upload = self.put_packs(job, checkpoint, new_packs(files, &reused), jobmanagers);
         let (mut stored, claimed) = tokio::try_join!(upload, self.claim_packs(reused, jobmanagers))?;
         stored.extend(claimed);
-        // What is left was in packs that are under-replicated, or were deleted after an aborted checkpoint.
+        // What is left was in packs that are lost, or were deleted after an aborted checkpoint.
         let repacked = self.put_packs(job, checkpoint, new_packs(files, &stored), jobmanagers).await?;
         stored.extend(repacked);
         Ok(stored)
     }
 
-    /// Leases the packs of these files, and returns the files whose packs have all their replicas.
+    /// Leases the packs of these files, and returns the files whose packs are still stored.
     async fn claim_packs(&self, mut files: Positions, jobmanagers: &[String]) -> Result<Positions, Declined> {
         if !files.is_empty() {
             let packs: HashSet<Blob> = files.values().map(|at| at.pack).collect();

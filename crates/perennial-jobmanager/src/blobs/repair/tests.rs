@@ -1,97 +1,131 @@
-use super::super::tests::{Group, blob};
+use perennial_meta::{CheckpointHead, CompletedCheckpoint};
+use perennial_types::{CheckpointId, JobId, JobStatus, SnapshotKind};
+
+use super::super::tests::{CONTENT, Group, blob, hang_disk, metadata};
 use super::*;
 
-/// What the first member finds.
-async fn look(group: &Group) -> Lists {
-    let mut lists = Lists::default();
-    lists.note(group.handles[0].lists(&group.members).await, Instant::now());
-    lists
+/// A log with one checkpoint, which has these files.
+struct Checkpoint(Vec<Blob>);
+
+impl Log for Checkpoint {
+    fn applied(&self) -> watch::Receiver<u64> {
+        watch::channel(0).1
+    }
+
+    fn staleness(&self) -> Option<Duration> {
+        None
+    }
+
+    fn jobs(&self) -> Result<Vec<(JobId, JobStatus)>, ReadError> {
+        Ok(vec![(JobId::from_bytes([7; 16]), JobStatus::Running)])
+    }
+
+    fn checkpoint_head(&self, _: JobId) -> Result<Option<CheckpointHead>, ReadError> {
+        Ok(None)
+    }
+
+    fn checkpoints(&self, job: JobId) -> Result<Vec<CompletedCheckpoint>, ReadError> {
+        let (id, kind, location) = (CheckpointId(1), SnapshotKind::Checkpoint, format!("cluster:/{job}/chk-1"));
+        let inline = Some(metadata(id, self.0.iter().map(|file| (Some(file.digest), file.bytes))));
+        Ok(vec![CompletedCheckpoint { id, kind, started_ms: 0, at_ms: 0, location, bytes: 0, metadata_crc: 0, inline }])
+    }
 }
 
-fn roster(group: &Group) -> Roster {
-    Roster { this: JobManagerId(1), leader: Some(JobManagerId(1)), members: group.members.clone() }
+fn repair(group: &Group, files: &[Blob]) -> Repair {
+    Repair::new(Checkpoint(files.to_vec()), group.handles[0].clone())
+}
+
+/// The under-replicated files by their copies, and the backlogs by member, after a round.
+async fn round(repair: &Repair) -> String {
+    repair.round(&mut 0).await;
+    let Count { stored, backlogs } = repair.count();
+    format!("{:?} {:?}", stored.unwrap().short, BTreeMap::from_iter(backlogs.iter().map(|(id, files)| (id.0, files))))
+}
+
+async fn repeat_until(repair: &Repair, expected: &str) {
+    let rounds = async {
+        while round(repair).await != expected {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), rounds).await.expect(expected);
 }
 
 #[tokio::test]
-async fn copies_of_a_lost_member_are_made_again_and_a_new_voter_gets_its_part() {
-    let mut group = Group::start(4, &[]).await;
-    group.members[3].voter = false;
-    let (state, other) = (group.put(2, b"state").await.unwrap(), group.put(2, b"other").await.unwrap());
-    let named = Named::from([(state.digest, Some(5)), (other.digest, None)]);
-    let mut lists = look(&group).await;
-    assert_eq!(find_short(&named, &lists, &roster(&group)), []);
-    group.stop(3);
-    while lists.silent.is_empty() {
-        lists = look(&group).await;
-    }
-    assert!(lists.may_grow(Instant::now()) && !lists.may_grow(Instant::now() + SILENCE_MAX));
-    let short = find_short(&named, &lists, &roster(&group));
-    let reasons = make_copies(&group.handles[0], &roster(&group), short, &mut lists).await;
-    assert_eq!((reasons, find_short(&named, &lists, &roster(&group))), (Vec::new(), Vec::new()));
-    for file in [state, other] {
-        assert!(group.holders(file).iter().filter(|number| [1, 2].contains(number)).count() == 2);
-    }
-
-    group.members[3].voter = true;
-    let short = find_short(&named, &lists, &roster(&group));
-    assert_eq!(make_copies(&group.handles[0], &roster(&group), short, &mut lists).await, Vec::<String>::new());
-    assert!([state, other].iter().all(|file| group.holders(*file).contains(&4)), "three of four have it");
+async fn an_empty_member_has_a_backlog_until_it_is_repaired_and_delays_no_other() {
+    let group = Group::start(3, &[]).await;
+    let file = group.put_only_at(&[2], &CONTENT[..100_000]).await;
+    let (repair, hanging) = (repair(&group, &[file]), hang_disk(&group, 1).await);
+    assert_eq!(round(&repair).await, "{1: 1} {1: 1, 3: 1}");
+    repeat_until(&repair, "{} {1: 1}").await;
+    repair.bring(&[2, 3].map(JobManagerId)).await.expect("the hanging member can be removed");
+    drop(hanging);
+    repeat_until(&repair, "{} {}").await;
+    assert_eq!(group.holders(file), [1, 2, 3]);
 }
 
 #[tokio::test]
-async fn a_member_that_comes_back_has_what_it_had_and_lacks_what_it_missed() {
+async fn a_member_that_returns_gets_the_files_that_it_has_missed() {
     let mut group = Group::start(3, &[]).await;
-    let old = group.put(1, b"old").await.unwrap();
-    group.stop(3);
-    let new = group.put(1, b"new").await.unwrap();
-    assert_eq!((group.holders(old), group.holders(new)), (vec![2, 3], vec![1, 2]));
+    let old = group.put_only_at(&[2, 3], b"old").await;
+    let new = group.put_only_at(&[1, 2], b"new").await;
+    group.stop_and_wait(3).await;
+    let repair = repair(&group, &[old, new]);
+    repeat_until(&repair, "{} {}").await;
+    assert_eq!(group.holders(old), [1, 2, 3]);
     group.restart(3).await;
-    let mut lists = look(&group).await;
-    while !lists.silent.is_empty() {
-        lists = look(&group).await;
-    }
-    assert!(lists.files[&JobManagerId(3)].keys().eq([&old.digest]));
-    let named = Named::from([(old.digest, Some(3)), (new.digest, Some(3))]);
-    assert_eq!(find_short(&named, &lists, &roster(&group)), [], "both have two copies");
+    repeat_until(&repair, "{} {3: 1}").await;
+    group.wait_for_holders(new, &[1, 2, 3]).await;
+}
+
+#[tokio::test]
+async fn a_full_member_keeps_no_backlog() {
+    let group = Group::start(3, &[3]).await;
+    let file = group.put(1, b"state").await.unwrap();
+    repeat_until(&repair(&group, &[file]), "{} {}").await;
+}
+
+#[tokio::test]
+async fn a_majority_of_the_future_voters_gets_each_file() {
+    let group = Group::start(4, &[]).await;
+    let file = group.put_only_at(&[3, 4], b"state").await;
+    repair(&group, &[file]).bring(&[1, 2].map(JobManagerId)).await.unwrap();
+    assert_eq!(group.holders(file), [1, 2, 3, 4]);
 }
 
 #[tokio::test]
 async fn a_file_of_another_length_is_no_copy() {
     let group = Group::start(3, &[]).await;
-    let file = group.put(1, b"state").await.unwrap();
-    let mut lists = look(&group).await;
-    lists.files.get_mut(&JobManagerId(3)).unwrap().insert(file.digest, 4);
-    let short = find_short(&Named::from([(file.digest, Some(5))]), &lists, &roster(&group));
-    let [Short { copies: 1, from, to, .. }] = &short[..] else { panic!("{short:?}") };
+    let file = group.put_only_at(&[2, 3], b"state").await;
+    let mut lists = Lists::of(&group.handles[0], &group.members).await;
+    lists.add(JobManagerId(3), vec![Blob { bytes: 4, ..file }]);
+    let short = find_short(&Named::from([(file.digest, Some(5))]), &lists, &(group.handles[0].roster)());
+    let [Gap { copies: 1, from, to, .. }] = &short[..] else { panic!("{short:?}") };
     assert!(from == &[JobManagerId(2)] && to.contains(&JobManagerId(3)));
-    assert_eq!(blob(b"state"), file);
 }
 
 #[tokio::test]
-async fn a_damaged_file_is_copied_again() {
+async fn a_damaged_file_is_copied_again_without_a_change_of_the_verdict() {
     let group = Group::start(3, &[]).await;
-    let file = group.put(1, b"state").await.unwrap();
+    let file = group.put_only_at(&[1, 2, 3], b"state").await;
+    let repair = repair(&group, &[file]);
+    assert_eq!(round(&repair).await, "{} {}");
     group.handles[1].store.damage(file.digest);
     super::super::scrub::pass(&group.handles[1].store, |_| true).await;
-    let (named, mut lists) = (Named::from([(file.digest, Some(5))]), look(&group).await);
-    let short = find_short(&named, &lists, &roster(&group));
-    assert_eq!(make_copies(&group.handles[0], &roster(&group), short, &mut lists).await, Vec::<String>::new());
-    assert_eq!(group.holders(file), [2, 3]);
-    assert_eq!(group.handles[0].repaired_count.load(Ordering::Relaxed), 1);
+    assert_eq!(round(&repair).await, "{} {}");
+    super::super::tests::wait_until(|| repair.repaired_count() == 1).await;
+    assert_eq!(group.holders(file), [1, 2, 3]);
     assert_eq!(group.handles[1].read_whole(file.digest).await.unwrap(), b"state");
 }
 
 #[tokio::test]
 async fn a_file_whose_holders_are_both_lost_has_no_copy_and_says_who_is_missing() {
     let group = Group::start(3, &[]).await;
-    let file = group.put(1, b"state").await.unwrap();
-    [2, 3].into_iter().for_each(|number| group.stop(number));
-    let mut lists = look(&group).await;
-    while lists.silent.len() < 2 {
-        lists = look(&group).await;
+    let file = group.put_only_at(&[2, 3], b"state").await;
+    for number in [2, 3] {
+        group.stop_and_wait(number).await;
     }
-    let short = find_short(&Named::from([(file.digest, Some(5))]), &lists, &roster(&group));
-    assert!(matches!(&short[..], [Short { copies: 0, from, .. }] if from.is_empty()), "{short:?}");
+    assert_eq!(round(&repair(&group, &[file])).await, "{0: 1} {}");
     let lost = group.handles[0].read_whole(file.digest).await.unwrap_err();
     assert!(lost.contains("jm-2") && lost.contains("jm-3"), "{lost}");
 }
@@ -111,7 +145,7 @@ fn voters_do_not_change_while_a_silent_voter_may_have_the_last_copy() {
         voter: id != 3,
         lag: None,
     };
-    let roster = Roster { this: JobManagerId(1), leader: Some(JobManagerId(1)), members: [1, 2, 3].map(member).into() };
+    let roster = Roster { this: JobManagerId(1), members: [1, 2, 3].map(member).into() };
     // (who has a file that is short, who is silent, what the refusal says)
     for (holders, silent, refusal) in [
         (None, &[2][..], None),
@@ -122,7 +156,7 @@ fn voters_do_not_change_while_a_silent_voter_may_have_the_last_copy() {
         (Some(&[3]), &[], Some("too few copies")),
     ] {
         let ids = |ids: &[u64]| ids.iter().copied().map(JobManagerId).collect();
-        let short = holders.map(|from| Short { file: blob(b"state"), copies: 0, from: ids(from), to: Vec::new() });
+        let short = holders.map(|from| Gap { file: blob(b"state"), copies: 0, from: ids(from), to: Vec::new() });
         let repaired = Repaired { short: Vec::from_iter(short), silent: ids(silent), ..Repaired::default() };
         match (repaired.allows_change(&roster), refusal) {
             (Ok(()), None) => {}

@@ -41,12 +41,26 @@ impl World {
         tokio::join!(restore, watch);
     }
 
-    fn check_copies(&self) {
-        let members = self.members();
-        for file in self.state().retained() {
-            if !members.iter().any(|node| node.has_good_copy(&file)) {
+    pub(super) fn check_copies(&self) {
+        let state = self.state();
+        let majority = state.voters().len() / 2 + 1;
+        for file in state.retained() {
+            let holders = || state.members.iter().filter(|member| self.node(member.id).has_good_copy(&file));
+            let losses = lock(&self.losses).get(&file.blob.digest).copied().unwrap_or_default();
+            let expected = majority.saturating_sub(losses);
+            let copies = holders().filter(|member| member.voter).take(expected).count();
+            if copies == 0 && holders().next().is_none() {
                 self.violation(format!("the last good copy of {file} is gone"));
+            } else if copies < expected {
+                self.violation(format!("{file} has {copies} of {majority} copies after only {losses} losses"));
             }
+        }
+    }
+
+    /// Records that the needed files which are `affected` lose a copy.
+    pub(super) fn record_loss(&self, affected: impl Fn(&File) -> bool) {
+        for file in self.state().needed().into_iter().filter(affected) {
+            *lock(&self.losses).entry(file.blob.digest).or_default() += 1;
         }
     }
 
@@ -104,8 +118,8 @@ impl World {
         let voters = self.state().voters();
         let retained = self.state().retained();
         for file in &retained {
-            if voters.iter().filter(|id| self.node(**id).has_in_use(file)).count() <= voters.len() / 2 {
-                return Some(format!("{file} stays under-replicated"));
+            if let Some(id) = voters.iter().find(|id| !self.node(**id).has_in_use(file)) {
+                return Some(format!("{id} never gets {file}"));
             }
         }
         let names: Vec<String> = retained.iter().map(|file| file.blob.digest.to_string()).collect();

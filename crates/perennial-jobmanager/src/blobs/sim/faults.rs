@@ -54,7 +54,7 @@ impl World {
         if node.health() == Health::Down {
             node.kill();
         }
-        // Some outlast the time for which repair waits for a silent member.
+        // Some outlast the timeouts of all calls.
         let limit_ms = if self.random.one_in(4) { 45_000 } else { 15_000 };
         self.random.sleep_ms(100..limit_ms).await;
         if self.members().iter().all(|member| member.id != node.id) {
@@ -76,16 +76,14 @@ impl World {
 
     /// Whether every needed file survives the loss of this disk.
     pub(super) fn may_lose(&self, node: &Node) -> bool {
-        let state = self.state();
-        let retained = state.retained();
-        let mut needed = retained.iter().chain(state.jobs.values().flat_map(|job| &job.pending));
-        needed.all(|file| !node.has_good_copy(file) || self.has_copy_elsewhere(node, file))
+        self.state().needed().iter().all(|file| !node.has_good_copy(file) || self.has_copy_elsewhere(node, file))
     }
 
     /// Empties the directory of a member, whether it runs or not.
     fn wipe(&self, node: &Node) {
         if self.may_lose(node) {
             self.fault("wiped", node.id.to_string());
+            self.record_loss(|file| node.has_good_copy(file));
             fs::remove_dir_all(&node.dir).unwrap();
             fs::create_dir(&node.dir).unwrap();
         }
@@ -110,6 +108,7 @@ impl World {
             }
         };
         result.unwrap();
+        self.record_loss(|other| other.blob == file.blob && !node.has_good_copy(other));
         self.fault(name, format!("{:.24}", path.strip_prefix(self.dir.path()).unwrap().to_string_lossy()));
     }
 }

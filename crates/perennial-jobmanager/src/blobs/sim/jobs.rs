@@ -129,7 +129,7 @@ impl World {
     }
 
     /// Some files are large enough for block checksums.
-    fn new_file(&self) -> File {
+    pub(super) fn new_file(&self) -> File {
         let mut content = [STATE_MAGIC, &self.random.within(0..u64::MAX).to_le_bytes()].concat();
         let bytes = self.random.within(20..300) + if self.random.one_in(12) { BLOCK_BYTES } else { 0 };
         content = content.repeat(bytes as usize / content.len());
@@ -187,7 +187,7 @@ impl World {
             state.job(job).pending = files.clone();
         });
         let stored =
-            tokio::time::timeout(CHECKPOINT_TIMEOUT, self.store(&leader, &state_files, remote, external)).await;
+            tokio::time::timeout(CHECKPOINT_TIMEOUT, self.store(job, &leader, &state_files, remote, external)).await;
         self.commit(|state| {
             state.job(job).head.in_flight.clear();
             state.job(job).pending.clear();
@@ -202,10 +202,18 @@ impl World {
         }
         let snapshot = Arc::new(Snapshot { entry, files });
         self.commit(|state| state.job(job).snapshots.push(Arc::clone(&snapshot)));
+        self.check_copies();
         Some(snapshot)
     }
 
-    async fn store(&self, leader: &Node, files: &[File], remote: &[File], metadata: Option<File>) -> Option<()> {
+    async fn store(
+        &self,
+        job: JobId,
+        leader: &Node,
+        files: &[File],
+        remote: &[File],
+        metadata: Option<File>,
+    ) -> Option<()> {
         let blobs: Vec<Blob> = files.iter().map(|file| file.blob).collect();
         let via = self.random.pick(self.members().into_iter().filter(|node| node.is_reachable()))?;
         let stored = via.run(via.handle.claim(blobs.clone(), Duration::ZERO, PutScope::Replicated)).await?.ok()?;
@@ -214,7 +222,8 @@ impl World {
         }
         // Other tasks take longer.
         self.random.sleep_ms(0..3000).await;
-        leader.run(leader.handle.secure(blobs)).await?.ok()?;
+        let inherited = self.restored_files(job).iter().map(|file| file.blob).collect();
+        leader.run(leader.handle.secure(&blobs, &inherited)).await?.ok()?;
         if let Some(file) = metadata {
             leader.run(blob_bytes::store(&leader.handle, file.blob.digest, file.content.into())).await?.ok()?;
         }

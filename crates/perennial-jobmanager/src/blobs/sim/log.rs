@@ -36,9 +36,17 @@ impl State {
 
     /// The files of all retained checkpoints and savepoints.
     pub(super) fn retained(&self) -> Vec<File> {
-        let files = self.jobs.values().flat_map(|job| &job.snapshots).flat_map(|snapshot| &snapshot.files);
-        BTreeMap::from_iter(files.map(|file| (file.blob.digest, file))).into_values().cloned().collect()
+        distinct(self.jobs.values().flat_map(|job| &job.snapshots).flat_map(|snapshot| &snapshot.files))
     }
+
+    /// Those files, and the files of the snapshots in flight.
+    pub(super) fn needed(&self) -> Vec<File> {
+        distinct(self.retained().iter().chain(self.jobs.values().flat_map(|job| &job.pending)))
+    }
+}
+
+fn distinct<'a>(files: impl Iterator<Item = &'a File>) -> Vec<File> {
+    BTreeMap::from_iter(files.map(|file| (file.blob.digest, file))).into_values().cloned().collect()
 }
 
 /// What one process has applied.

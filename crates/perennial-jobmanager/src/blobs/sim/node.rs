@@ -13,7 +13,8 @@ use super::log::View;
 use super::network::Network;
 use super::{Disk, World, lock};
 use crate::backup::Leases;
-use crate::blobs::{BlobHandle, BlobStore, Repair, Roster, disk, spawn_scrub, spawn_sweep};
+use crate::blobs::feed::Feeds;
+use crate::blobs::{BlobHandle, BlobStore, Log, Repair, Roster, disk, spawn_scrub, spawn_sweep};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Health {
@@ -94,8 +95,12 @@ impl World {
         let store = BlobStore::open(dir.clone(), id.to_string(), None, disk::Disk::Simulated(disk)).unwrap();
         let view = Arc::new(view);
         let seen = Arc::clone(&view);
-        let roster = move || Roster { this: id, leader: seen.state().leader, members: seen.state().members.clone() };
-        let handle = BlobHandle::among(roster, Arc::new(store), Network::new(self, id));
+        let roster = move || Roster { this: id, members: seen.state().members.clone() };
+        let mut handle = BlobHandle::among(roster, Arc::new(store), Network::new(self, id));
+        if self.random.one_in(2) {
+            // The few small files of a seed reach only such low bounds.
+            handle.feeds = Arc::new(Feeds::new(1, 1));
+        }
         let tasks = TaskGroup::new();
         spawn_sweep(&tasks, Arc::clone(&view), handle.clone(), Leases::default());
         spawn_scrub(&tasks, &handle);
@@ -105,14 +110,21 @@ impl World {
         let world = Arc::clone(self);
         perennial_base::spawn(async move {
             node.run(async { tokio::join!(world.replicate_log(&node), repair_while_leading(&node)) }).await;
+            node.repair.stop().await;
         });
     }
 }
 
 /// A deposed leader keeps repairing until it hears of its successor.
 async fn repair_while_leading(node: &Node) {
+    let mut applied = node.view.applied();
     loop {
-        let leads = node.view.state().leader == Some(node.id);
-        tokio::time::sleep(if leads { node.repair.round(&mut 0).await } else { Duration::from_secs(1) }).await;
+        while node.view.state().leader != Some(node.id) {
+            applied.changed().await.unwrap();
+        }
+        while node.view.state().leader == Some(node.id) {
+            tokio::time::sleep(node.repair.round(&mut 0).await).await;
+        }
+        node.repair.stop().await;
     }
 }

@@ -32,6 +32,7 @@ impl World {
         };
         if self.prepare(leader, &[state.voters(), vec![id]].concat()).await {
             self.note("promoted", id);
+            self.record_loss(|_| true);
             self.commit(|state| state.members.iter_mut().for_each(|member| member.voter |= member.id == id));
         }
     }
@@ -66,6 +67,7 @@ impl World {
 
     fn drop_member(&self, event: &'static str, node: &Node) {
         self.fault(event, node.id.to_string());
+        self.record_loss(|file| node.has_good_copy(file));
         // It may have restarted meanwhile.
         self.node(node.id).kill();
         self.commit(|state| state.members.retain(|member| member.id != node.id));

@@ -1,6 +1,12 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
 
-use super::run;
+use perennial_rpc::artifact::PutScope;
+use perennial_rpc::blob::BlobGateway;
+use tokio::time::{Instant, sleep};
+
+use super::node::Health;
+use super::{lock, run, simulate};
 
 /// Seeds of the slow tier. `PERENNIAL_SIM_SEEDS=10000` runs more, `PERENNIAL_SIM_FROM=1000` others.
 const SEEDS: u64 = 150;
@@ -57,5 +63,31 @@ fn a_seed_always_gives_the_same_trace() {
 fn seeds_that_found_rare_bugs_pass() {
     for seed in [1459, 1847, 2422, 6117, 7549, 7712] {
         assert_eq!(run(seed).violations, Vec::<String>::new(), "seed {seed}");
+    }
+}
+
+/// Simulated time makes the bound exact: it allows for a few calls, and for no timeout.
+#[test]
+fn no_checkpoint_waits_for_a_minority() {
+    for (seed, health) in (0..).zip([Health::SlowDisk, Health::Partitioned, Health::FullDisk]) {
+        for size in [3, 5] {
+            let report = simulate(seed, async |world| {
+                let ids = Vec::from_iter((0..size).map(|_| world.add_member(true)));
+                world.commit(|state| state.leader = ids.last().copied());
+                sleep(Duration::from_secs(3)).await;
+                ids[..size / 2].iter().for_each(|id| *lock(&world.node(*id).health) = health);
+                for via in world.members().iter().filter(|node| node.is_reachable()) {
+                    let (file, began) = (world.new_file(), Instant::now());
+                    via.handle.put(file.blob, Duration::ZERO, PutScope::Replicated, file.stream()).await.unwrap();
+                    via.handle.secure(&[file.blob], &HashSet::new()).await.unwrap();
+                    assert!(
+                        began.elapsed() < Duration::from_millis(200),
+                        "{health:?} of {size}: {:?}",
+                        began.elapsed()
+                    );
+                }
+            });
+            assert_eq!(report.violations, Vec::<String>::new());
+        }
     }
 }
