@@ -48,7 +48,8 @@ steps:
       perennial cancel "$(cat $job)"
     done
   - until test -z "$(ls "checkpoints/$(cat outside)")"
-  - until . ./functions; stored=$(bytes blobs); echo "$stored of $(cat state)"; ((stored > $(cat state) && stored <= 3 * $(cat state)))
+  # Three replicas and their checksums, and less garbage than one more.
+  - until . ./functions; stored=$(bytes blobs); echo "$stored of $(cat state)"; ((stored > 2 * $(cat state) && stored <= 4 * $(cat state)))
 expect: {restarts: 0, elections: 6..}
 sink:
   committed: cat kept.out/part-* outside.out/part-*

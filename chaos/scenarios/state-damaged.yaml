@@ -12,7 +12,7 @@ load:
 steps:
   # Smaller runs are packed, and a TaskManager bypasses a damaged pack by itself. Larger ones depend on the JobManager's check.
   - until find tm-*/checkpoints -name '*-run*' -size +256k | grep run
-  # The leader stores no replicas while its followers can, and readers ask jm-1 first.
+  # Readers ask jm-1 first, unless it leads.
   - sh perennial raft transfer-leader jm-3
   - wait 4 checkpoints
   - kill machines

@@ -161,21 +161,27 @@ impl Scene {
     fn damage_replica(&mut self, stored: &Stored) -> Result<()> {
         let file = &self.blob_with(stored)?;
         let damaged = self.counter(DAMAGED_REPLICAS)?;
-        let replicas = self.replicas(file);
+        // The last replica may arrive after its checkpoint has completed.
+        let replicas = self.all_replicas(file)?;
         let (index, path) = self.pick(replicas)?;
         self.damage(&path)?;
         // The restore has to download it.
         fs::remove_file(&stored.local)?;
         self.restore()?;
-        // It may have used the other replica, and the next scrub is a minute away.
+        // It may have used another replica, and the next scrub is a minute away.
         let address = self.cluster.rpc_address(index)?;
         let read = async { anyhow::Ok(blob_bytes::read(&BlobClient::new(&address)?, file.digest, None).await?) };
         let read = tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(read)?;
         ensure!(read == file.content, "the JobManager with the damaged replica returned wrong bytes");
         ensure!(self.counter(DAMAGED_REPLICAS)? == damaged + 1, "the damaged replica is not counted once");
-        wait_for("the file to be on a majority again", LIMIT, || {
-            ensure!(self.replicas(file).len() > JOBMANAGERS / 2);
-            Ok(())
+        self.all_replicas(file).map(drop)
+    }
+
+    fn all_replicas(&self, file: &Blob) -> Result<Vec<(usize, PathBuf)>> {
+        wait_for("the file to be on all JobManagers", LIMIT, || {
+            let replicas = self.replicas(file);
+            ensure!(replicas.len() == JOBMANAGERS, "it has {} replicas", replicas.len());
+            Ok(replicas)
         })
     }
 

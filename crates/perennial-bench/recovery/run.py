@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the longest time between two commits of a file sink when a TaskManager is lost or drained, and when the job is changed."""
+"""Measures the longest time between two commits of a file sink under faults of TaskManagers or JobManagers, and changes of the job."""
 
 import argparse
 import contextlib
@@ -14,6 +14,7 @@ import tempfile
 import time
 import urllib.request
 from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -34,34 +35,44 @@ WHERE n = 1 AND is_marker;"""
 
 
 class Cluster:
-    """Three JobManagers and five TaskManagers with one slot each, in the working directory."""
+    """Three JobManagers, and TaskManagers with one slot each, in the working directory."""
 
-    def __init__(self, binary: Path, options: list[str], cleanup: contextlib.ExitStack) -> None:
+    def __init__(self, binary: Path, taskmanagers: int, options: list[str], cleanup: contextlib.ExitStack) -> None:
         with contextlib.ExitStack() as probes:
             ports = [probes.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(6)]
-        self.binary, self.rest = binary, f"127.0.0.1:{ports[3]}"
+        self.binary, self.rest = binary, [f"127.0.0.1:{port}" for port in ports[3:]]
+        self.arguments: dict[str, list[str]] = {}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         hosts = "rest.bind-address", "jobmanager.bind-host", "taskmanager.bind-host", "taskmanager.host"
         peers = ",".join(f"jm-{index}=127.0.0.1:{ports[index]}" for index in range(3))
         options = [*options, *(f"{key}=127.0.0.1" for key in hosts), f"jobmanager.raft.peers={peers}"]
         members = [("jobmanager", f"jm-{index}", f"rest.port={ports[3 + index]}") for index in range(3)]
-        members += [("taskmanager", f"tm-{index}", "taskmanager.numberOfTaskSlots=1") for index in range(5)]
+        members += [("taskmanager", f"tm-{index}", "taskmanager.numberOfTaskSlots=1") for index in range(taskmanagers)]
         for role, name, own in members:
             flags = [f"-D{option}" for option in (*options, own, f"{role}.resource-id={name}", f"process.working-dir={Path.cwd() / name}")]
-            self.processes[name] = subprocess.Popen([binary, role, *flags], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            self.arguments[name] = [role, *flags]
+            self.start(name)
             cleanup.callback(self.kill, name)
-        self.command("status", "--wait-healthy", "60s").wait()
+        self.wait_healthy()
 
-    def command(self, *arguments: str) -> subprocess.Popen[bytes]:
-        return subprocess.Popen([self.binary, *arguments], env=os.environ | {"PERENNIAL_ENDPOINTS": self.rest}, stdout=subprocess.DEVNULL)
+    def start(self, name: str) -> None:
+        self.processes[name] = subprocess.Popen([self.binary, *self.arguments[name]], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
-    def deploy(self, parallelism: int, version: int) -> subprocess.Popen[bytes]:
+    def command(self, *arguments: str, check: bool = True) -> str:
+        environment = os.environ | {"PERENNIAL_ENDPOINTS": ",".join(self.rest)}
+        command = [str(self.binary), *arguments]
+        return subprocess.run(command, env=environment, stdout=subprocess.PIPE, text=True, check=check, timeout=TIMEOUT_SECONDS).stdout
+
+    def wait_healthy(self) -> None:
+        self.command("status", "--wait-healthy", f"{TIMEOUT_SECONDS}s")
+
+    def deploy(self, parallelism: int, version: int) -> None:
         options = {"execution.checkpointing.interval": "200ms", "pipeline.name": f"version-{version}"}
         Path("job.yaml").write_text(json.dumps({"name": "recovery", "sql": "job.sql", "parallelism": parallelism, "options": options}))
-        return self.command("deploy", "job.yaml")
+        self.command("deploy", "job.yaml")
 
     def get(self, path: str) -> Any:
-        with urllib.request.urlopen(f"http://{self.rest}{path}", timeout=TIMEOUT_SECONDS) as response:
+        with urllib.request.urlopen(f"http://{self.rest[0]}{path}", timeout=TIMEOUT_SECONDS) as response:
             return json.load(response)
 
     def busy_taskmanager(self) -> str:
@@ -80,6 +91,41 @@ class Cluster:
             self.send(name, signal.SIGKILL)
             self.processes[name].wait()
             shutil.rmtree(name, ignore_errors=True)
+
+    def jobmanager(self, role: str) -> str:
+        rows = [line.split() for line in self.command("member", "list").splitlines()]
+        return next(name for row in rows if role in row for name in row if name in self.processes)
+
+    def replace(self, name: str, seconds: float) -> None:
+        """Kills a JobManager with its disk. After `seconds`, replaces it and waits for its repair."""
+        self.kill(name)
+        time.sleep(seconds)
+        self.command("member", "replace", name)
+        self.start(name)
+        self.wait_healthy()
+
+    def slow_down(self, name: str, seconds: float) -> None:
+        """Delays each sync of a JobManager by a second, for at least `seconds` and until the health verdict says so."""
+        delay = ["-e", "trace=fsync,fdatasync", "-e", "inject=fsync,fdatasync:delay_enter=1s"]
+        with subprocess.Popen(["strace", "-fqq", "-o", os.devnull, *delay, "-p", str(self.processes[name].pid)]) as tracer:
+            try:
+                time.sleep(seconds)
+                deadline = time.monotonic() + 30
+                while f"{name} has a slow disk" not in self.command("status", check=False):
+                    if time.monotonic() > deadline:
+                        raise SystemExit(f"the health verdict does not name the slow disk of {name}")
+                    time.sleep(1)
+            finally:
+                tracer.terminate()
+        self.wait_healthy()
+
+    def upgrade_jobmanagers(self, binary: Path) -> None:
+        self.binary = binary
+        for name in "jm-0", "jm-1", "jm-2":
+            self.processes[name].terminate()
+            self.processes[name].wait(TIMEOUT_SECONDS)
+            self.start(name)
+            self.wait_healthy()
 
 
 class Load:
@@ -120,13 +166,11 @@ class Load:
             self.read()
             time.sleep(0.02)
 
-    def longest_pause(self, command: subprocess.Popen[bytes] | None, seconds: float) -> float:
-        """From the last commit until the command has ended, and the input of `seconds` more is committed."""
+    def longest_pause(self, event: Future[Any], seconds: float) -> float:
+        """From the last commit until the event has ended, and the input of `seconds` more is committed."""
         first = max(len(self.commits) - 1, 0)
-        if command:
-            self.run_until(lambda: command.poll() is not None)
-            if command.returncode:
-                raise SystemExit(f"{command.args!r} failed")
+        self.run_until(event.done)
+        event.result()
         end = time.monotonic() + seconds
         self.run_until(lambda: time.monotonic() >= end)
         expected = set(self.pending)
@@ -141,16 +185,19 @@ def main() -> None:
     parser.add_argument("--rate", type=int, default=10_000, help="new keys per second")
     parser.add_argument("--seconds", type=float, default=10, help="the time between two events")
     parser.add_argument("-D", dest="options", action="append", default=[], metavar="KEY=VALUE", help="an option of the cluster")
+    parser.add_argument("--jobmanagers", action="store_true", help="measure faults of JobManagers instead; needs root and strace")
+    parser.add_argument("--previous", type=lambda path: Path(path).resolve(), help="an older release that the cluster starts with")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory), contextlib.ExitStack() as cleanup:
-        cluster, load = Cluster(arguments.binary, arguments.options, cleanup), Load(arguments.rate)
+        cluster = Cluster(arguments.previous or arguments.binary, 2 if arguments.jobmanagers else 5, arguments.options, cleanup)
+        load, background = Load(arguments.rate), cleanup.enter_context(ThreadPoolExecutor(1))
         Path("job.sql").write_text(SCRIPT.format(directory=directory))
         Path("in").mkdir()
         Path("out").mkdir()
         for _ in range(arguments.megabytes):
             load.write(1_000_000 // KEY_BYTES)
-        load.longest_pause(cluster.deploy(2, version=1), 2 * arguments.seconds)
-        events: dict[str, Callable[[], subprocess.Popen[bytes] | None]] = {
+        load.longest_pause(background.submit(cluster.deploy, 2, version=1), 2 * arguments.seconds)
+        events: dict[str, Callable[[], object]] = {
             "no fault": lambda: None,
             "killed": lambda: cluster.kill(cluster.busy_taskmanager()),
             "silent": lambda: cluster.send(cluster.busy_taskmanager(), signal.SIGSTOP),
@@ -158,8 +205,17 @@ def main() -> None:
             "drained": lambda: cluster.command("tm", "drain", cluster.busy_taskmanager()),
             "rescaled": lambda: cluster.deploy(1, version=2),
         }
+        if arguments.jobmanagers:
+            events = {
+                "no fault": lambda: None,
+                "rolling upgrade": lambda: cluster.upgrade_jobmanagers(arguments.binary),
+                "follower lost": lambda: cluster.replace(cluster.jobmanager("follower"), arguments.seconds),
+                "leader lost": lambda: cluster.replace(cluster.jobmanager("leader"), arguments.seconds),
+                "follower slow": lambda: cluster.slow_down(cluster.jobmanager("follower"), arguments.seconds),
+                "leader slow": lambda: cluster.slow_down(cluster.jobmanager("leader"), arguments.seconds),
+            }
         for name, event in events.items():
-            print(f"{name}: {load.longest_pause(event(), arguments.seconds):.1f} s", flush=True)
+            print(f"{name}: {load.longest_pause(background.submit(event), arguments.seconds):.1f} s", flush=True)
 
 
 if __name__ == "__main__":
