@@ -5,7 +5,25 @@ from pathlib import Path
 
 from browser import Browser, go
 from cluster import Server, wait
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import Page, expect, sync_playwright
+
+
+def editing(page: Page) -> None:
+    """Completion, highlighting and the draft."""
+    editor, options = page.get_by_label("SQL script"), page.get_by_role("option")
+    tables = "CREATE TABLE orders (amount DECIMAL(10, 2), `user` STRING); CREATE TABLE other (age INT);\n"
+    editor.fill(f"{tables}SELECT 1 FROM ")
+    editor.press("o")
+    expect(options).to_have_text(["orders", "other"])
+    editor.press("Tab")
+    page.keyboard.insert_text(" AS o WHERE o")
+    editor.press(".")
+    expect(options).to_have_text(["amount", "`user`"])
+    editor.press("ArrowUp")
+    editor.press("Enter")
+    page.reload()
+    expect(editor).to_have_value(f"{tables}SELECT 1 FROM orders AS o WHERE o.`user`")
+    expect(page.locator("#highlighted .keyword").last).to_have_text("WHERE")
 
 
 def a_query(browser, server, pictures: Path):
@@ -14,6 +32,7 @@ def a_query(browser, server, pictures: Path):
     go(page, server.url("/ui/sql"))
     editor, cells = page.get_by_label("SQL script"), page.locator("#results td")
     expect.set_options(timeout=180_000)
+    editing(page)
 
     def click(name):
         page.get_by_role("button", name=name, exact=True).click()
@@ -36,6 +55,9 @@ def a_query(browser, server, pictures: Path):
     expect(cells.first).to_have_text("revision 2 of `example_revenue` is deployed")
     page.locator("#catalog summary", has_text="example_revenue").click()
     expect(page.locator("#catalog")).to_contain_text("doubled")
+    editor.fill("SELECT * FROM example_r")
+    editor.press("Control+Space")
+    expect(page.get_by_role("option")).to_have_text(["cluster.default_database.example_revenue"])
 
     click("Windows")
     click("Run")
@@ -63,7 +85,7 @@ def main(port, below, pictures):
     with sync_playwright() as playwright:
         a_query(Browser(playwright, faults), Server(int(port), 0, below), Path(pictures))
     assert not faults, faults
-    print("the editor: three examples, an error, markup as text")
+    print("the editor: completion, the draft, three examples, an error, markup as text")
 
 
 main(*sys.argv[1:])

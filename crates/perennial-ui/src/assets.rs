@@ -12,7 +12,16 @@ use crate::Ui;
 /// The style sheet of all pages.
 pub const STYLE: &str = include_str!("assets/style.css");
 const SCRIPT: &str = include_str!("assets/script.js");
-const SQL: &str = include_str!("assets/sql.js");
+/// `assets/prism` has unchanged files of the npm package `prismjs`. Its licence must accompany every copy.
+const SQL: &str = concat!(
+    "/* Prism 1.30.0\n",
+    include_str!("assets/prism/LICENSE"),
+    "*/\n\"use strict\";\n",
+    include_str!("assets/prism/prism-core.min.js"),
+    include_str!("assets/prism/prism-sql.min.js"),
+    include_str!("assets/editor.js"),
+    include_str!("assets/sql.js"),
+);
 const SUBMIT: &str = include_str!("assets/submit.js");
 
 fn address(name: &str, content: &str) -> String {

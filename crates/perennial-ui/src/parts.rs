@@ -131,6 +131,13 @@ pub(crate) fn tabs(context: &Context<'_>, view: &View, tabs: &[(&str, &str)]) ->
     }
 }
 
+/// Text in which backticks mark code.
+pub(crate) fn with_code(text: &str) -> Markup {
+    html! { @for (index, part) in text.split('`').enumerate() {
+        @if index % 2 == 1 { code { (part) } } @else { (part) }
+    } }
+}
+
 /// A wide table that scrolls within its card, also by keyboard.
 pub(crate) fn wide(label: &str, table: Markup) -> Markup {
     html! { div.wide tabindex="0" role="region" aria-label=(label) { (table) } }

@@ -107,8 +107,12 @@ addEventListener("DOMContentLoaded", () => {
     setTimeout(() => document.hidden || connect(), failures < 6 ? 200 : 1000);
     const peer = await another();
     // What somebody has typed would be lost.
-    const typed = [...document.querySelectorAll("main input, main textarea")].some((field) => field.value !== field.defaultValue);
-    if (peer && failures && !typed && !leaving) leaving = true, location.replace(peer + view + location.hash);
+    const typed = [...document.querySelectorAll("main input, main textarea:not([data-keep] *)")].some((field) => field.value !== field.defaultValue);
+    if (!peer || !failures || typed || leaving) return;
+    // A page's own script can add its state to the fragment, or refuse to leave.
+    const detail = { hash: location.hash };
+    leaving = dispatchEvent(new CustomEvent("switch", { detail, cancelable: true }));
+    if (leaving) location.replace(peer + view + detail.hash);
   };
   // Whoever answers first, if the one that has served this page does not.
   const answers = (origin, ms) => fetch(origin + "/livez", { mode: "no-cors", cache: "no-store", signal: AbortSignal.timeout(ms) }).then(() => origin);

@@ -14,9 +14,9 @@ addEventListener("DOMContentLoaded", () => {
     return node;
   };
 
-  // Only a GET is repeated: a statement whose response was lost may have been accepted.
+  // A POST is not repeated: a statement whose response was lost may have been accepted.
   const call = async (method, path, body) => {
-    const deadline = Date.now() + (method === "GET" ? 30000 : 0);
+    const deadline = Date.now() + (method === "POST" ? 0 : 30000);
     for (;;) {
       const options = { method: "POST", body: JSON.stringify(body), keepalive: method === "DELETE", signal: AbortSignal.timeout(45000) };
       const response = await fetch("ui/sql/gateway?" + new URLSearchParams({ method, path }), options).catch(() => null);
@@ -87,9 +87,11 @@ addEventListener("DOMContentLoaded", () => {
   };
 
   let current;
+  const sessions = new Set();
   // A session that is not closed here expires.
   const close = (run) => {
-    if (run?.session) call("DELETE", run.session).catch(() => {});
+    const session = run?.session;
+    if (session) call("DELETE", session).then(() => sessions.delete(session), () => {});
     if (run) run.session = null;
   };
   const finish = (text) => {
@@ -118,6 +120,7 @@ addEventListener("DOMContentLoaded", () => {
     $("results").replaceChildren();
     try {
       run.session = "/" + (await call("POST", "", {})).sessionHandle;
+      sessions.add(run.session);
       const bodies = explains ? [{ statement: script, executionConfig: { "sql-gateway.dry-run": "true" } }]
         : statements(script).map((statement) => ({ statement }));
       for (const body of bodies) if (run === current) await execute(run, body);
@@ -132,15 +135,39 @@ addEventListener("DOMContentLoaded", () => {
     if (target.id === "run" || target.id === "explain") start(editor.value, target.id === "explain");
     else if (target.id === "stop") finish(words.stopped);
     else if (target.dataset?.show) start(target.dataset.show, false);
-    else if (target.dataset?.script) {
-      // As an edit, so that Undo brings the user's own text back.
-      editor.select();
-      editor.focus();
-      if (!document.execCommand("insertText", false, target.dataset.script)) editor.value = target.dataset.script;
-    }
+    else if (target.dataset?.script) editor.select(), insert(editor, target.dataset.script);
   });
   editor.addEventListener("keydown", (event) => {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) event.preventDefault(), start(editor.value, false);
   });
   addEventListener("pagehide", () => finish(""));
+
+  // The draft may contain passwords, so it is stored only as long as the tab is open.
+  const DRAFT = `sql-draft ${document.baseURI}`;
+  try {
+    editor.value = sessionStorage.getItem(DRAFT) ?? editor.value;
+    editor.dispatchEvent(new Event("input"));
+    editor.addEventListener("input", () => sessionStorage.setItem(DRAFT, editor.value));
+  } catch {
+    // The browser forbids storage.
+  }
+
+  // Another JobManager is another origin with its own storage, so draft and sessions travel in the address's fragment.
+  // Browsers record addresses, so a page whose draft seems to contain credentials stays where it is.
+  const CREDENTIALS = /'[^'\s]*(password|secret|token|credential|auth|jaas|header|key|user-info)[^'\s]*'\s*=|:\/\/[^'\s]*[@?]/i, FRAGMENT_MAX = 60000;
+  addEventListener("switch", (event) => {
+    event.detail.hash = "#" + new URLSearchParams([["draft", editor.value], ...[...sessions].map((session) => ["session", session])]);
+    if (CREDENTIALS.test(editor.value) || event.detail.hash.length > FRAGMENT_MAX) event.preventDefault();
+  });
+  const carried = new URLSearchParams(location.hash.slice(1));
+  if (carried.has("draft")) {
+    history.replaceState(null, "", location.pathname + location.search);
+    editor.select();
+    insert(editor, carried.get("draft"));
+    for (const session of carried.getAll("session").filter((it) => /^\/[\w-]+$/.test(it))) {
+      sessions.add(session);
+      close({ session });
+      $("progress").textContent = `${words.switched} ${words.stopped}`;
+    }
+  }
 });

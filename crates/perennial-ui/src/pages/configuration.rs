@@ -83,7 +83,7 @@ fn table(context: &Context<'_>, view: &View, lines: Paged<Line<'_>>) -> Markup {
                     td.mono { @if value.is_empty() { "–" } @else if origin.is_empty() { (value) } @else { strong { (value) } } }
                     td { @if origin.is_empty() { (context.text("default", "預設")) } @else { span.mono { (origin) } } }
                     td.mono.muted { @if option.default.is_empty() { "–" } @else { (option.default) } }
-                    td { (option.doc) }
+                    td { (parts::with_code(option.doc)) }
                 } } }
             } }))
             (lines.pager(context, view))

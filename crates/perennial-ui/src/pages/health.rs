@@ -21,8 +21,20 @@ pub(crate) fn chip(context: &Context<'_>, verdict: Option<Verdict>) -> Markup {
     html! { a.chip #health href="./" { (parts::badge(tone, text)) } }
 }
 
+/// Whether there is a leader, but its verdict did not arrive in time.
+pub(super) fn is_unknown(health: &ClusterHealth) -> bool {
+    health.leader.is_none() && health.reasons.iter().all(|reason| reason.kind != ReasonKind::NoLeader)
+}
+
 pub(super) fn badge(context: &Context<'_>, health: &ClusterHealth) -> Markup {
     let (tone, text) = match health.verdict() {
+        _ if is_unknown(health) => (
+            Tone::Warn,
+            context.text(
+                "The leader did not answer in time, so the cluster's health is unknown.",
+                "leader 未及時回應，叢集的健康狀態不明。",
+            ),
+        ),
         Verdict::Healthy if health.reasons.is_empty() => {
             (Tone::Good, context.text("The cluster is healthy.", "一切正常。"))
         }
@@ -58,9 +70,7 @@ fn item(context: &Context<'_>, reason: &Reason) -> Markup {
     html! {
         (parts::badge(if is_bad { Tone::Bad } else { Tone::Warn }, html! { a href=(page(reason)) { (subject) } }))
         " " (problem) @if !reason.detail.is_empty() { ": " (reason.detail) }
-        div.muted { @for (index, part) in next_step.split('`').enumerate() {
-            @if index % 2 == 1 { code { (part) } } @else { (part) }
-        } }
+        div.muted { (parts::with_code(next_step)) }
     }
 }
 

@@ -28,6 +28,7 @@ fn editor(context: &Context<'_>) -> Markup {
             data-running=(text("Running…", "執行中…")) data-done=(text("Finished.", "已完成。"))
             data-stopped=(text("Stopped. Jobs of INSERT statements and materialized tables keep running.", "已停止。INSERT 與物化表的作業仍繼續執行。"))
             data-lost=(text("The JobManager does not respond. The last statement may have taken effect.", "JobManager 沒有回應。最後一個陳述式可能已生效。"))
+            data-switched=(text("The page has switched to another JobManager.", "頁面已切換至另一個 JobManager。"))
             data-rows=(text("Rows", "列數")) data-shown=(text("latest rows shown", "顯示最新")) data-job=(text("Job", "作業"))
         {
             div.card {
@@ -35,7 +36,13 @@ fn editor(context: &Context<'_>) -> Markup {
                     span.muted { (text("Examples", "範例")) }
                     @for (english, chinese, script) in EXAMPLES { button data-script=(script) { (text(english, chinese)) } }
                 }
-                textarea #script .mono rows="14" spellcheck="false" autocapitalize="off" aria-label=(text("SQL script", "SQL 指令稿")) { (first) }
+                div.editor {
+                    div aria-hidden="true" { div #highlighted .mono {} }
+                    textarea #script .mono rows="14" wrap="off" spellcheck="false" autocapitalize="off" aria-label=(text("SQL script", "SQL 指令稿"))
+                        aria-autocomplete="list" aria-controls="completions" aria-describedby="editor-keys" { (first) }
+                    ul #completions .mono role="listbox" aria-label=(text("Tables and columns", "表與欄位")) hidden {}
+                }
+                p #editor-keys .muted { (text("Ctrl+Space lists tables or columns. The arrow keys choose one, and Tab inserts it.", "Ctrl+Space 列出表或欄位，方向鍵選擇，Tab 插入。")) }
                 div.row {
                     @if context.config.get(&options::WEB_SUBMIT_ENABLE) {
                         button #run .primary.action title="Ctrl+Enter" { (text("Run", "執行")) }
@@ -75,7 +82,7 @@ fn entry(context: &Context<'_>, Entry { name, kind, columns, .. }: &Entry) -> Ma
     html! { li data-key={ (kind.keyword()) (name) } {
         @if let Name::Relation(database, table) = name {
             @let path = format!("{CATALOG}.{}.{}", quoted(database), quoted(table));
-            details {
+            details data-database=(database) data-table=(table) {
                 summary { (title) }
                 dl.facts.mono { @for (column, ty) in columns { dt { (column) } dd { (ty) } } }
                 div.row.buttons {

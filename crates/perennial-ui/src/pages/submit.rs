@@ -98,6 +98,10 @@ fn upload(context: &Context<'_>) -> Markup {
             progress hidden aria-label=(context.text("Upload", "上傳")) {}
             span.bad role="status" {}
         }
+        p.muted {
+            (context.text("A SQL job needs no artifact: ", "SQL 作業不需要上傳程式："))
+            a href="ui/sql" { (context.text("open the SQL editor", "開啟 SQL 編輯器")) }
+        }
         script src=(link::below(assets::submit())) defer {}
     }
 }

@@ -24,4 +24,5 @@ async fn any_metric_has_a_chart() {
     let html = get(&app, &format!("{JOB}?tab=metrics&agg=max&m=numBytesOut%7Cunknown")).await.1;
     assert_eq!(html.matches("class=\"chart\"").count(), 1, "{html}");
     assert!(html.contains("numBytesOut · Max") && html.contains(">busyTimeMsPerSecond</a>"), "{html}");
+    assert!(html.split("<tr data-key=").nth(1).unwrap().starts_with("\"numRecords"), "{html}");
 }

@@ -11,7 +11,12 @@ use crate::parts::{self, Tone};
 use crate::units;
 
 pub(super) fn verdict(context: &Context<'_>, survey: &Survey, health: &ClusterHealth) -> Markup {
-    let ((reached, voters), leader, tolerated) = (survey.voters(), health.leader, health.failure_tolerance());
+    let ((reached, voters), tolerated) = (survey.voters(), health.failure_tolerance());
+    let (leader, tolerated) = if health::is_unknown(health) {
+        (survey.best.leader, "–".to_owned())
+    } else {
+        (health.leader, tolerated.to_string())
+    };
     let quorum = voters / 2 + 1;
     let leads = survey.members.iter().find(|asked| Some(asked.member.id) == leader);
     let quorum_ack_ms = leads.and_then(|asked| asked.said.as_ref().ok()?.own.quorum_ack_ms);
@@ -23,7 +28,7 @@ pub(super) fn verdict(context: &Context<'_>, survey: &Survey, health: &ClusterHe
                 (figure(context.text("Leader epoch", "leader epoch"), survey.best.epoch.to_string()))
                 (figure(context.text("Voting JobManagers reachable", "已連上的投票成員"), format!("{reached} / {voters}")))
                 (figure(context.text("Needed for a quorum", "法定多數"), quorum.to_string()))
-                (figure(context.text("JobManager failures tolerated", "可容忍故障數"), tolerated.to_string()))
+                (figure(context.text("JobManager failures tolerated", "可容忍故障數"), tolerated))
                 (figure(context.text("Leader last confirmed by a quorum", "上次多數確認"), ago(context, quorum_ack_ms)))
             }
             @if !health.reasons.is_empty() { (health::reasons(context, &health.reasons)) }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use perennial_client::query::ClusterHealth;
+use perennial_client::query::{ClusterHealth, ReasonKind};
 use perennial_client::{ClusterStatus, MemberSummary, Members, health};
 use perennial_types::JobManagerId;
 use perennial_types::config::options;
@@ -58,15 +58,28 @@ impl Survey {
         Self { best, members }
     }
 
-    /// The health of the cluster. A leader that does not answer in time counts as none, as on every page.
+    /// The health of the cluster. A leader that does not answer in time counts as none, unless a quorum confirms it.
     pub(in crate::pages) async fn health(&self, context: &Context<'_>) -> ClusterHealth {
         let replies = || self.members.iter().map(|Asked { member, said }| (member.id, said.clone().into())).collect();
         let timeout = context.config.get(&options::HEARTBEAT_TIMEOUT);
         let asked = health::assess(context.gateway, &self.best, Box::pin(std::future::ready(replies())), timeout);
         match tokio::time::timeout(PATIENCE, asked).await {
             Ok(Ok(health)) => health,
+            Err(_) if self.is_leader_confirmed() => {
+                let mut health = health::without_leader(&self.best, &replies());
+                health.reasons.retain(|reason| reason.kind != ReasonKind::NoLeader);
+                health
+            }
             Ok(Err(_)) | Err(_) => health::without_leader(&self.best, &replies()),
         }
+    }
+
+    /// Whether a quorum of the voters names the same leader, and that leader is among them.
+    fn is_leader_confirmed(&self) -> bool {
+        let voters = self.members.iter().filter(|asked| asked.member.voter);
+        let mut agreeing = voters.filter(|asked| asked.said.as_ref().is_ok_and(|said| said.leader == self.best.leader));
+        agreeing.clone().count() > self.voters().1 / 2
+            && agreeing.any(|asked| Some(asked.member.id) == self.best.leader)
     }
 
     /// How many voters answer, and how many there are.
@@ -118,6 +131,14 @@ pub(super) mod testing {
 mod tests {
     use super::testing::{status, survey};
     use super::*;
+
+    #[test]
+    fn a_leader_is_confirmed_by_itself_and_a_quorum() {
+        let confirmed =
+            |leader| survey([Some(status(1, leader, 7)), Some(status(2, leader, 7)), None]).is_leader_confirmed();
+        assert_eq!([Some(2), Some(3), None].map(confirmed), [true, false, false]);
+        assert!(!survey([Some(status(1, Some(1), 7)), None, None]).is_leader_confirmed());
+    }
 
     #[test]
     fn the_newest_epoch_is_believed_and_every_view_is_kept() {

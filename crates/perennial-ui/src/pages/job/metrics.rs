@@ -157,8 +157,10 @@ fn toggled(charted: &[&str], name: &str) -> String {
 
 fn table(context: &Context<'_>, view: &View, metrics: &Metrics) -> Markup {
     let (search, charted) = (parameter(view, "q").to_lowercase(), charted(view));
-    let found = metrics.iter().filter(|(name, _)| name.to_lowercase().contains(&search));
-    let paged = Paged::new(view, found.collect::<Vec<_>>());
+    let mut found: Vec<_> = metrics.iter().filter(|(name, _)| name.to_lowercase().contains(&search)).collect();
+    // Record counts, other task metrics, operators, network. An order by value would move rows under the pointer.
+    found.sort_by_key(|(name, _)| (name.starts_with("Shuffle."), name.contains('.'), !name.starts_with("numRecords")));
+    let paged = Paged::new(view, found);
     let table = html! { table {
         thead { tr {
             th scope="col" { (context.text("Metric", "指標")) }
