@@ -31,6 +31,8 @@ x-jobmanager: &jobmanager
 services:
   jm-1:
     <<: *jobmanager
+    # Unlike the service's name, the host name still resolves after `docker network disconnect` and `connect`.
+    hostname: jm-1
     # Used only if the image is missing, or with --build. All services share the image, so one of them builds it.
     build:
       context: ../..
@@ -50,6 +52,7 @@ services:
 
   jm-2:
     <<: *jobmanager
+    hostname: jm-2
     environment:
       <<: *options
       JOB_MANAGER_RPC_ADDRESS: jm-2
@@ -60,6 +63,7 @@ services:
 
   jm-3:
     <<: *jobmanager
+    hostname: jm-3
     environment:
       <<: *options
       JOB_MANAGER_RPC_ADDRESS: jm-3
