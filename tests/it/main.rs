@@ -25,6 +25,8 @@ mod explain;
 #[cfg(feature = "sql")]
 mod external_sinks;
 mod fast_tier;
+#[cfg(feature = "sql")]
+mod fencing;
 mod files;
 mod golden;
 mod group;

@@ -33,6 +33,8 @@ mod cache;
 #[cfg(any(feature = "mysql-cdc", feature = "postgres-cdc"))]
 mod cdc;
 mod delivery_guarantee;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod fence;
 mod file;
 mod format;
 #[cfg(feature = "http")]

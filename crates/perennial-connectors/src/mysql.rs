@@ -10,6 +10,7 @@ mod cdc;
 mod column;
 mod connection;
 mod error;
+mod fencing;
 mod lookup;
 mod session;
 mod sink;

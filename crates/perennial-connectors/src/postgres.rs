@@ -11,6 +11,7 @@ pub(crate) mod cdc;
 mod culprit;
 mod error;
 mod exactly_once;
+mod fencing;
 mod floats;
 mod lookup;
 mod repeated;

@@ -32,7 +32,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use self::sender::Sender;
-use self::shared::{Flushed, Shared};
+use self::shared::{Flushed, Gate, Shared};
 use crate::records::NewRecord;
 use crate::{Cluster, Error};
 
@@ -109,6 +109,12 @@ impl Producer {
         let sender = Sender::new(shared.clone(), cluster, options);
         std::thread::Builder::new().name("kafka-producer".to_owned()).spawn(move || sender.run())?;
         Ok(Self { shared })
+    }
+
+    /// Has `gate` called right before each request with records, retries included. It may block, and its error ends the producer.
+    /// It is dropped when all threads of the producer have ended. Only the first gate counts.
+    pub fn set_gate(&self, gate: impl Fn() -> std::io::Result<()> + Send + Sync + 'static) {
+        _ = self.shared.gate.set(Gate(Box::new(gate)));
     }
 
     /// Takes a record, or says at once why not. Without a partition, the key decides as in Kafka's own client.

@@ -1,5 +1,6 @@
 //! The leases of an executor's sinks. [`perennial_coordination::lease`] decides; here are the clock and the waiting.
 
+use std::panic::RefUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -136,7 +137,7 @@ pub(crate) struct Leases {
     /// Locked before any holder.
     state: Mutex<State>,
     /// Has the executor call [`poll`](Self::poll).
-    wake: Box<dyn Fn() + Send + Sync>,
+    wake: Box<dyn Fn() + Send + Sync + RefUnwindSafe>,
 }
 
 #[derive(Default)]
@@ -148,7 +149,7 @@ struct State {
 }
 
 impl Leases {
-    pub(crate) fn new(fencing: SinkFencing, wake: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
+    pub(crate) fn new(fencing: SinkFencing, wake: impl Fn() + Send + Sync + RefUnwindSafe + 'static) -> Arc<Self> {
         Arc::new(Self { fencing, started: Instant::now(), state: Mutex::default(), wake: Box::new(wake) })
     }
 

@@ -57,7 +57,7 @@ impl<T> HttpWriter<T> {
 
 impl<T: Send> Sink<T> for HttpWriter<T> {
     fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
-        self.client.count_retries(context);
+        self.client.open(context);
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! Records that are written as they come.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +30,10 @@ impl<T, S: KafkaRecordSerializationSchema<T>> Sink<T> for AtLeastOnceSink<S> {
     fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
         self.waker = Some(context.waker());
         let schema = self.schema.take().ok_or("internal error: the sink is already open")?;
-        self.writer = Some(Writer::open(&self.plan, schema)?);
+        let (writer, lease) = (Writer::open(&self.plan, schema)?, context.lease(self.plan.mode));
+        // Records wait in the producer's buffer, so its threads check the lease.
+        writer.producer.set_gate(move || lease.wait().map_err(io::Error::other));
+        self.writer = Some(writer);
         Ok(())
     }
 

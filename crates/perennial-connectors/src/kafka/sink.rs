@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use perennial::WriteMode;
 use perennial_kafka::settings::{Settings, SettingsError};
 
 use super::{WithKey, WithValue, settings};
@@ -29,6 +30,7 @@ pub struct KafkaSink<S> {
     properties: BTreeMap<String, String>,
     guarantee: DeliveryGuarantee,
     accepts_loss: bool,
+    mode: WriteMode,
     schema: S,
 }
 
@@ -39,6 +41,7 @@ pub(super) struct Plan {
     pub(super) settings: Settings,
     pub(super) guarantee: DeliveryGuarantee,
     pub(super) accepts_loss: bool,
+    pub(super) mode: WriteMode,
 }
 
 impl<S> KafkaSink<WithValue<S>> {
@@ -53,7 +56,7 @@ impl<S> KafkaSink<S> {
     pub fn for_records(servers: &str, topic: &str, schema: S) -> Self {
         let properties = BTreeMap::from([("bootstrap.servers".to_owned(), servers.to_owned())]);
         let (topic, guarantee) = (topic.to_owned(), DeliveryGuarantee::default());
-        Self { topic, properties, guarantee, accepts_loss: false, schema }
+        Self { topic, properties, guarantee, accepts_loss: false, mode: WriteMode::Append, schema }
     }
 
     /// Gives each record a key. Records of one key go to one partition, in their order.
@@ -62,14 +65,20 @@ impl<S> KafkaSink<S> {
         F: Fn(&T) -> K + Clone + Send + Sync + 'static,
         K: AsRef<[u8]>,
     {
-        let Self { topic, properties, guarantee, accepts_loss, schema } = self;
-        KafkaSink { topic, properties, guarantee, accepts_loss, schema: WithKey { schema, key } }
+        let Self { topic, properties, guarantee, accepts_loss, mode, schema } = self;
+        KafkaSink { topic, properties, guarantee, accepts_loss, mode, schema: WithKey { schema, key } }
     }
 
     /// At least once, unless told otherwise. With [`ExactlyOnce`](DeliveryGuarantee::ExactlyOnce) records are written in transactions that are
     /// committed with checkpoints; who reads them with `isolation.level=read_committed` sees each once, whatever fails.
     pub fn with_delivery_guarantee(self, guarantee: DeliveryGuarantee) -> Self {
         Self { guarantee, ..self }
+    }
+
+    /// Declares that readers keep the last record of each key, as in a compacted topic. An at-least-once sink then writes only under a
+    /// lease, so that a replaced task does not write after its successor. It waits while the JobManagers have no quorum.
+    pub fn with_upserts(self) -> Self {
+        Self { mode: WriteMode::Upsert, ..self }
     }
 
     /// Begins the transactional ids and consumer groups of an exactly-once sink with `PREFIX-`, for clusters whose ACLs grant
@@ -92,9 +101,9 @@ impl<S> KafkaSink<S> {
     }
 
     pub(super) fn plan(self) -> (Result<Plan, SettingsError>, S) {
-        let Self { topic, mut properties, guarantee, accepts_loss, schema } = self;
+        let Self { topic, mut properties, guarantee, accepts_loss, mode, schema } = self;
         properties.entry(TRANSACTION_TIMEOUT.0.to_owned()).or_insert_with(|| TRANSACTION_TIMEOUT.1.to_owned());
         let plan = settings(&properties);
-        (plan.map(|settings| Plan { topic, settings, guarantee, accepts_loss }), schema)
+        (plan.map(|settings| Plan { topic, settings, guarantee, accepts_loss, mode }), schema)
     }
 }

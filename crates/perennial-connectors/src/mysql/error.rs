@@ -6,6 +6,7 @@ use mysql_async::{DriverError, Error, IoError};
 use perennial::{SuppressRestarts, UserError};
 
 use super::Address;
+use crate::fence::FenceError;
 
 /// Why a request to MySQL failed.
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +29,8 @@ pub(super) enum Failure {
     Tls(String),
     #[error("{0}")]
     Client(String),
+    #[error(transparent)]
+    Fenced(#[from] FenceError),
     /// The table, a value or a setting of the server does not suit the job.
     #[error("{problem}; {remedy}")]
     Unsuitable { problem: String, remedy: String },
@@ -73,6 +76,7 @@ impl Failure {
     pub(super) fn is_transient(&self) -> bool {
         match self {
             Self::Unavailable(_) => true,
+            Self::Fenced(error) => error.is_transient(),
             // A full disk, too many connections, or a lock.
             Self::Refused { code: 1021 | 1114 | 1040 | 1203 | 1226 | 1205, .. } => true,
             // A read-only or offline server, one that accepts nobody from this host, or an idle connection.

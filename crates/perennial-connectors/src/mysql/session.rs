@@ -8,6 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::Address;
 use super::connection::{Connection, IDLE_TIME_MAX};
 use super::error::{Failure, MySqlError};
+use crate::fence::Fence;
 use crate::retries::Retries;
 
 pub(super) struct Session {
@@ -17,12 +18,14 @@ pub(super) struct Session {
     /// With the time of its last use. It is dropped outside its runtime, where the client would first read all pending rows.
     connection: Option<(Connection, Runtime, Instant)>,
     pub(super) retries: Retries,
+    /// To be set before the first request.
+    pub(super) fence: Option<Fence>,
 }
 
 impl Session {
     /// Connects at the first request.
     pub(super) fn new(address: &Address) -> Self {
-        Self { address: address.clone(), host: 0, connection: None, retries: Retries::default() }
+        Self { address: address.clone(), host: 0, connection: None, retries: Retries::default(), fence: None }
     }
 
     /// Repeats `work` after transient failures. If a connection breaks during a commit, the work may be done twice.
@@ -30,15 +33,33 @@ impl Session {
         &mut self,
         work: impl AsyncFn(&mut Connection) -> Result<R, Failure>,
     ) -> Result<R, MySqlError> {
+        self.repeat(&work, None)
+    }
+
+    /// Like [`run`](Self::run), and commits the transaction that `work` has begun if the fence allows it.
+    pub(super) fn run_and_commit(
+        &mut self,
+        work: impl AsyncFn(&mut Connection) -> Result<(), Failure>,
+    ) -> Result<(), MySqlError> {
+        self.repeat(&work, Some("COMMIT"))
+    }
+
+    fn repeat<R>(
+        &mut self,
+        work: &impl AsyncFn(&mut Connection) -> Result<R, Failure>,
+        end: Option<&str>,
+    ) -> Result<R, MySqlError> {
         let mut attempt = 0;
         loop {
-            match self.attempt(&work) {
+            // Another writer's fence may have ended the connection, which is no reason to leave its host.
+            let keeps_host = self.fence.is_some() && self.connection.is_some();
+            match self.attempt(work, end) {
                 Err(failure)
                     if failure.is_transient()
                         && self.retries.back_off(attempt, &self.address.to_string(), &failure) =>
                 {
                     attempt += 1;
-                    self.host += 1;
+                    self.host += usize::from(!keeps_host);
                 }
                 result => return result.map_err(|failure| failure.at(&self.address)),
             }
@@ -51,21 +72,34 @@ impl Session {
         work: impl AsyncFn(&mut Connection) -> Result<(), Failure> + Sync,
     ) -> Result<(), MySqlError> {
         // The job's builder may itself run in an asynchronous runtime.
-        match thread::scope(|scope| scope.spawn(|| Self::new(address).attempt(&work)).join()) {
+        match thread::scope(|scope| scope.spawn(|| Self::new(address).attempt(&work, None)).join()) {
             Ok(Err(failure)) if !failure.is_transient() => Err(failure.at(address)),
             _ => Ok(()),
         }
     }
 
-    fn attempt<R>(&mut self, work: &impl AsyncFn(&mut Connection) -> Result<R, Failure>) -> Result<R, Failure> {
+    fn attempt<R>(
+        &mut self,
+        work: &impl AsyncFn(&mut Connection) -> Result<R, Failure>,
+        end: Option<&str>,
+    ) -> Result<R, Failure> {
         let (mut connection, runtime) = match self.connection.take() {
             Some((connection, runtime, used)) if used.elapsed() < IDLE_TIME_MAX => (connection, runtime),
             _ => {
                 let runtime = Builder::new_current_thread().enable_all().build()?;
-                (runtime.block_on(Connection::open(&self.address, self.host))?, runtime)
+                let mut connection = runtime.block_on(Connection::open(&self.address, self.host))?;
+                if let Some(fence) = &mut self.fence {
+                    runtime.block_on(fence.admit(&mut connection))?;
+                }
+                (connection, runtime)
             }
         };
+        self.fence.iter().try_for_each(Fence::before_transaction)?;
         let done = runtime.block_on(work(&mut connection))?;
+        if let Some(end) = end {
+            self.fence.iter().try_for_each(Fence::before_commit)?;
+            runtime.block_on(connection.execute(end))?;
+        }
         self.connection = Some((connection, runtime, Instant::now()));
         Ok(done)
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial::{DataStream, DataStreamSink, Record, RuntimeContext, Sink, UserError};
+use perennial::{DataStream, DataStreamSink, Record, RuntimeContext, Sink, UserError, WriteMode};
 
 use super::batch::Batch;
 use super::column::{Column, Value, write_string};
@@ -12,6 +12,7 @@ use super::error::{Failure, MySqlError};
 use super::session::Session;
 use super::table::{Table, list, quote};
 use crate::batch_limits::BatchLimits;
+use crate::fence::Fence;
 
 const DUPLICATE_ENTRY: u16 = 1062;
 
@@ -112,7 +113,15 @@ impl TableSink {
         Ok((warnings, can_collide))
     }
 
-    async fn write(&self, connection: &mut Connection, batch: &Batch, task: &RuntimeContext) -> Result<(), Failure> {
+    fn fence(&self, task: &RuntimeContext) -> Fence {
+        let Table { address, name, .. } = &self.table;
+        let database = name.database.as_deref().or(address.database.as_deref()).unwrap_or_default();
+        let mode = if self.key.is_empty() { WriteMode::Append } else { WriteMode::Upsert };
+        Fence::new(task, &format!("{database}.{}", name.table), mode)
+    }
+
+    /// Leaves its transaction open.
+    async fn write(&self, connection: &mut Connection, batch: &Batch) -> Result<(), Failure> {
         let statements = batch.statements(connection.statement_bytes_max)?;
         connection.execute("BEGIN").await?;
         let write_all = async {
@@ -134,11 +143,7 @@ impl TableSink {
             }
             written => written?,
         }
-        // While this attempt waited for a lock, the next one may have written newer rows.
-        if task.has_ended() {
-            return Err(Failure::Client("the batch was not committed, because the task has ended".to_owned()));
-        }
-        connection.execute("COMMIT").await
+        Ok(())
     }
 }
 
@@ -155,23 +160,24 @@ struct Writer<F> {
     session: Session,
     limits: BatchLimits,
     encode: Arc<F>,
-    opened: Option<(Batch, RuntimeContext)>,
+    opened: Option<Batch>,
 }
 
 impl<T, F: Fn(T) -> Change + Send + Sync> Sink<T> for Writer<F> {
     fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
         self.session.retries.count(context);
         self.session.retries.end_with(context);
+        self.session.fence = Some(self.sink.fence(context));
         let (batch, warnings) =
             self.session.run(async |connection| self.sink.prepare(connection).await).map_err(MySqlError::for_task)?;
         warnings.iter().filter(|_| context.subtask() == 0).for_each(|warning| tracing::warn!("{warning}"));
-        self.opened = Some((batch, context.clone()));
+        self.opened = Some(batch);
         Ok(())
     }
 
     fn write(&mut self, records: &mut Vec<T>) -> Result<(), UserError> {
         for record in records.drain(..) {
-            let (batch, _) = self.opened.as_mut().ok_or("internal error: the sink is not open")?;
+            let batch = self.opened.as_mut().ok_or("internal error: the sink is not open")?;
             batch.push(&(self.encode)(record));
             if self.limits.are_reached(batch.records, batch.bytes) {
                 self.flush()?;
@@ -181,9 +187,9 @@ impl<T, F: Fn(T) -> Change + Send + Sync> Sink<T> for Writer<F> {
     }
 
     fn flush(&mut self) -> Result<(), UserError> {
-        if let Some((batch, task)) = self.opened.as_mut().filter(|(batch, _)| batch.records > 0) {
+        if let Some(batch) = self.opened.as_mut().filter(|batch| batch.records > 0) {
             self.session
-                .run(async |connection| self.sink.write(connection, batch, task).await)
+                .run_and_commit(async |connection| self.sink.write(connection, batch).await)
                 .map_err(MySqlError::for_task)?;
             batch.clear();
         }

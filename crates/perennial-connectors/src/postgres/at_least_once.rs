@@ -49,6 +49,7 @@ impl<T: Serialize> Sink<T> for AtLeastOnceSink<T> {
     fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
         self.session.count_retries(context);
         self.session.end_with(context);
+        self.session.set_fence(self.settings.fence(context));
         self.settings.open(&mut self.session).map_err(PostgresError::for_task)
     }
 

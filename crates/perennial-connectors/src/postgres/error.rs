@@ -6,6 +6,8 @@ use std::io;
 use perennial::{SuppressRestarts, UserError};
 use tokio_postgres::error::{DbError, SqlState};
 
+use crate::fence::FenceError;
+
 /// Why a sink could not write to PostgreSQL.
 #[derive(Debug, thiserror::Error)]
 pub enum PostgresError {
@@ -60,6 +62,9 @@ pub(super) enum Failure {
     /// Nothing came in time.
     #[error("the server does not answer")]
     Silent,
+    /// The attempt may have been replaced.
+    #[error(transparent)]
+    Fenced(#[from] FenceError),
 }
 
 impl Failure {
@@ -72,7 +77,11 @@ impl Failure {
     /// Whether the next attempt may do better: the server is in trouble, or the connection is. It is no use to ask again with an address that
     /// says too little, or a server whose certificate nobody trusts.
     pub(super) fn passes(&self) -> bool {
-        let Self::Told(error) = self else { return true };
+        let error = match self {
+            Self::Told(error) => error,
+            Self::Silent => return true,
+            Self::Fenced(error) => return error.is_transient(),
+        };
         let of_connection = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
         match of_connection {
             Some(cause) => !cause.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()),

@@ -396,6 +396,9 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
                  not possible: {obstacle}"
             );
             self.is_direct = true;
+            self.session.set_fence(self.settings.fence(context));
+            // Reconnects now: a predecessor must be fenced even if no row arrives.
+            self.settings.open(&mut self.session).map_err(PostgresError::for_task)?;
             if !has_staged_rows {
                 return Ok(());
             }

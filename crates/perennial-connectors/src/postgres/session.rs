@@ -14,6 +14,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::address;
 use super::error::{Failure, PostgresError};
+use super::fencing::NewConnection;
+use crate::fence::Fence;
 use crate::retries::Retries;
 use crate::tls::provider;
 
@@ -44,6 +46,7 @@ pub(super) struct Session {
     /// None before the first transaction, and after a failure: the server then rolls back.
     client: Option<Client>,
     retries: Retries,
+    fence: Option<Fence>,
 }
 
 /// A transaction of the database, open.
@@ -65,7 +68,7 @@ impl Session {
         if config.get_keepalives_idle() == Config::new().get_keepalives_idle() {
             config.keepalives_idle(KEEPALIVES_IDLE);
         }
-        Ok(Self { config, tls, runtime, client: None, retries: Retries::default() })
+        Ok(Self { config, tls, runtime, client: None, retries: Retries::default(), fence: None })
     }
 
     /// Shows how often something had to be done again, as the metric `retries`.
@@ -76,6 +79,15 @@ impl Session {
     /// Tries nothing again once the task has ended.
     pub(super) fn end_with(&mut self, task: &RuntimeContext) {
         self.retries.end_with(task);
+    }
+
+    /// Subjects all further requests to the fence.
+    pub(super) fn set_fence(&mut self, fence: Fence) {
+        // Fencing recognizes a connection pooler by this name.
+        if self.config.get_application_name().is_none() {
+            self.config.application_name("perennial-sink");
+        }
+        (self.client, self.fence) = (None, Some(fence));
     }
 
     /// Does `work` in a transaction, from the start again when something fails that passes. After a connection that broke at the end nobody
@@ -118,19 +130,28 @@ impl Session {
     }
 
     fn attempt<R>(&mut self, end: Option<&str>, work: &impl Work<R>) -> Result<R, Failure> {
-        let Self { config, tls, runtime, client, .. } = self;
+        let Self { config, tls, runtime, client, fence, .. } = self;
         let before = client.take();
         let (client, done) = runtime.block_on(async {
             let client = match before {
                 Some(client) if !client.is_closed() => client,
-                _ => address::connect(config, tls).await?,
+                _ => {
+                    let client = address::connect(config, tls).await?;
+                    if let Some(fence) = fence.as_mut() {
+                        let application_name = config.get_application_name().unwrap_or_default();
+                        fence.admit(&mut NewConnection { request: Transaction(&client), application_name }).await?;
+                    }
+                    client
+                }
             };
+            fence.iter().try_for_each(Fence::before_transaction)?;
             let transaction = Transaction(&client);
             if end.is_some() {
                 transaction.control(BEGIN).await?;
             }
             let done = work(&transaction).await?;
             if let Some(end) = end {
+                fence.iter().try_for_each(Fence::before_commit)?;
                 transaction.control(end).await?;
             }
             Ok::<_, Failure>((client, done))

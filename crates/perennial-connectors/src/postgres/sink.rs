@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use perennial::{SuppressRestarts, UserError};
+use perennial::{RuntimeContext, SuppressRestarts, UserError, WriteMode};
 use serde::Serialize;
 use tokio_postgres::Config;
 use tokio_postgres::config::TargetSessionAttrs;
@@ -18,6 +18,7 @@ use super::session::{Session, Transaction};
 use super::statement::Table;
 use crate::DeliveryGuarantee;
 use crate::batch_limits::BatchLimits;
+use crate::fence::Fence;
 
 /// Name and type of each column of a table.
 const COLUMN_TYPES: &str = "SELECT ARRAY[attname::text, coalesce(nullif(typbasetype, 0), atttypid)::regtype::text] \
@@ -231,6 +232,12 @@ pub(super) struct Settings<T> {
 impl<T> Settings<T> {
     pub(super) fn statements(&self) -> &Statements {
         self.opened.get().map_or(&self.declared, |(statements, _)| statements)
+    }
+
+    /// The fence for at-least-once delivery. A custom statement counts as appending.
+    pub(super) fn fence(&self, task: &RuntimeContext) -> Fence {
+        let mode = if self.declared.output.key.is_empty() { WriteMode::Append } else { WriteMode::Upsert };
+        Fence::new(task, &self.name, mode)
     }
 
     /// Asks the server what it wants. What is wrong with tables and rights is said at once.

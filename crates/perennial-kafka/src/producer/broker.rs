@@ -9,7 +9,7 @@ use kafka_protocol::messages::{BrokerId, ProduceRequest};
 
 use super::delivery::{Batch, REQUESTS_MAX};
 use super::request::{outcome, produce};
-use super::shared::Shared;
+use super::shared::{Gate, Shared};
 use crate::connection::{Dial, Pending};
 use crate::error::Failure;
 use crate::{Connection, Error};
@@ -109,6 +109,10 @@ impl Talk {
             let done = match next {
                 Ok(request) => self.send(request),
                 Err(TryRecvError::Empty) => self.receive(),
+                // The gate must outlast the requests in flight.
+                Err(TryRecvError::Disconnected) if self.shared.gate.get().is_some() && !self.pending.is_empty() => {
+                    self.receive()
+                }
                 Err(TryRecvError::Disconnected) => return,
             };
             if let Err(error) = done {
@@ -127,6 +131,9 @@ impl Talk {
         let Some(Request { transactional_id, version, batches }) = self.sent.back() else { return Ok(()) };
         let version = version.map_or_else(|| connection.version::<ProduceRequest>(), Ok)?;
         let shared = batches.iter().map(|batch| batch.bytes.clone()).collect();
+        if let Some(Gate(gate)) = self.shared.gate.get() {
+            gate().map_err(|source| Error::GiveUp(Failure::Lost { broker: self.address.clone(), source }))?;
+        }
         self.pending.push_back(connection.send_sharing(
             &produce(transactional_id.as_deref(), batches),
             version,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::accumulator::{self, Accumulator, Work};
@@ -41,8 +41,18 @@ impl fmt::Debug for Wake {
     }
 }
 
+/// See [`Producer::set_gate`](super::Producer::set_gate).
+pub(super) struct Gate(pub(super) Box<dyn Fn() -> std::io::Result<()> + Send + Sync>);
+
+impl fmt::Debug for Gate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Gate")
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Shared {
+    pub(super) gate: OnceLock<Gate>,
     state: Mutex<State>,
     /// Wakes the thread.
     news: Condvar,
@@ -71,7 +81,7 @@ pub(super) enum Next {
 impl Shared {
     pub(super) fn new(options: ProducerOptions) -> Self {
         let state = State { records: Ok(Accumulator::new(options)), answers: Vec::new(), is_abandoned: false };
-        Self { state: Mutex::new(state), news: Condvar::new(), room: Condvar::new() }
+        Self { gate: OnceLock::new(), state: Mutex::new(state), news: Condvar::new(), room: Condvar::new() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -43,6 +43,10 @@ impl BulkAction {
         Self { index: index.into(), id: None, operation: BulkOperation::Index(document) }
     }
 
+    pub(super) fn has_id(&self) -> bool {
+        self.id.is_some()
+    }
+
     /// `None` for a deletion.
     pub(super) fn document(&self) -> Option<&[u8]> {
         match &self.operation {

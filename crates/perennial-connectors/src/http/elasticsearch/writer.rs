@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial::{Counter, RuntimeContext, Sink, SuppressRestarts, UserError};
+use perennial::{Counter, Lease, RuntimeContext, Sink, SuppressRestarts, UserError, WriteMode};
 
 use super::Settings;
 use super::batch::{Batch, BulkAction};
@@ -43,6 +43,8 @@ impl<T> Sink<T> for BulkWriter<T> {
             retries: context.metrics().counter("retries"),
             skipped: context.metrics().counter("numRecordsSendErrors"),
             task: context.clone(),
+            mode: WriteMode::Append,
+            lease: context.lease(WriteMode::Append),
         });
         Ok(())
     }
@@ -82,12 +84,18 @@ struct Sender {
     retries: Counter,
     skipped: Counter,
     task: RuntimeContext,
+    /// The sink appends until its first action with a document id.
+    mode: WriteMode,
+    lease: Lease,
 }
 
 impl Sender {
     fn add(&mut self, mut action: BulkAction) -> Result<(), UserError> {
         if let Some(defect) = action.defect() {
             return self.reject(&action, defect);
+        }
+        if self.mode == WriteMode::Append && action.has_id() {
+            (self.mode, self.lease) = (WriteMode::Upsert, self.task.lease(WriteMode::Upsert));
         }
         while let Some(postponed) = self.batch.add(action) {
             self.flush()?;
@@ -139,7 +147,8 @@ impl Sender {
         }
         let mut body = Vec::new();
         actions.iter().for_each(|action| action.encode(&mut body));
-        Ok(match client.ask(None, &body) {
+        self.lease.wait()?;
+        Ok(match client.ask(None, &body, Some(&self.lease)) {
             Err(error) | Ok((Next::Done, _, Err(error))) => Reply::Failed(Duration::ZERO, error.to_string()),
             Ok((Next::Done, _, Ok(response))) => match outcomes(&response, actions.len()) {
                 Some(outcomes) => Reply::Items(outcomes),

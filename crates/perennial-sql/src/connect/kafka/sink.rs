@@ -44,6 +44,9 @@ pub(super) fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink
     };
     let guarantee = delivery_guarantee(options)?.unwrap_or(DeliveryGuarantee::AtLeastOnce);
     let mut sink = KafkaSink::for_records(topics.servers()?, first, encoder).with_delivery_guarantee(guarantee);
+    if *changes == Changes::Upsert {
+        sink = sink.with_upserts();
+    }
     for (key, value) in topics.properties()? {
         sink = sink.with_property(key, value);
     }
