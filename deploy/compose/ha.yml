@@ -1,7 +1,8 @@
 # Three JobManagers in one Raft group, and two TaskManagers (docs/docker-compose.md). Running jobs survive the loss of any one
 # JobManager without a restart. Each JobManager keeps its copy of the metadata and the checkpoints in its own volume.
 #
-#   docker compose -p perennial -f deploy/compose/ha.yml --profile sample up -d
+#   export COMPOSE_FILE=deploy/compose/ha.yml COMPOSE_PROJECT_NAME=perennial
+#   docker compose --profile sample up -d
 #
 # The file sets no project name: volumes are named after the project, so existing installations would start with empty ones.
 x-process: &process

@@ -1,16 +1,17 @@
 # Prometheus and Grafana for the cluster of another file, such as ha.yml:
 #
-#   docker compose -p perennial -f deploy/compose/ha.yml -f deploy/compose/observability.yml up -d
+#   export COMPOSE_FILE=deploy/compose/ha.yml:deploy/compose/observability.yml COMPOSE_PROJECT_NAME=perennial
+#   docker compose up -d
 #
-# Use the project name of that cluster, or omit -p if it was started without one.
+# Use the project name of that cluster, or none if it was started without one.
 #
-# The dashboard is at http://localhost:3000, for everybody who reaches the port; it cannot be changed there without signing in.
+# The dashboard is at http://localhost:3000. Neither service asks readers to sign in, so both are published on loopback.
 services:
   prometheus:
     image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.5.0}
     restart: unless-stopped
     ports:
-      - "${PROMETHEUS_PORT:-9090}:9090"
+      - "${PROMETHEUS_PORT:-127.0.0.1:9090}:9090"
     volumes:
       - ../prometheus/prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ../prometheus/alerts.yml:/etc/prometheus/alerts.yml:ro
@@ -22,7 +23,7 @@ services:
     depends_on:
       - prometheus
     ports:
-      - "${GRAFANA_PORT:-3000}:3000"
+      - "${GRAFANA_PORT:-127.0.0.1:3000}:3000"
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/perennial.json
