@@ -76,7 +76,7 @@ def wait_for_leader(page: Page, epoch: int) -> float:
 
 
 def kill_the_leader(browser, jobmanagers, pictures):
-    """Measures how long the page stands still, and takes the pictures for the documentation."""
+    """Measures how long the page stands still, and takes the job's picture for the documentation."""
     members = jobmanagers[0].get("/cluster/members")
     leads = members["leader"]
     # Members are numbered from 1, in the order in which they were started.
@@ -104,7 +104,6 @@ def kill_the_leader(browser, jobmanagers, pictures):
     restarts = at.get(f"/cluster/jobs/{job}")["restarts"]
     if restarts != 0:
         browser.faults.append(f"the failover has restarted the job {restarts} times")
-    save(page, pictures / "cluster.png", "#cost")
     close(page)
     return f"the page was live again after {still} ms"
 
