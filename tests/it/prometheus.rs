@@ -87,7 +87,8 @@ fn documented() -> Result<BTreeSet<String>> {
         if let Some(heading) = line.strip_prefix("## ") {
             prefix = Some(heading.trim_matches('`').to_owned());
         }
-        if let Some((name, _)) = line.strip_prefix("| `").and_then(|row| row.split_once('`')) {
+        let cell = line.strip_prefix("| `").and_then(|row| row.split_once("` |"));
+        for name in cell.into_iter().flat_map(|(names, _)| names.split("`, `")) {
             let prefix = prefix.as_ref().context("a metric without a scope")?;
             all.insert(format!("{prefix}{}", name.replace('.', "_")));
         }
