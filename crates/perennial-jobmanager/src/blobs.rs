@@ -57,6 +57,9 @@ const MEMBER_DEADLINE: Duration = Duration::from_secs(5);
 /// The same for a member that did not answer last time. If it is back, waiting for it saves an upload.
 const SILENT_MEMBER_DEADLINE: Duration = Duration::from_millis(100);
 
+/// The same once a majority has answered, and has every file at least once. Another copy is then quicker than a timeout.
+const MINORITY_DEADLINE: Duration = Duration::from_millis(300);
+
 /// How often a member looks for files that nobody needs; after a change of the log sooner, but never for more than a small part of its
 /// time.
 const SWEEP_PERIOD: Duration = Duration::from_secs(1);
@@ -69,12 +72,14 @@ const LATENCY_MAX: Duration = Duration::from_millis(500);
 /// The members of the group, as one of them sees it.
 pub(crate) struct Roster {
     pub(crate) this: JobManagerId,
+    pub(crate) leader: Option<JobManagerId>,
     pub(crate) members: Vec<Member>,
 }
 
 impl Roster {
     fn of(meta: &MetaStore) -> Self {
-        Self { this: meta.this(), members: meta.members() }
+        let leader = meta.leadership().borrow().leader.as_ref().map(|leader| leader.id);
+        Self { this: meta.this(), leader, members: meta.members() }
     }
 
     fn voters(&self) -> impl Iterator<Item = &Member> {
@@ -102,6 +107,8 @@ pub struct BlobHandle {
     roster: Arc<dyn Fn() -> Roster + Send + Sync>,
     store: Arc<BlobStore>,
     peers: Arc<dyn Peers>,
+    /// Writes have their own connections, because one that waits for a slow disk takes the whole flow-control window.
+    write_peers: Arc<dyn Peers>,
     feeds: Arc<feed::Feeds>,
     repaired_count: Arc<AtomicU64>,
     /// None without a log.
@@ -118,7 +125,11 @@ impl BlobHandle {
     /// The store of a member of this group.
     pub(crate) fn new(meta: MetaStore, store: Arc<BlobStore>, peers: BlobPeers) -> Self {
         let packs = Some(Arc::new(PackIndex::new(meta.clone())));
-        Self { packs, ..Self::among(move || Roster::of(&meta), store, peers) }
+        Self {
+            packs,
+            write_peers: Arc::new(BlobPeers::default()),
+            ..Self::among(move || Roster::of(&meta), store, peers)
+        }
     }
 
     fn among(
@@ -126,10 +137,12 @@ impl BlobHandle {
         store: Arc<BlobStore>,
         peers: impl Peers + 'static,
     ) -> Self {
+        let peers: Arc<dyn Peers> = Arc::new(peers);
         Self {
             roster: Arc::new(roster),
             store,
-            peers: Arc::new(peers),
+            write_peers: Arc::clone(&peers),
+            peers,
             feeds: Arc::default(),
             repaired_count: Arc::default(),
             packs: None,
@@ -162,7 +175,7 @@ impl BlobHandle {
     ) -> Result<(), PutBlobError> {
         match member.id == (self.roster)().this {
             true => self.store.write(file, keep, bytes).await,
-            false => self.client(member)?.put(file, keep, PutScope::LocalOnly, bytes).await,
+            false => self.write_peers.client(&member.address)?.put(file, keep, PutScope::LocalOnly, bytes).await,
         }
     }
 
@@ -243,19 +256,21 @@ impl BlobHandle {
                 claimed.inspect_err(|error| debug!(jobmanager = member.name, %error, "it does not say what it has"))
             }));
         }
-        let mut missing = Vec::from_iter(files.iter().map(|file| if needs_majority(file) { needed } else { 1 }));
-        let mut answers = 0;
-        while (answers < needed || missing.iter().any(|count| *count > 0))
-            && let Some(answered) = next_output(&mut asked).await
-        {
+        let required = Vec::from_iter(files.iter().map(|file| if needs_majority(file) { needed } else { 1 }));
+        let (mut answers, mut copies) = (0, vec![0_usize; files.len()]);
+        while answers < needed || copies.iter().zip(&required).any(|(copies, required)| copies < required) {
+            let answered = match answers >= needed && !copies.contains(&0) {
+                true => tokio::time::timeout(MINORITY_DEADLINE, next_output(&mut asked)).await.ok().flatten(),
+                false => next_output(&mut asked).await,
+            };
+            let Some(answered) = answered else { break };
             answers += usize::from(answered.is_ok());
-            for (count, is_there) in missing.iter_mut().zip(answered.unwrap_or_default()) {
-                *count = count.saturating_sub(usize::from(is_there));
-            }
+            let there = answered.unwrap_or_default();
+            copies.iter_mut().zip(there).for_each(|(copies, there)| *copies += usize::from(there));
         }
         // The slower voters must keep their replicas too.
         asked.detach_all();
-        missing.into_iter().map(|count| count == 0).collect()
+        copies.iter().zip(&required).map(|(copies, required)| copies >= required).collect()
     }
 
     /// Makes sure that a checkpoint with these files may complete. Those `inherited` from a completed checkpoint only have to exist,

@@ -58,7 +58,7 @@ pub(crate) struct Repair {
 pub(crate) struct Count {
     /// `None` when it does not lead, or has not looked yet.
     pub(crate) stored: Option<StoredFiles>,
-    /// The voters that were replaced or have returned, and how many files each of them still lacks.
+    /// The voters that were replaced or promoted or have returned, and how many files each of them still lacks.
     pub(crate) backlogs: BTreeMap<JobManagerId, usize>,
 }
 
@@ -327,7 +327,7 @@ impl Repair {
         let members =
             members.map(|(id, files)| StoredAt { id: *id, files: files.len() as u64, bytes: files.values().sum() });
         let stored = Some(StoredFiles { needed: named.len() as u64, short, members: members.collect() });
-        self.count.send_replace(Count { stored, backlogs: copier.update(lists, &gaps) });
+        self.count.send_replace(Count { stored, backlogs: copier.update(&roster, lists, &gaps) });
         gaps
     }
 }

@@ -25,7 +25,7 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Members `jm-1` and so on. Those whose numbers are in `full` have no room.
+    /// Members `jm-1` and so on, of which the first leads. Those whose numbers are in `full` have no room.
     pub(super) async fn start(count: u64, full: &[u64]) -> Self {
         let (mut members, mut listeners) = (Vec::new(), Vec::new());
         for number in 1..=count {
@@ -51,7 +51,7 @@ impl Group {
         let min_free = is_full.then_some(ByteSize(1 << 60));
         let dir = self.dirs[at].path().join("blobs");
         let store = BlobStore::open(dir, member.name, min_free, DiskGate::default()).unwrap();
-        let roster = move || Roster { this: member.id, members: members.clone() };
+        let roster = move || Roster { this: member.id, leader: Some(JobManagerId(1)), members: members.clone() };
         let handle = BlobHandle::among(roster, Arc::new(store), BlobPeers::default());
         let mut routes = tonic::service::RoutesBuilder::default();
         BlobServer::new(handle.clone()).add_to(&mut routes);

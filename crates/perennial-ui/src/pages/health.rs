@@ -99,7 +99,7 @@ fn chinese(kind: ReasonKind) -> Option<(&'static str, &'static str)> {
         ReasonKind::NoLeader => ("沒有 leader", "必須有過半數的 JobManager 正在執行且彼此連通。"),
         ReasonKind::NoTaskmanager => ("沒有已註冊的 TaskManager", "請啟動一個：`perennial taskmanager`。"),
         ReasonKind::MemberUnreachable => ("無法連上", "請啟動它或檢查網路；若磁碟已遺失：`perennial member replace`。"),
-        ReasonKind::MemberBehind => ("落後於 leader", "請等待它追上；若持續落後，請查看其日誌。"),
+        ReasonKind::MemberBehind => ("落後、修復中或磁碟過慢", "請等待它追上；若持續落後，請檢查其磁碟與日誌。"),
         ReasonKind::FilesLost => {
             ("檢查點檔案沒有任何副本", "請啟動停止中的 JobManager；否則請為每個作業建立新的儲存點。")
         }

@@ -15,7 +15,7 @@ use tracing::info;
 use super::{Gap, Lists};
 use crate::blobs::{BlobHandle, CopyError, Roster};
 
-/// The repair of each member that answers. Dropping it stops the tasks.
+/// The repair of each voter that answers. Dropping it stops the tasks.
 #[derive(Default)]
 pub(super) struct Copier(BTreeMap<JobManagerId, Target>);
 
@@ -57,9 +57,10 @@ impl Copier {
     }
 
     /// Follows a new count. Returns the size of each backlog that is not empty.
-    pub(super) fn update(&mut self, lists: &Lists, gaps: &[Gap]) -> BTreeMap<JobManagerId, usize> {
-        self.0.retain(|id, _| lists.files.contains_key(id));
-        for &id in lists.files.keys() {
+    pub(super) fn update(&mut self, roster: &Roster, lists: &Lists, gaps: &[Gap]) -> BTreeMap<JobManagerId, usize> {
+        let answering = Vec::from_iter(roster.voters().map(|voter| voter.id).filter(|id| lists.files.contains_key(id)));
+        self.0.retain(|id, _| answering.contains(id));
+        for id in answering {
             let lacking: HashSet<_> = gaps.iter().filter(|gap| gap.can_fill(id)).map(|gap| gap.file.digest).collect();
             let known = self.0.entry(id).and_modify(|target| target.backlog.retain(|file| lacking.contains(file)));
             known.or_insert_with(|| Target { backlog: lacking, task: JoinSet::new() });

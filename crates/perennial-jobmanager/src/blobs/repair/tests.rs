@@ -145,7 +145,7 @@ fn voters_do_not_change_while_a_silent_voter_may_have_the_last_copy() {
         voter: id != 3,
         lag: None,
     };
-    let roster = Roster { this: JobManagerId(1), members: [1, 2, 3].map(member).into() };
+    let roster = Roster { this: JobManagerId(1), leader: Some(JobManagerId(1)), members: [1, 2, 3].map(member).into() };
     // (who has a file that is short, who is silent, what the refusal says)
     for (holders, silent, refusal) in [
         (None, &[2][..], None),

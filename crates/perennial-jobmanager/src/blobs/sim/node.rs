@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use perennial_base::TaskGroup;
 use perennial_meta::Member;
@@ -95,7 +94,7 @@ impl World {
         let store = BlobStore::open(dir.clone(), id.to_string(), None, disk::Disk::Simulated(disk)).unwrap();
         let view = Arc::new(view);
         let seen = Arc::clone(&view);
-        let roster = move || Roster { this: id, members: seen.state().members.clone() };
+        let roster = move || Roster { this: id, leader: seen.state().leader, members: seen.state().members.clone() };
         let mut handle = BlobHandle::among(roster, Arc::new(store), Network::new(self, id));
         if self.random.one_in(2) {
             // The few small files of a seed reach only such low bounds.
