@@ -13,19 +13,22 @@ use crate::region::Task;
 /// record in thousands of restarts.
 const RUNNING_MIN_MS: u64 = 1000;
 
+/// The sources of other regions count only after so long, when the failed region is idle rather than about to fail again. A lookup
+/// waits for up to three minutes.
+const RECOVERED_MS: u64 = 300_000;
+
 impl Job {
-    /// Whether a source of the regions that failed last has advanced between `previous` and the latest checkpoint.
-    pub(super) fn has_progressed_since(&self, previous: &StoredCheckpoint) -> bool {
+    /// Whether the job has advanced between `previous` and the latest checkpoint.
+    pub(super) fn has_progressed_since(&self, previous: Option<&StoredCheckpoint>) -> bool {
         let Some(latest) = self.checkpoints.completed() else { return false };
         let last_failure = self.regions.all().filter_map(|region| self.regions.exception(region)).max();
-        let mut failed = self.regions.all().filter(|region| self.regions.exception(*region) == last_failure);
-        failed.any(|region| {
-            let tasks = self.regions.tasks(region);
-            let starts =
-                tasks.iter().filter_map(|task| self.executions.at(*task)?.1.times().at(ExecutionState::Running));
-            latest.started_ms.saturating_sub(starts.max().unwrap_or(0)) >= RUNNING_MIN_MS
-                && tasks.iter().any(|task| self.source_state(previous, *task) != self.source_state(latest, *task))
-        })
+        let has_failed = |region: &usize| self.regions.exception(*region) == last_failure;
+        let restarted = self.regions.all().filter(has_failed).flat_map(|region| self.regions.tasks(region));
+        let starts = restarted.filter_map(|task| self.executions.at(*task)?.1.times().at(ExecutionState::Running));
+        let running_ms = latest.started_ms.saturating_sub(starts.max().unwrap_or(0));
+        let counts = |region: &usize| running_ms >= if has_failed(region) { RUNNING_MIN_MS } else { RECOVERED_MS };
+        let mut tasks = self.regions.all().filter(counts).flat_map(|region| self.regions.tasks(region));
+        tasks.any(|task| previous.and_then(|it| self.source_state(it, *task)) != self.source_state(latest, *task))
     }
 
     /// The read positions of a task, if it has a source.

@@ -41,7 +41,7 @@ impl Job {
             (IntentKind::CompleteCheckpoint(checkpoint), _) => {
                 let previous = self.checkpoints.completed().cloned();
                 self.coordinate(checkpoint::Event::Completed(checkpoint), out);
-                if self.strategy.awaits_progress() && previous.is_some_and(|it| self.has_progressed_since(&it)) {
+                if self.strategy.awaits_progress() && self.has_progressed_since(previous.as_deref()) {
                     self.strategy.record_progress();
                 }
                 self.strategy.calm_down();

@@ -72,6 +72,7 @@ fn survived_failures(running_ms: u64, steps: [u8; 2]) -> u8 {
 #[test]
 fn a_job_that_advances_between_frequent_failures_keeps_restarting() {
     assert_eq!(survived_failures(2_000, [1, 0]), 10);
+    assert_eq!(survived_failures(600_000, [0, 1]), 10, "the failed region is idle");
 }
 
 #[test]
