@@ -14,7 +14,8 @@ pub(super) async fn list(client: &Client, format: Format) -> Result<Exit, Failur
     })?;
     retained.problems.iter().for_each(|problem| eprintln!("warning: the list may be incomplete: {problem}"));
     let locations = retained.snapshots.iter().map(|snapshot| &snapshot.location);
-    output::show(format, locations, &retained, || {
+    let json = serde_json::json!({ "snapshots": retained.snapshots, "problems": retained.problems });
+    output::show(format, locations, &json, || {
         output::table(["LOCATION", "KIND", "JOB", "TIME (UTC)", "SIZE", "OWNER"], retained.snapshots.iter().map(row))
     })?;
     Ok(Exit::Done)
