@@ -101,6 +101,8 @@ impl Run {
     fn replace_tasks(&mut self, fault: Fault, keys: Range<u64>) -> Result<()> {
         self.feed(keys.clone())?;
         self.wait_exact(|_| true)?;
+        // A replay of all three files in one batch would skip a deletion, whatever the old tasks do.
+        more(&mut self.cluster, 2)?;
         let old = self.wait_running_on(&[0, 1])?;
         self.feed(keys.clone())?;
         match fault {

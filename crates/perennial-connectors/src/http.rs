@@ -8,6 +8,7 @@ mod error;
 mod sink;
 #[cfg(test)]
 mod tests;
+mod transport;
 mod writer;
 
 use std::sync::Arc;

@@ -55,10 +55,10 @@ pub(crate) struct JobView {
 }
 
 impl JobView {
-    /// The time since its last checkpoint was completed.
+    /// The time since the barrier of its last completed checkpoint, from which a restart replays.
     pub(crate) fn checkpoint_age(&self, now_ms: u64) -> Option<Duration> {
-        let end_ms = self.checkpoints.latest_completed.as_ref()?.end_ms?;
-        Some(Duration::from_millis(now_ms.saturating_sub(end_ms)))
+        let trigger_ms = self.checkpoints.latest_completed.as_ref()?.trigger_ms;
+        Some(Duration::from_millis(now_ms.saturating_sub(trigger_ms)))
     }
 
     /// What the job is diagnosed from. `summary` may be newer than the view's own.

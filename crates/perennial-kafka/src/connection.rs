@@ -73,6 +73,10 @@ impl Connection {
         self.broken || self.outstanding == 0 && is_stale()
     }
 
+    pub(crate) fn clone_socket(&self) -> io::Result<std::net::TcpStream> {
+        self.stream.socket().try_clone()
+    }
+
     /// The newest version of a request that both sides speak.
     pub fn version<R: Api>(&self) -> Result<i16, Error> {
         let version = self.versions.newest::<R>();

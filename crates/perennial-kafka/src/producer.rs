@@ -16,6 +16,7 @@ mod accumulator;
 mod broker;
 mod delivery;
 mod divide;
+mod gate;
 mod identity;
 mod list;
 mod markers;
@@ -27,12 +28,14 @@ mod sender;
 mod shared;
 mod transaction;
 
+use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
+use self::gate::Gate;
 use self::sender::Sender;
-use self::shared::{Flushed, Gate, Shared};
+use self::shared::{Flushed, Shared};
 use crate::records::NewRecord;
 use crate::{Cluster, Error};
 
@@ -111,10 +114,10 @@ impl Producer {
         Ok(Self { shared })
     }
 
-    /// Has `gate` called right before each request with records, retries included. It may block, and its error ends the producer.
+    /// Has `gate` called with the socket before each request with records, retries included. It may block, and its error ends the producer.
     /// It is dropped when all threads of the producer have ended. Only the first gate counts.
-    pub fn set_gate(&self, gate: impl Fn() -> std::io::Result<()> + Send + Sync + 'static) {
-        _ = self.shared.gate.set(Gate(Box::new(gate)));
+    pub fn set_gate(&self, gate: impl Fn(&Arc<TcpStream>) -> std::io::Result<()> + Send + Sync + 'static) {
+        _ = self.shared.gate.set(Gate::new(Box::new(gate)));
     }
 
     /// Takes a record, or says at once why not. Without a partition, the key decides as in Kafka's own client.

@@ -1,8 +1,9 @@
 //! The leases of an executor's sinks. [`perennial_coordination::lease`] decides; here are the clock and the waiting.
 
+use std::net::TcpStream;
 use std::panic::RefUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 
 use perennial_coordination::lease::{Holder, Kind, TICK};
@@ -49,6 +50,25 @@ struct Entry {
     attempt: ExecutionAttemptId,
     holder: Mutex<Holder>,
     changed: Condvar,
+    sockets: Mutex<Vec<Weak<TcpStream>>>,
+}
+
+impl Entry {
+    fn sockets(&self) -> MutexGuard<'_, Vec<Weak<TcpStream>>> {
+        self.sockets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// See [`Lease::watch`]. A permanent timeout would also end the connections to a server that is only slow.
+    fn limit_retransmission(&self, holder: &Holder) {
+        #[cfg(target_os = "linux")]
+        if holder.kind() == Kind::Exclusive {
+            let timeout_ms = u32::from(!holder.may_write());
+            for socket in self.sockets().iter().filter_map(Weak::upgrade) {
+                // This cannot fail on a TCP socket.
+                _ = rustix::net::sockopt::set_tcp_user_timeout(&*socket, timeout_ms);
+            }
+        }
+    }
 }
 
 impl Lease {
@@ -89,6 +109,16 @@ impl Lease {
             (leases.wake)();
         }
         self.wait_until(Holder::is_confirmed)
+    }
+
+    /// While the lease is expired, the kernel closes this connection instead of retransmitting. It would otherwise deliver a request
+    /// from before a network partition when the partition ends, long after the successor's.
+    pub fn watch(&self, socket: &Arc<TcpStream>) {
+        if let Some((_, entry)) = &self.registered {
+            let (mut sockets, socket) = (entry.sockets(), Arc::downgrade(socket));
+            sockets.retain(|known| known.strong_count() > 0 && !known.ptr_eq(&socket));
+            sockets.push(socket);
+        }
     }
 
     fn wait_until(&self, is_ready: fn(&Holder) -> bool) -> Result<(), LeaseError> {
@@ -165,6 +195,7 @@ impl Leases {
         let (mut attempts, mut exclusive) = (Vec::new(), Vec::new());
         for entry in &state.entries {
             let holder = self.observe(entry);
+            entry.limit_retransmission(&holder);
             is_due |= holder.is_due();
             attempts.push(entry.attempt);
             exclusive.extend((holder.kind() == Kind::Exclusive).then_some(entry.attempt));
@@ -175,7 +206,9 @@ impl Leases {
 
     pub(crate) fn grant(&self, grant: &LeaseGrant) {
         for entry in self.state().entries.iter().filter(|entry| grant.attempts.contains(&entry.attempt)) {
-            self.observe(entry).grant(grant.sent, grant.delay);
+            let mut holder = self.observe(entry);
+            holder.grant(grant.sent, grant.delay);
+            entry.limit_retransmission(&holder);
             entry.changed.notify_all();
         }
     }
@@ -198,7 +231,8 @@ impl Leases {
         let mut state = self.state();
         let mut holder = Holder::new(kind, self.started.elapsed());
         holder.set_waived(state.is_waived);
-        let entry = Arc::new(Entry { attempt, holder: Mutex::new(holder), changed: Condvar::new() });
+        let entry =
+            Arc::new(Entry { attempt, holder: Mutex::new(holder), changed: Condvar::new(), sockets: Mutex::default() });
         state.entries.push(Arc::clone(&entry));
         (self.wake)();
         entry
@@ -255,6 +289,21 @@ mod tests {
         drop(lease);
         assert_eq!(leases.poll(job).0.unwrap().exclusive, []);
         assert_eq!(leases.poll(job), (None, None));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_watched_socket_retransmits_only_under_a_lease() {
+        let (leases, context) = context(SinkFencing::Auto);
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let socket = Arc::new(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+        let lease = context.lease(WriteMode::Upsert);
+        lease.watch(&socket);
+        for (may_write, timeout_ms) in [(false, 1), (true, 0)] {
+            leases.set_waived(may_write);
+            leases.poll(context.task().job);
+            assert_eq!(rustix::net::sockopt::tcp_user_timeout(&*socket).unwrap(), timeout_ms);
+        }
     }
 
     #[test]

@@ -52,13 +52,17 @@ pub(super) fn in_postgres(server: &postgres::Server, kind: Kind) -> Store {
     let mut session = server.session();
     session.sql(&format!(
         "CREATE TABLE {name} (k bigint {key}, n bigint); CREATE USER {name} PASSWORD 'secret';
-        GRANT SELECT, INSERT, UPDATE, DELETE ON {name} TO PUBLIC"
+        GRANT SELECT, INSERT, UPDATE, DELETE ON {name} TO PUBLIC; REVOKE CREATE ON SCHEMA public FROM PUBLIC"
     ));
     if kind == Kind::Leased {
         // Under another role, a user cannot end its own sessions.
         session.sql(&format!("CREATE ROLE other ROLE {name}; ALTER USER {name} SET role = other"));
     }
-    let options = jdbc(&server.address().replace("postgres:secret@", ""), name);
+    let mut options = jdbc(&server.address().replace("postgres:secret@", ""), name);
+    // The leased store covers the exactly-once sink, which falls back to at least once for lack of rights.
+    if kind != Kind::Leased {
+        options += ", 'sink.delivery-guarantee' = 'at-least-once'";
+    }
     Store { name, kind, options, read: Box::new(move || parse(&session.sql(&query))) }
 }
 

@@ -1,15 +1,16 @@
 //! Sends a request until it is answered for good.
 
-use std::io::{self, Read};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use perennial::{Counter, Lease, RuntimeContext, UserError, WriteMode};
+use ureq::Agent;
 use ureq::http::{HeaderMap, Request, Uri, header};
 use ureq::tls::{RootCerts, TlsConfig};
-use ureq::{Agent, SendBody};
 
 use super::answer::{Next, next};
 use super::error::HttpError;
+use super::transport;
 use crate::pauses::{PAUSES, wait};
 use crate::tls::provider;
 
@@ -30,20 +31,7 @@ pub(super) struct Client {
     retries: Option<Counter>,
     /// The task with which attempts end.
     task: Option<RuntimeContext>,
-    lease: Option<Lease>,
-}
-
-/// A request body that breaks off when the lease ends. Connecting and sending can take longer than a lease lasts.
-struct LeasedBody<'a> {
-    rest: &'a [u8],
-    lease: Option<&'a Lease>,
-}
-
-impl Read for LeasedBody<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.lease.map_or(Ok(()), Lease::check).map_err(io::Error::other)?;
-        self.rest.read(buffer)
-    }
+    lease: Option<Arc<Lease>>,
 }
 
 /// How a request ended that the server did not refuse.
@@ -88,20 +76,23 @@ impl Client {
         Self { agent, uri, headers, retries: None, task: None, lease: None }
     }
 
+    /// A client for the same server that sends only under this lease.
+    pub(super) fn with_lease(&self, lease: &Arc<Lease>) -> Self {
+        let agent = transport::leased(&self.agent, Arc::clone(lease));
+        Self { lease: Some(Arc::clone(lease)), ..Self::new(self.uri.clone(), self.headers.clone(), agent) }
+    }
+
     /// Shows how often something had to be sent again, as the metric `retries`. Nothing is once the task has ended.
     pub(super) fn open(&mut self, context: &RuntimeContext) {
+        *self = self.with_lease(&Arc::new(context.lease(WriteMode::Append)));
         self.retries = Some(context.metrics().counter("retries"));
         self.task = Some(context.clone());
-        self.lease = Some(context.lease(WriteMode::Append));
     }
 
     pub(super) fn send(&self, key: &str, body: &[u8], can_halve: bool) -> Result<Sent, HttpError> {
         let mut pauses = PAUSES.into_iter();
         loop {
-            if let Some(Err(error)) = self.lease.as_ref().map(Lease::wait) {
-                return Err(HttpError::Unavailable { server: self.server(), source: error.into() });
-            }
-            let (wanted, problem): (_, UserError) = match self.ask(Some(key), body, self.lease.as_ref()) {
+            let (wanted, problem): (_, UserError) = match self.ask(Some(key), body) {
                 Ok((Next::Done, _, answer)) => return Ok(Sent::Taken(answer)),
                 Ok((Next::Halve, ..)) if can_halve => return Ok(Sent::TooLarge),
                 Ok((Next::Halve | Next::Fail, status, answer)) => {
@@ -119,13 +110,13 @@ impl Client {
         }
     }
 
-    pub(super) fn ask(&self, key: Option<&str>, body: &[u8], lease: Option<&Lease>) -> Result<Asked, ureq::Error> {
-        let mut request = Request::post(&self.uri).header(header::CONTENT_LENGTH, body.len());
+    pub(super) fn ask(&self, key: Option<&str>, body: &[u8]) -> Result<Asked, ureq::Error> {
+        self.lease.as_deref().map_or(Ok(()), Lease::wait).map_err(std::io::Error::other)?;
+        let mut request = Request::post(&self.uri);
         if let Some(key) = key {
             request = request.header("idempotency-key", key);
         }
-        let mut body = LeasedBody { rest: body, lease };
-        let mut request = request.body(SendBody::from_reader(&mut body))?;
+        let mut request = request.body(body)?;
         request.headers_mut().extend(self.headers.clone());
         let mut response = self.agent.run(request)?;
         let (status, headers) = (response.status(), response.headers());

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial::{Flushing, RuntimeContext, Sink, UserError, Waker};
+use perennial::{Flushing, Lease, RuntimeContext, Sink, UserError, Waker};
 use perennial_kafka::producer::FlushError;
 
 use super::sink::Plan;
@@ -18,11 +18,12 @@ pub(super) struct AtLeastOnceSink<S> {
     schema: Option<S>,
     writer: Option<Writer<S>>,
     waker: Option<Waker>,
+    lease: Option<Arc<Lease>>,
 }
 
 impl<S> AtLeastOnceSink<S> {
     pub(super) fn new(plan: Arc<Plan>, schema: S) -> Self {
-        Self { plan, schema: Some(schema), writer: None, waker: None }
+        Self { plan, schema: Some(schema), writer: None, waker: None, lease: None }
     }
 }
 
@@ -30,9 +31,13 @@ impl<T, S: KafkaRecordSerializationSchema<T>> Sink<T> for AtLeastOnceSink<S> {
     fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
         self.waker = Some(context.waker());
         let schema = self.schema.take().ok_or("internal error: the sink is already open")?;
-        let (writer, lease) = (Writer::open(&self.plan, schema)?, context.lease(self.plan.mode));
+        let (writer, lease) = (Writer::open(&self.plan, schema)?, Arc::new(context.lease(self.plan.mode)));
+        self.lease = Some(Arc::clone(&lease));
         // Records wait in the producer's buffer, so its threads check the lease.
-        writer.producer.set_gate(move || lease.wait().map_err(io::Error::other));
+        writer.producer.set_gate(move |socket| {
+            lease.watch(socket);
+            lease.wait().map_err(io::Error::other)
+        });
         self.writer = Some(writer);
         Ok(())
     }
@@ -47,6 +52,8 @@ impl<T, S: KafkaRecordSerializationSchema<T>> Sink<T> for AtLeastOnceSink<S> {
 
     fn flush(&mut self) -> Result<(), UserError> {
         let Some(writer) = &self.writer else { return Ok(()) };
+        // The wait for a quorum must not count against the timeout below.
+        self.lease.as_deref().map_or(Ok(()), Lease::wait)?;
         let flushed = writer.producer.flush().wait(self.plan.settings.producer.delivery_timeout);
         let failed = |source| KafkaError::Flush { topic: self.plan.topic.clone(), source }.for_task();
         flushed.map_err(failed)?;

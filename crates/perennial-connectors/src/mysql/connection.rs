@@ -32,6 +32,7 @@ pub(super) struct Connection {
     pub(super) client: Conn,
     /// The longest statement that the server accepts.
     pub(super) statement_bytes_max: usize,
+    pub(super) idle_time_max: Duration,
 }
 
 impl Connection {
@@ -58,7 +59,7 @@ impl Connection {
             }
         })
         .await?;
-        let mut connection = Self { client, statement_bytes_max: 0 };
+        let mut connection = Self { client, statement_bytes_max: 0, idle_time_max: IDLE_TIME_MAX };
         let [packet_bytes] = connection.first("SELECT @@max_allowed_packet").await?;
         // The command has a header.
         connection.statement_bytes_max = packet_bytes.parse().unwrap_or(PACKET_BYTES_MAX).saturating_sub(16);

@@ -2,11 +2,16 @@
 //!
 //! These locks are exclusive and cannot be listed, so their names end with the id of their session.
 
+use std::time::Duration;
+
 use super::connection::Connection;
 use super::error::Failure;
 use crate::fence::{Mark, Sessions};
 
 const NO_SUCH_THREAD: u16 = 1094;
+
+/// The `wait_timeout` of a fenced session. Reconnecting needs a quorum, and a successor does not wait for the locks of a lost machine.
+const WAIT_TIMEOUT_S: u64 = 300;
 
 /// The clauses that select this user's sessions on a table.
 fn writers(table: u32) -> String {
@@ -28,7 +33,12 @@ async fn try_mark(connection: &mut Connection, Mark { table, generation }: Mark)
     connection.execute(&format!("SELECT GET_LOCK('perennial/{table}/{generation}/{id}', 0)")).await?;
     connection.execute(&format!("SELECT GET_LOCK('perennial/{table}/{id}', 0)")).await?;
     let own = connection.rows(&format!("SELECT ID {} AND ID = {id}", writers(table))).await?;
-    Ok((!own.is_empty()).then(|| format!("{host}:{port}")))
+    if own.is_empty() {
+        return Ok(None);
+    }
+    connection.execute(&format!("SET wait_timeout = {WAIT_TIMEOUT_S}")).await?;
+    connection.idle_time_max = Duration::from_secs(WAIT_TIMEOUT_S - 5);
+    Ok(Some(format!("{host}:{port}")))
 }
 
 impl Sessions for Connection {

@@ -6,7 +6,7 @@ use std::time::Instant;
 use tokio::runtime::{Builder, Runtime};
 
 use super::Address;
-use super::connection::{Connection, IDLE_TIME_MAX};
+use super::connection::Connection;
 use super::error::{Failure, MySqlError};
 use crate::fence::Fence;
 use crate::retries::Retries;
@@ -84,7 +84,7 @@ impl Session {
         end: Option<&str>,
     ) -> Result<R, Failure> {
         let (mut connection, runtime) = match self.connection.take() {
-            Some((connection, runtime, used)) if used.elapsed() < IDLE_TIME_MAX => (connection, runtime),
+            Some((connection, runtime, used)) if used.elapsed() < connection.idle_time_max => (connection, runtime),
             _ => {
                 let runtime = Builder::new_current_thread().enable_all().build()?;
                 let mut connection = runtime.block_on(Connection::open(&self.address, self.host))?;

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
+use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 
@@ -9,7 +10,7 @@ use kafka_protocol::messages::{BrokerId, ProduceRequest};
 
 use super::delivery::{Batch, REQUESTS_MAX};
 use super::request::{outcome, produce};
-use super::shared::{Gate, Shared};
+use super::shared::Shared;
 use crate::connection::{Dial, Pending};
 use crate::error::Failure;
 use crate::{Connection, Error};
@@ -70,6 +71,7 @@ impl Broker {
             shared: Arc::clone(shared),
             received,
             connection: None,
+            socket: None,
             pending: VecDeque::new(),
             sent: VecDeque::new(),
         };
@@ -93,6 +95,8 @@ struct Talk {
     shared: Arc<Shared>,
     received: Receiver<Request>,
     connection: Option<Connection>,
+    /// A duplicate of the connection's socket, for the gate.
+    socket: Option<Arc<TcpStream>>,
     /// Answers that are missing.
     pending: VecDeque<Pending<ProduceRequest>>,
     /// Requests without an answer, in the order of sending.
@@ -125,14 +129,20 @@ impl Talk {
         self.sent.push_back(request);
         let connection = match self.connection.take_if(|connection| !connection.is_over()) {
             Some(connection) => connection,
-            None => Connection::open(&self.address, &self.dial)?,
+            None => {
+                self.socket = None;
+                Connection::open(&self.address, &self.dial)?
+            }
         };
         let connection = self.connection.insert(connection);
         let Some(Request { transactional_id, version, batches }) = self.sent.back() else { return Ok(()) };
         let version = version.map_or_else(|| connection.version::<ProduceRequest>(), Ok)?;
         let shared = batches.iter().map(|batch| batch.bytes.clone()).collect();
-        if let Some(Gate(gate)) = self.shared.gate.get() {
-            gate().map_err(|source| Error::GiveUp(Failure::Lost { broker: self.address.clone(), source }))?;
+        if let Some(gate) = self.shared.gate.get() {
+            let failure = |source| Failure::Lost { broker: self.address.clone(), source };
+            let socket = self.socket.take().map_or_else(|| connection.clone_socket().map(Arc::new), Ok);
+            let socket = self.socket.insert(socket.map_err(failure).map_err(Error::Retry)?);
+            gate.pass(socket).map_err(failure).map_err(Error::GiveUp)?;
         }
         self.pending.push_back(connection.send_sharing(
             &produce(transactional_id.as_deref(), batches),

@@ -231,6 +231,7 @@ impl Sender {
 
     /// Ends the producer after an error that does not pass, or when it has lasted too long for a record that came at this time.
     fn check(&self, error: Error, since: Instant) -> Result<(), Error> {
+        let since = self.shared.gate.get().map_or(since, |gate| since.max(gate.opened()));
         if matches!(error, Error::GiveUp(_)) || since.elapsed() >= self.options.delivery_timeout {
             return Err(error);
         }

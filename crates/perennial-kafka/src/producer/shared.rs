@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use super::accumulator::{self, Accumulator, Work};
 use super::broker::Answer;
 use super::delivery::{Batch, Delivery};
+use super::gate::Gate;
 use super::{PreparedTransaction, ProducerOptions, SendError};
 use crate::Error;
 use crate::records::NewRecord;
@@ -38,15 +39,6 @@ impl Drop for Wake {
 impl fmt::Debug for Wake {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Wake")
-    }
-}
-
-/// See [`Producer::set_gate`](super::Producer::set_gate).
-pub(super) struct Gate(pub(super) Box<dyn Fn() -> std::io::Result<()> + Send + Sync>);
-
-impl fmt::Debug for Gate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Gate")
     }
 }
 

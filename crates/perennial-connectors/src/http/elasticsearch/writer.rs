@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial::{Counter, Lease, RuntimeContext, Sink, SuppressRestarts, UserError, WriteMode};
+use perennial::{Counter, RuntimeContext, Sink, SuppressRestarts, UserError, WriteMode};
 
 use super::Settings;
 use super::batch::{Batch, BulkAction};
@@ -37,14 +37,13 @@ impl<T> Sink<T> for BulkWriter<T> {
     fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
         self.sender = Some(Sender {
             settings: self.settings.clone(),
-            clients: Arc::clone(&self.clients),
+            clients: with_lease(&self.clients, context, WriteMode::Append),
+            mode: WriteMode::Append,
             host: context.subtask() as usize,
             batch: Batch::default(),
             retries: context.metrics().counter("retries"),
             skipped: context.metrics().counter("numRecordsSendErrors"),
             task: context.clone(),
-            mode: WriteMode::Append,
-            lease: context.lease(WriteMode::Append),
         });
         Ok(())
     }
@@ -67,6 +66,11 @@ impl<T> Sink<T> for BulkWriter<T> {
     }
 }
 
+fn with_lease(clients: &[Client], task: &RuntimeContext, mode: WriteMode) -> Arc<[Client]> {
+    let lease = Arc::new(task.lease(mode));
+    clients.iter().map(|client| client.with_lease(&lease)).collect()
+}
+
 /// How a request has ended.
 enum Reply {
     Items(Vec<Outcome>),
@@ -78,15 +82,14 @@ enum Reply {
 struct Sender {
     settings: Settings,
     clients: Arc<[Client]>,
+    /// The sink appends until its first action with a document id.
+    mode: WriteMode,
     /// Selects the client, modulo their number.
     host: usize,
     batch: Batch,
     retries: Counter,
     skipped: Counter,
     task: RuntimeContext,
-    /// The sink appends until its first action with a document id.
-    mode: WriteMode,
-    lease: Lease,
 }
 
 impl Sender {
@@ -95,7 +98,8 @@ impl Sender {
             return self.reject(&action, defect);
         }
         if self.mode == WriteMode::Append && action.has_id() {
-            (self.mode, self.lease) = (WriteMode::Upsert, self.task.lease(WriteMode::Upsert));
+            self.mode = WriteMode::Upsert;
+            self.clients = with_lease(&self.clients, &self.task, self.mode);
         }
         while let Some(postponed) = self.batch.add(action) {
             self.flush()?;
@@ -147,8 +151,7 @@ impl Sender {
         }
         let mut body = Vec::new();
         actions.iter().for_each(|action| action.encode(&mut body));
-        self.lease.wait()?;
-        Ok(match client.ask(None, &body, Some(&self.lease)) {
+        Ok(match client.ask(None, &body) {
             Err(error) | Ok((Next::Done, _, Err(error))) => Reply::Failed(Duration::ZERO, error.to_string()),
             Ok((Next::Done, _, Ok(response))) => match outcomes(&response, actions.len()) {
                 Some(outcomes) => Reply::Items(outcomes),
