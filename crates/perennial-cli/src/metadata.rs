@@ -9,7 +9,7 @@ use perennial_commands::{Exit, Failure, client, settings};
 
 /// Carries out a command.
 pub(crate) fn run(command: MetadataCommand, global: &Global) -> Result<Exit, Failure> {
-    let config = settings::load_for_client(global)?;
+    let config = settings::load(global)?;
     match command {
         MetadataCommand::Backup { command } => client(&config, backup::run(command, global, &config)),
         MetadataCommand::Snapshot { command } => client(&config, snapshot::run(command, global, &config)),

@@ -27,7 +27,7 @@ use runner::{Flow, Runner};
 
 pub(crate) fn run(arguments: &Sql, mut global: Global) -> Result<Exit, Failure> {
     let session = session(&mut global)?;
-    let mut config = settings::load_for_client(&global)?;
+    let mut config = settings::load(&global)?;
     apply_restore_flags(arguments, &mut config)?;
 
     let file = arguments.script.as_ref().or(arguments.file.as_ref());

@@ -62,10 +62,7 @@ pub fn run(command: ClientCommand, global: &Global, sources: &[u8]) -> Result<Ex
         // Whatever is wrong with the configuration of this process.
         return config::check(file).map(|()| Exit::Done);
     }
-    let config = match command {
-        ClientCommand::Demo(_) => settings::load(global)?,
-        _ => settings::load_for_client(global)?,
-    };
+    let config = settings::load(global)?;
     match command {
         ClientCommand::Demo(options) => client(&config, demo::run(options, &config)),
         ClientCommand::Run(options) => asking(global, &config, run::run(options, global, &config)),
@@ -135,7 +132,13 @@ fn asking(
     run: impl Future<Output = Result<Exit, Failure>>,
 ) -> Result<Exit, Failure> {
     client(config, async {
-        match run.await {
+        let ended = run.await;
+        if ended.as_ref().is_err_and(|failure| failure.is_unavailable() || failure.is_denied())
+            && let Some(note) = settings::unread_file_note(global, settings::INSTALLED_FILE.as_ref())
+        {
+            eprintln!("{note}");
+        }
+        match ended {
             Err(failure) if failure.is_unavailable() => {
                 Err(survey::explain(failure, &settings::client(global, config)?).await)
             }

@@ -116,6 +116,10 @@ impl Failure {
         self.exit == Exit::Unavailable
     }
 
+    pub(crate) fn is_denied(&self) -> bool {
+        self.exit == Exit::Denied
+    }
+
     /// The error with all its causes.
     pub fn reason(&self) -> String {
         format!("{:#}", self.error)

@@ -12,7 +12,7 @@ use perennial_config::Loader;
 use perennial_rpc::transport::{self, Bearer, Identity};
 use perennial_security::{Members, RestTrust, ShownCertificates, Usage};
 use perennial_state::Places;
-use perennial_types::config::{ConfigOption, Origin, PortRanges, options};
+use perennial_types::config::{ConfigOption, PortRanges, options};
 use perennial_types::{Configuration, with_port};
 use tracing::info;
 
@@ -26,7 +26,7 @@ const DEFAULT_DIR: &str = "conf";
 const FLINK_DIR_VARIABLE: &str = "FLINK_CONF_DIR";
 
 /// The configuration of the package and its systemd units.
-const INSTALLED_FILE: &str = "/etc/perennial/config.yaml";
+pub(crate) const INSTALLED_FILE: &str = "/etc/perennial/config.yaml";
 
 /// What the file may be called: as in Flink 2, or as in Flink 1.
 const FILES: [&str; 2] = ["config.yaml", "flink-conf.yaml"];
@@ -67,34 +67,15 @@ pub fn load(global: &Global) -> Result<Configuration, Failure> {
     Ok(loaded.config)
 }
 
-/// [`load`] for a client command. Without a configuration file or an address, it connects to the cluster of the installed package.
-pub fn load_for_client(global: &Global) -> Result<Configuration, Failure> {
-    let config = load(global)?;
-    if file(global).is_some() || !global.endpoints.is_empty() {
-        return Ok(config);
-    }
-    Ok(with_installed_cluster(&config, INSTALLED_FILE.as_ref()).unwrap_or(config))
-}
-
-/// Takes only `client.endpoints` and the TLS options from the file, so that it changes no job. The user has not named the file, so
-/// it is no error if it is unreadable or invalid.
-fn with_installed_cluster(config: &Configuration, path: &Path) -> Option<Configuration> {
-    let is_address = |key: &String| {
-        key.starts_with("rest.") || key == options::CLIENT_ENDPOINTS.key || key == options::JOBMANAGER_RPC_ADDRESS.key
-    };
-    if config.overrides().keys().any(is_address) {
-        return None;
-    }
-    let mut loader = Loader::new();
-    loader.file(&path.display().to_string(), &read_text(path).ok()?);
-    let (installed, mut config) = (loader.finish().ok()?.config, config.clone());
-    for (option, value, origin) in installed.effective() {
-        let is_wanted = option.key == options::CLIENT_ENDPOINTS.key || option.key.starts_with("security.ssl.");
-        if is_wanted && matches!(origin, Origin::File { .. }) {
-            config.set(option.key, value, origin.clone()).ok()?;
-        }
-    }
-    config.is_set(&options::CLIENT_ENDPOINTS).then_some(config)
+/// Points a client without a configuration file to the `installed` one. Reading it by default would send the commands for a local test
+/// cluster to the installed cluster.
+pub(crate) fn unread_file_note(global: &Global, installed: &Path) -> Option<String> {
+    (file(global).is_none() && installed.exists()).then(|| {
+        format!(
+            "note: for the addresses and TLS options of the installed cluster, set PERENNIAL_CONFIG={}",
+            installed.display()
+        )
+    })
 }
 
 /// Reads a text file in UTF-8 or UTF-16, without its byte order mark.
@@ -261,6 +242,8 @@ fn rest_port(config: &Configuration) -> u16 {
 
 #[cfg(test)]
 mod tests {
+    use perennial_types::config::Origin;
+
     use super::*;
 
     #[test]
@@ -312,17 +295,12 @@ mod tests {
     }
 
     #[test]
-    fn a_client_without_an_address_takes_only_the_connection_from_the_installed_file() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let keys = |config: &Configuration, text: &str| {
-            std::fs::write(&file, text).unwrap();
-            with_installed_cluster(config, file.path()).map(|it| Vec::from_iter(it.overrides().into_keys()).join(" "))
-        };
-        let text = "client.endpoints: a:1\nsecurity.ssl.dir: /tls\nparallelism.default: 3";
-        let mut config = Configuration::new();
-        assert_eq!(keys(&config, text).unwrap(), "client.endpoints security.ssl.dir");
-        assert_eq!(keys(&config, "security.ssl.dir: /tls"), None);
-        config.set("rest.port", "9", Origin::Flag(String::new())).unwrap();
-        assert_eq!(keys(&config, text), None);
+    fn only_a_client_without_a_file_is_pointed_to_the_installed_one() {
+        let installed = tempfile::NamedTempFile::new().unwrap();
+        let mut global = Global { endpoints: Vec::new(), config: None, config_dir: None, options: Vec::new() };
+        assert!(unread_file_note(&global, installed.path()).unwrap().contains("PERENNIAL_CONFIG=/"));
+        assert_eq!(unread_file_note(&global, "/no/such/file".as_ref()), None);
+        global.config = Some("own.yaml".into());
+        assert_eq!(unread_file_note(&global, installed.path()), None);
     }
 }

@@ -16,6 +16,10 @@ const NEW_TARGETS: usize = 2;
 /// A TaskManager with this many failing links gets no further targets.
 const FAILING_MAX: usize = 8;
 
+/// A data port in use is a new target only once in so many rounds, because executors of older releases log a warning for each probe.
+/// A prime, so that these rounds still rotate through the targets.
+const EXECUTOR_PERIOD: usize = 31;
+
 /// Failures in a row that make a link broken.
 const BROKEN_AFTER: u32 = 3;
 
@@ -65,13 +69,15 @@ impl LinkMonitor {
             return Vec::new();
         }
         let distances = (0..NEW_TARGETS).map(|step| 1 + (self.rounds * NEW_TARGETS + step) % (all.len() - 1));
+        let probes_executors = self.rounds.is_multiple_of(EXECUTOR_PERIOD);
         let mut round = Vec::new();
         for (index, source) in self.endpoints.keys().enumerate() {
             let mut targets: BTreeSet<_> = self.failing.get(source).into_iter().flat_map(BTreeMap::keys).collect();
             if targets.len() < FAILING_MAX {
                 let next = distances.clone().filter_map(|distance| all.get((index + distance) % all.len()));
-                // An executor logs a warning for each probe of its port.
-                targets.extend(next.filter(|(_, at)| !(at.is_data_port && at.has_jobs)).map(|(name, _)| *name));
+                targets.extend(
+                    next.filter(|(_, at)| probes_executors || !(at.is_data_port && at.has_jobs)).map(|(name, _)| *name),
+                );
             }
             round.push((source.clone(), targets.into_iter().filter_map(|target| self.probe_of(target)).collect()));
         }
@@ -240,13 +246,11 @@ mod tests {
     }
 
     #[test]
-    fn the_port_of_an_executor_is_probed_only_until_a_broken_link_works_again() {
+    fn the_port_of_an_executor_is_probed_rarely_while_its_links_work() {
         let mut cluster = Cluster::new(2);
         cluster.first().is_data_port = true;
-        assert_eq!(cluster.run(3, to_first), "");
-        cluster.first().has_jobs = false;
-        assert_ne!(cluster.run(3, to_first), "");
-        cluster.first().has_jobs = true;
+        assert_eq!(cluster.run(EXECUTOR_PERIOD, to_first), "");
+        assert_ne!(cluster.run(2, to_first), "");
         assert_eq!(cluster.run(1, |_, _| false), "");
     }
 }

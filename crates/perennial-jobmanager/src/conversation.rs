@@ -74,6 +74,7 @@ struct Conversation {
 }
 
 /// What a conversation goes on with.
+#[expect(clippy::large_enum_variant, reason = "it is matched at once, and nearly always a message")]
 enum Next {
     Message(Option<Result<FromTaskManager, AttachError>>),
     RoleChanged,

@@ -55,10 +55,6 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error>
         if is_bounded(&job.plan) {
             env.set_option(PIPELINE_SQL_BOUNDED.key, "true");
         }
-        // The health rules see only the graph's options, and must not advise checkpoints for a query.
-        if job.result_columns().is_some() {
-            env.set_option(RESTART_STRATEGY.key, "none");
-        }
         let result = match test {
             Some(test) => graph::build(env, &test.adapt(&job.plan), Some(&test)),
             None => graph::build(env, &job.plan, None),

@@ -64,8 +64,10 @@ pub(crate) async fn keep(
         };
         match attached {
             Ok((to, from)) => {
-                // Before the owner can register over this stream.
-                host.follow_route_to(&address).await;
+                // The owner must not register a lost address. Any other change is not worth waiting for the name server.
+                if host.is_lost() {
+                    host.follow_route_to(&address).await;
+                }
                 let since = Instant::now();
                 info!(jobmanager = %address, "attached to JobManager");
                 absence = Absence::default();
@@ -73,6 +75,7 @@ pub(crate) async fn keep(
                 next += 1;
                 let close = CancellationToken::new();
                 let pulses = send_pulses(to.clone(), pulse.clone());
+                let pulses = async { tokio::join!(pulses, host.follow_route_to(&address)).0 };
                 let stream = Stream { address: address.clone(), to, close: close.clone() };
                 let end = tokio::select! {
                     never = pulses => match never {},

@@ -59,7 +59,7 @@ impl Host {
     }
 
     /// With `ip_nonlocal_bind`, a socket can be bound to any address, but not connected from it.
-    fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         let connect = |ip: IpAddr| UdpSocket::bind((ip, 0)).and_then(|socket| socket.connect(socket.local_addr()?));
         self.get().parse().is_ok_and(|ip| connect(ip).is_err())
     }

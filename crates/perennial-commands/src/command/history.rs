@@ -42,8 +42,9 @@ fn table(leaderships: &[LeadershipSummary], name_of: impl Fn(JobManagerId) -> St
         let phases = phases.map(|us| us.map_or_else(|| "-".to_owned(), |us| format!("{:.1} ms", us as f64 / 1e3)));
         let [elected, commit, attached, adopted, checkpoint] = phases;
         let (cause, jobs) = match take_over {
-            Some(TakeOver { cause, jobs_adopted, jobs_restarted, .. }) => {
-                (cause.as_str(), format!("{jobs_adopted} adopted, {jobs_restarted} restarted"))
+            Some(TakeOver { cause, adopted_us, jobs_adopted, jobs_restarted, .. }) => {
+                let partial = if adopted_us.is_none() { " so far" } else { "" };
+                (cause.as_str(), format!("{jobs_adopted} adopted, {jobs_restarted} restarted{partial}"))
             }
             None => ("-", "-".to_owned()),
         };
@@ -86,7 +87,11 @@ mod tests {
         };
         let lines = table(&[summary(7, Some(take_over)), summary(6, None)], |_| "east".to_owned());
         let words = |line: usize| lines[line].split_whitespace().skip(1).collect::<Vec<_>>().join(" ");
-        assert!(words(1).ends_with("process-gone 12.3 ms 20.0 ms 31.0 ms - - 1 adopted, 0 restarted"), "{}", lines[1]);
+        assert!(
+            words(1).ends_with("process-gone 12.3 ms 20.0 ms 31.0 ms - - 1 adopted, 0 restarted so far"),
+            "{}",
+            lines[1]
+        );
         assert!(words(1).starts_with("east "), "{}", lines[1]);
         assert!(words(2).ends_with("- - - - - - -"), "{}", lines[2]);
     }

@@ -64,13 +64,13 @@ pub async fn submit(
             )
         });
     }
-    warn_of_duplicate(&client, &prepared.plan.graph.name).await?;
+    warn_of_duplicate(&client, &prepared.plan.graph.name).await;
     run::submit_with_savepoint(&client, &prepared, restore, config).await
 }
 
 /// By default, a job is named after its sink tables.
-async fn warn_of_duplicate(client: &Client, name: &str) -> Result<(), Failure> {
-    let jobs = client.ask(query::Jobs).await?;
+async fn warn_of_duplicate(client: &Client, name: &str) {
+    let jobs = client.ask(query::Jobs).await.unwrap_or_default();
     if let Some(other) = jobs.iter().find(|job| job.name == name && !job.status.is_globally_terminal()) {
         eprintln!(
             "warning: a job named {name} is already running. If both run the same statement, each row is written \
@@ -78,7 +78,6 @@ async fn warn_of_duplicate(client: &Client, name: &str) -> Result<(), Failure> {
             other.job
         );
     }
-    Ok(())
 }
 
 /// Prints what each operator of a job of this executable would restore from a savepoint.

@@ -143,10 +143,14 @@ impl Seen {
             (seen.jobs, seen.age) = (jobs.value, Some(jobs.age));
         } else if seen.health.leader.is_some() {
             // Without a leader these would only be waited for.
-            let (taskmanagers, jobs, stored) =
-                tokio::join!(client.ask(query::TaskManagers), client.ask(query::Jobs), client.ask(query::Stored));
+            let (taskmanagers, jobs, stored, versions) = tokio::join!(
+                client.ask(query::TaskManagers),
+                client.ask(query::Jobs),
+                client.ask(query::Stored),
+                Versions::ask(client)
+            );
             (seen.taskmanagers, seen.jobs, seen.stored) = (taskmanagers?, jobs?, stored.ok().flatten());
-            seen.versions = Versions::ask(client).await;
+            seen.versions = versions;
         }
         Ok(seen)
     }

@@ -2,7 +2,6 @@
 
 use perennial_rpc::dispatcher::query::{Reason, ReasonKind};
 use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
-use perennial_types::config::options::RESTART_STRATEGY;
 use perennial_types::sql_result::SINK_UID;
 use perennial_types::{CheckpointProgress, CheckpointStats, ExceptionKind, ExecutionState, JobException, JobStatus};
 
@@ -43,10 +42,6 @@ pub(super) fn failed(job: &JobSummary, now_ms: u64) -> Option<Reason> {
 
 /// Without checkpoints a job restarts empty, while its sources may continue where they were.
 pub(super) fn unprotected(job: &Symptoms<'_>) -> Option<Reason> {
-    // A `SELECT` fails instead of restarting, and cannot take checkpoints.
-    if crate::sql::is_sql(job.graph) && job.graph.config.get(RESTART_STRATEGY.key).is_some_and(|it| it == "none") {
-        return None;
-    }
     let operators = job.graph.vertices.iter().flat_map(|vertex| &vertex.operators);
     // The rows of a `SELECT` go to a client, which could not resume from a checkpoint.
     if operators.clone().any(|operator| operator.uid == SINK_UID) {

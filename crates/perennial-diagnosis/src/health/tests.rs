@@ -249,14 +249,7 @@ fn warnings_leave_the_cluster_healthy() {
         cluster.job.takes_checkpoints = takes_checkpoints;
         cluster.job.graph.vertices[0].operators[0].states.push(StateLayout::keyed::<u64, u64>("sums", kept::<u64>));
     }
-    fn sql(cluster: &mut Cluster, strategy: &str) {
-        with_keyed_state(cluster, false);
-        let options = [("pipeline.sql.script", "…"), ("restart-strategy.type", strategy)];
-        cluster.job.graph.config.extend(options.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    }
     check(&[
-        (|it| sql(it, "none"), "healthy"),
-        (|it| sql(it, "fixed-delay"), "healthy; job orders takes no checkpoints"),
         (|it| with_keyed_state(it, true), "healthy"),
         (select, "healthy"),
         (|it| with_keyed_state(it, false), "healthy; job orders takes no checkpoints"),

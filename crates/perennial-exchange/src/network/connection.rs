@@ -145,7 +145,8 @@ impl Connection {
         let space = direct.or(buffers.read.get_mut(..limit)).unwrap_or_default();
         let count = (&*self.socket).read(space)?;
         if count == 0 {
-            return Err(self.link.take_error().unwrap_or_else(|| io::Error::other("the peer closed the connection")));
+            let closed = || io::Error::new(io::ErrorKind::ConnectionAborted, "the peer closed the connection");
+            return Err(self.link.take_error().unwrap_or_else(closed));
         }
         let was_full = count == space.len();
         let mut received = buffers.read.get(..count).unwrap_or_default();
@@ -259,6 +260,8 @@ impl Connection {
                 return Some(dial);
             }
             State::Sending(outbound) => outbound.fail(error),
+            // A probe only connects.
+            State::AwaitingGreeting(_) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             State::AwaitingGreeting(_) => tracing::warn!(job = %endpoint.job, %error, "rejected an incoming data \
                 exchange connection"),
             State::Receiving { inbound, .. } => inbound.fail(&endpoint.name, error),

@@ -23,6 +23,7 @@ pub(super) const SPEC: FormatSpec = FormatSpec {
         NO_QUOTE,
         ESCAPE,
         COMMENTS,
+        SKIP_BLANK,
         ELEMENT_DELIMITER,
         NULL,
         IGNORE_PARSE_ERRORS,
@@ -49,6 +50,11 @@ const NO_QUOTE: OptionSpec = OptionSpec::new(
 const ESCAPE: OptionSpec =
     OptionSpec::new("escape-character", "", "The escape character: the character that follows it is read literally.");
 const COMMENTS: OptionSpec = OptionSpec::new("allow-comments", "false", "Skips lines that start with `#`.");
+const SKIP_BLANK: OptionSpec = OptionSpec::new(
+    "ignore-blank-rows",
+    "false",
+    "Skips rows without text in any field, as spreadsheets save empty rows. Not in Flink.",
+);
 const ELEMENT_DELIMITER: OptionSpec =
     OptionSpec::new("array-element-delimiter", ";", "Separates the elements of an `ARRAY` and the fields of a `ROW`.");
 const NULL: OptionSpec = OptionSpec::new(
@@ -104,13 +110,6 @@ impl Dialect {
             element_delimiter: element_delimiter.unwrap_or(ELEMENT_DELIMITER.default).to_owned(),
             prefix: format.prefix.clone(),
         })
-    }
-
-    /// Whether a row is a spreadsheet's blank row: only delimiters, in a file with a header. Elsewhere it is a row of nulls, as in
-    /// Flink. So it is if an empty field is declared to be null, or if a writer has no quotes to mark such a row.
-    fn is_blank(&self, row: &[u8], delimiter: u8) -> bool {
-        let has_blank_rows = self.format.header && self.format.quote.is_some() && self.null.as_deref() != Some("");
-        has_blank_rows && !row.is_empty() && row.iter().all(|byte| *byte == delimiter)
     }
 }
 

@@ -7,7 +7,7 @@ use perennial_formats::{ColumnError, CsvFile, CsvFormat, FormatError};
 use perennial_sql_expr::{DataType, Row, Value};
 use perennial_sql_planner::SqlError;
 
-use super::{DELIMITER, Dialect, HEADER, NULL, SKIP_FIRST};
+use super::{DELIMITER, Dialect, HEADER, NULL, SKIP_BLANK, SKIP_FIRST};
 use crate::formats::error::{Problem, RowError, excerpt, utf8};
 use crate::formats::node::{self, Member, Node};
 use crate::formats::{Format, NulledFields, Transport, scalar};
@@ -20,6 +20,7 @@ pub(in crate::formats) struct Decoder {
     /// Set with `ignore-parse-errors`.
     pub(in crate::formats) nulled: Option<NulledFields>,
     is_by_name: bool,
+    skips_blank_rows: bool,
     /// Whether a header that was not declared is an error. Among strings alone, it is a valid row.
     rejects_header: bool,
     /// The header that `targets` was made for.
@@ -36,6 +37,7 @@ impl Decoder {
             capacity: format.table.columns.len(),
             nulled: format.skips_bad_rows.then(NulledFields::default),
             is_by_name: format.options.flag(HEADER.key)?,
+            skips_blank_rows: format.options.flag(SKIP_BLANK.key)?,
             rejects_header: is_typed
                 && !dialect.format.header
                 && !format.skips_bad_rows
@@ -102,7 +104,7 @@ impl Decoder {
 
     fn read(&self, row: &[u8], format: &CsvFormat, out: &mut Vec<Row>) -> Result<(), RowError> {
         // In a single column, an empty line is an empty field.
-        if (!row.is_empty() || self.targets.len() == 1) && !self.dialect.is_blank(row, format.delimiter) {
+        if (!row.is_empty() || self.targets.len() == 1) && !(self.skips_blank_rows && format.is_blank(row)) {
             let row = utf8(row)?;
             out.push(Row::insert(self.values(row, format).map_err(|error| self.explain(error, row, format))?));
         }

@@ -41,19 +41,11 @@ impl Encoder {
     }
 
     pub(in crate::formats) fn row(&self, row: RowView<'_>, out: &mut String) -> Result<(), RowError> {
-        let start = out.len();
         for (member, value) in row.fields() {
             self.field(value, &member.node, out).map_err(|error| error.within(&member.name))?;
             out.push(self.dialect.format.delimiter.into());
         }
         out.pop();
-        let CsvFormat { delimiter, quote, .. } = self.dialect.format;
-        if let Some(quote) = quote
-            && self.dialect.is_blank(out.as_bytes().get(start..).unwrap_or_default(), delimiter)
-        {
-            // Readers would skip the row.
-            out.insert_str(start, &String::from_iter([char::from(quote); 2]));
-        }
         Ok(())
     }
 

@@ -70,8 +70,8 @@ fn rows() {
         ("csv", "b,a", "!'csv.header' = 'true'"),
         ("csv", "id,name", "!'csv.ignore-first-line' = 'true'"),
         ("csv header=true", "B,other,a\nx,y,1", "(1, x)"),
-        ("csv header=true", "a,b\n,\r\n1,\n,,,\n", "(1, )"),
-        ("csv header=true null-literal=", "a,b\n,\n", "(NULL, NULL)"),
+        ("csv header=true ignore-blank-rows=true", "a,b\n,\r\n1,\n,,,\n", "(1, )"),
+        ("csv header=true", "a,b\n,\n", "(NULL, )"),
         ("csv", "\"1,300.00\",x", "!CAST(REPLACE(x, ',', '') AS INT)"),
         ("csv field-delimiter=;", "1,5;x", "!reads 1.300,50"),
         ("csv header=true", "a,c\n1,x", "!the header has no column `b`"),
@@ -135,14 +135,5 @@ fn fields_that_are_read_as_null_are_counted() {
         let mut reader = format(&table, Messages).unwrap().reader(&[], &[]).unwrap().counting(&nulled);
         reader.deserialize(message.as_bytes(), &mut Vec::new()).unwrap();
         assert_eq!(nulled.take_unreported(), 2, "{name}");
-    }
-}
-
-#[test]
-fn a_written_row_of_nulls_is_not_taken_for_a_blank_row() {
-    let rows = [Row::insert(vec![Value::Null; 2])];
-    for options in ["", "null-literal=", "disable-quote-character=true"] {
-        let table = table(&format!("csv header=true {options}"), &[T::Int, T::Int]);
-        check(&show(&table, &[], written(&table, &rows).as_bytes()), "(NULL, NULL)");
     }
 }

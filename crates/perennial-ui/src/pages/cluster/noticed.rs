@@ -50,6 +50,7 @@ pub(super) fn show(context: &Context<'_>, how: &TakeOver, noticed: Option<&Notic
     html! {
         h2 { (context.text("Impact of the leader change on running jobs", "執行中作業受到的影響")) }
         p { @match (how.jobs_adopted, how.jobs_restarted) {
+            (_, 0) if how.adopted_us.is_none() => (parts::badge(Tone::Plain, context.text("Not all jobs were taken over yet", "尚未接手所有作業"))),
             (0, 0) => (parts::badge(Tone::Plain, context.text("No job was running", "當時沒有執行中的作業"))),
             (_, 0) => (parts::badge(Tone::Good, context.text("No impact: all tasks kept running", "毫無影響：所有任務持續執行"))),
             _ => (parts::badge(Tone::Warn, context.text("Some jobs were restarted", "部分作業已重啟"))),
