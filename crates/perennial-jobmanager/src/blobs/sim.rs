@@ -122,7 +122,7 @@ impl World {
 }
 
 fn run(seed: u64) -> Report {
-    simulate(seed, async |world| world.run().await)
+    simulate(seed, async |world| Box::pin(world.run()).await)
 }
 
 fn simulate(seed: u64, scenario: impl AsyncFnOnce(&Arc<World>)) -> Report {
