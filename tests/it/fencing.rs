@@ -217,7 +217,7 @@ fn sinks_write_through_a_failover_and_only_leased_ones_wait_for_a_quorum() -> Re
 
     let (leader, _) = run.cluster.leader(LIMIT)?;
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
-    followers.into_iter().try_for_each(|index| run.cluster.jobmanager(index)?.kill())?;
+    followers.into_iter().try_for_each(|index| run.cluster.jobmanager(index)?.kill().map(drop))?;
     let outage = rounds.map_or(BEYOND_LEASE, |_| Duration::from_secs(60));
     let longest = write_for(&mut run, outage, |kind| kind != Kind::Leased)?;
     println!("no quorum: at most {longest:?} from the input to the fenced and appended tables");

@@ -26,7 +26,7 @@ const SETUP: &str = "SET NAMES utf8mb4, sql_mode = 'STRICT_ALL_TABLES,NO_ZERO_DA
                      sql_auto_is_null = 0, wait_timeout = 30, lock_wait_timeout = 50, innodb_lock_wait_timeout = 50";
 
 /// A connection is not reused after this idle time, because `wait_timeout` is about to close it.
-pub(super) const IDLE_TIME_MAX: Duration = Duration::from_secs(25);
+const IDLE_TIME_MAX: Duration = Duration::from_secs(25);
 
 pub(super) struct Connection {
     pub(super) client: Conn,
