@@ -7,6 +7,7 @@ mod coverage;
 mod metadata;
 mod output;
 mod recovery;
+mod steady;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -26,6 +27,9 @@ use crate::wording::counted;
 
 /// Begins the reason of a run that has finished, but has not tested a rule.
 pub(crate) const NOT_SHOWN: &str = "not tested";
+
+/// Stands for a pause that cannot be measured.
+pub(crate) const CANNOT_TELL: &str = "cannot tell";
 
 /// The best comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -58,6 +62,8 @@ pub(crate) enum Outcome {
     Untested,
     /// A bound of time is missed in a run that does not judge times.
     Untimed,
+    /// A pause has a bound, but the records of this job do not flow steadily enough to measure it.
+    Unmeasured,
 }
 
 /// The verdict of a run, with its reasons.
@@ -119,6 +125,7 @@ impl Outcome {
             Self::Broken(_) => "NO",
             Self::Untested => "not tested",
             Self::Untimed => "no (ignored with --untimed)",
+            Self::Unmeasured => CANNOT_TELL,
         }
     }
 }
@@ -157,11 +164,13 @@ pub(crate) fn judge(evidence: &Evidence, timeline: &Timeline<'_>) -> Judgement {
         _ => (Verdict::Pass, String::new()),
     };
     let exercised = Exercised::of(evidence, timeline);
-    let notes = match verdict {
-        Verdict::Pass if evidence.run.has_user_job => exercised.notes(evidence),
+    let mut notes = match verdict {
+        Verdict::Pass if evidence.run.has_user_job => exercised.notes(evidence, timeline),
         Verdict::Pass => Vec::new(),
         _ => diagnosis.into_iter().chain(exception(evidence)).collect(),
     };
+    let unmeasured = findings.iter().filter(|it| it.outcome == Outcome::Unmeasured && verdict == Verdict::Pass);
+    notes.extend(unmeasured.map(|it| format!("{}: that {}; raise --rate", coverage::NOT_TESTED, it.rule)));
     Judgement { verdict, reason, notes, exercised, findings, faults }
 }
 

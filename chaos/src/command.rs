@@ -10,18 +10,20 @@ use perennial_commands::args::{
     ChaosBackend, ChaosCommand, ChaosExplore, ChaosRun, Cli, Command, Format, Global, Output,
 };
 use perennial_commands::{Exit, Failure, output, settings};
+use perennial_types::config::shown;
 use perennial_types::planted;
 
 use crate::backend::{Compose, relay, word};
 use crate::check::NOT_SHOWN;
 use crate::conclusion::{Conclusion, announce};
 use crate::evidence::{Evidence, RUN, Run, SCENARIO};
-use crate::flags::check_run;
+use crate::flags::warn_of_ignored;
 use crate::job::Job;
 use crate::report::{self, Report};
 use crate::runner::{Runner, in_parallel};
 use crate::scenario::{self, BUILT_IN, Scenario};
 use crate::sql::PlanScript;
+use crate::user_options::{Configured, UserOptions, configures_cluster};
 use crate::{console, doctor, explore, fresh_seed};
 
 /// Carries out `perennial chaos`.
@@ -125,39 +127,50 @@ fn judge_again(runs: &[PathBuf], is_written: bool, format: Format) -> Result<Exi
 
 fn replay(directory: &Path, output: Output, global: &Global, plan_script: PlanScript) -> Result<Exit, Failure> {
     let Evidence { run, scenario, .. } = Evidence::read(directory).map_err(bad_file)?;
-    let mut options = parse_flags(&[vec!["--seed".to_owned(), run.seed.to_string()], run.flags.clone()].concat())
-        .ok_or_else(|| {
-            usage(anyhow!(
-                "cannot replay the test: this version of Perennial does not accept the flags \
+    let (mut options, recorded) = parse_flags(
+        &[vec!["--seed".to_owned(), run.seed.to_string()], run.flags.clone()].concat(),
+    )
+    .ok_or_else(|| {
+        usage(anyhow!(
+            "cannot replay the test: this version of Perennial does not accept the flags \
             recorded in {RUN}: {}",
-                run.flags.join(" ")
-            ))
-        })?;
+            run.flags.join(" ")
+        ))
+    })?;
     find_project(&mut options)?;
     run_all(
         &[scenario],
         ChaosRun { out: directory.parent().unwrap_or(directory).to_owned(), output, ..options },
-        global,
+        &Global { options: [recorded, global.options.clone()].concat(), ..global.clone() },
         plan_script,
     )
 }
 
-/// The options of `chaos run` with these flags.
-fn parse_flags(flags: &[String]) -> Option<ChaosRun> {
+/// The options of `chaos run` with these flags, and the values of `-D`.
+fn parse_flags(flags: &[String]) -> Option<(ChaosRun, Vec<String>)> {
     let words = ["chaos", "run"].into_iter().chain(flags.iter().map(String::as_str)).map(OsString::from);
-    match Cli::read(words.collect()).ok()?.command {
-        Command::Chaos { command: ChaosCommand::Run(options) } => Some(*options),
+    let cli = Cli::read(words.collect()).ok()?;
+    match cli.command {
+        Command::Chaos { command: ChaosCommand::Run(options) } => Some((*options, cli.global.options)),
         _ => None,
     }
 }
 
 fn explore(options: &ChaosExplore, global: &Global, plan_script: PlanScript) -> Result<Exit, Failure> {
     check_planted_bug()?;
-    let defaults = parse_flags(&[]).context("internal error: cannot determine the default flags of `chaos run`")?;
+    let (defaults, _) =
+        parse_flags(&[]).context("internal error: cannot determine the default flags of `chaos run`")?;
     let mut each = ChaosRun { workload: options.workload.clone(), out: options.out.clone(), ..defaults };
-    check_run(&each, &[]).map_err(usage)?;
+    warn_of_ignored(&each, &[]);
     resolve_paths(&mut each)?;
-    let runner = Runner::new(Job::of(&each, plan_script).map_err(usage)?.without_own_sinks(), &each, global)?;
+    let user = UserOptions::new(settings::load(global)?, global, &each);
+    user.apply(&scenario::of_faults(&["heal".to_owned()])?).describe().iter().for_each(|line| eprintln!("{line}"));
+    let job = Job::of(&each, plan_script).map_err(usage)?;
+    if options.write_sinks && job.sql().is_none() {
+        eprintln!("warning: --write-sinks is ignored, because the job is not a SQL job");
+    }
+    let job = if options.write_sinks && job.sql().is_some() { job } else { job.without_own_sinks() };
+    let runner = Runner::new(job, &each, global, &user)?;
     let explored = explore::explore(&runner, options);
     runner.shut_down();
     let (reports, shrunk) = explored.map_err(|error| Failure::new(Exit::Harness, error))?;
@@ -203,7 +216,7 @@ fn run_all(
     plan_script: PlanScript,
 ) -> Result<Exit, Failure> {
     check_planted_bug()?;
-    check_run(&options, scenarios).map_err(usage)?;
+    warn_of_ignored(&options, scenarios);
     // An existing cluster has other members and slots than the scenario describes.
     if options.cluster.is_empty() {
         scenarios.iter().flat_map(mistakes).for_each(|mistake| eprintln!("warning: {mistake}"));
@@ -216,9 +229,11 @@ fn run_all(
         .hint("run one scenario and one seed at a time, and empty your sink between two runs"));
     }
     resolve_paths(&mut options)?;
-    if !options.cluster.is_empty() || options.compose.is_some() {
-        settings::identify_client(&settings::load(global)?)?;
+    let config = settings::load(global)?;
+    if !configures_cluster(&options) {
+        settings::identify_client(&config)?;
     }
+    let user = UserOptions::new(config, global, &options);
     if !options.cluster.is_empty() {
         confirm(scenarios, &options)?;
     }
@@ -226,7 +241,7 @@ fn run_all(
     for table in job.sql().iter().flat_map(|sql| &sql.copied) {
         eprintln!("the job writes to a temporary copy of the table `{table}`");
     }
-    let (runner, format) = (Runner::new(job, &options, global)?, options.output.format);
+    let (runner, format) = (Runner::new(job, &options, global, &user)?, options.output.format);
     let first = options.seed.map_or_else(fresh_seed, u64::from);
     let runs = scenarios
         .iter()
@@ -236,7 +251,7 @@ fn run_all(
             eprintln!("running {}, seed {seed}", scenario.name);
         }
         if seed == first {
-            print_overrides(scenario, &options);
+            print_overrides(&user.apply(scenario), &options);
         }
         let report = runner.run(scenario, seed, is_single)?;
         if !is_single {
@@ -250,13 +265,13 @@ fn run_all(
 }
 
 /// A verdict holds for the configuration that was tested, so the user sees each option that is not a default.
-fn print_overrides(scenario: &Scenario, options: &ChaosRun) {
-    let Scenario { name, file, .. } = scenario;
-    // An existing cluster or a compose file has its own configuration.
-    if options.cluster.is_empty() && options.compose.is_none() {
+fn print_overrides(configured: &Configured, options: &ChaosRun) {
+    let Scenario { name, file, .. } = &configured.scenario;
+    if configures_cluster(options) {
         eprintln!("{name} sets for the cluster: {}", scenario::describe_options(&file.cluster.process_options()));
     }
     eprintln!("{name} sets for the job: {}", scenario::describe_options(&file.load.job_options()));
+    configured.describe().iter().for_each(|line| eprintln!("{line}"));
 }
 
 /// Says what will happen to a cluster that already runs, and asks.
@@ -286,7 +301,10 @@ fn ask_to_continue(options: &ChaosRun) -> Result<(), Failure> {
 }
 
 /// Makes a new directory for a run, with all that is known before it.
-pub(crate) fn prepare(scenario: &Scenario, seed: u64, job: &Job, options: &ChaosRun) -> Result<PathBuf> {
+pub(crate) fn prepare(configured: &Configured, seed: u64, job: &Job, options: &ChaosRun) -> Result<PathBuf> {
+    let Configured { scenario, applied, .. } = configured;
+    // Reports are shared, so they record no secret.
+    let recorded = || applied.iter().filter(|(key, value)| shown(key, value) == value.as_str());
     let make = || {
         fs::create_dir_all(&options.out)?;
         let name = |nth| {
@@ -309,7 +327,11 @@ pub(crate) fn prepare(scenario: &Scenario, seed: u64, job: &Job, options: &Chaos
             is_sql: job.sql().is_some(),
             untested: job.sql_with_sinks().map(|sql| sql.untested.clone()).unwrap_or_default(),
             comparison: job.comparison(options),
-            flags: flags(options),
+            is_autoscaled: scenario.is_autoscaled(),
+            flags: recorded()
+                .flat_map(|(key, value)| ["-D".to_owned(), format!("{key}={value}")])
+                .chain(flags(options))
+                .collect(),
         };
         fs::write(directory.join(RUN), serde_json::to_string_pretty(&run)?)?;
         fs::write(directory.join(SCENARIO), &scenario.text)?;

@@ -121,7 +121,12 @@ fn needs_processes(scenario: &Scenario) -> bool {
         matches!(
             step,
             Step::Fault(
-                Fault::PowerOff(_) | Fault::Skew(..) | Fault::Throttle(_) | Fault::Disk(..) | Fault::Damage(_),
+                Fault::PowerOff(_)
+                    | Fault::Skew(..)
+                    | Fault::Throttle(_)
+                    | Fault::Disk(..)
+                    | Fault::Damage(_)
+                    | Fault::Readdress(_),
                 _
             ) | Step::Use { .. }
         )

@@ -55,6 +55,9 @@ pub(crate) struct Run {
     pub(crate) untested: Vec<String>,
     #[serde(default)]
     pub(crate) comparison: Comparison,
+    /// The scenario or the user's configuration enables the autoscaler.
+    #[serde(default)]
+    pub(crate) is_autoscaled: bool,
     /// The flags of `chaos run` that repeat it.
     pub(crate) flags: Vec<String>,
 }
@@ -130,6 +133,11 @@ pub(crate) enum What {
     Input(u64),
     /// The job with the file sink has stopped after so many records.
     FilesInput(u64),
+    /// The final keys and values in the table of the graph word `upserts`, after an input of so many records.
+    UpsertTable {
+        records: u64,
+        rows: Vec<(u64, u64)>,
+    },
     /// The script of `--check` has accepted the results, or rejected them with this output.
     Checked {
         rejection: Option<String>,
@@ -242,6 +250,11 @@ impl Evidence {
             })
         };
         read().with_context(|| format!("{} is not the directory of a recorded chaos run", directory.display()))
+    }
+
+    /// Whether the job may have windows or filters, unlike the built-in one.
+    pub(crate) fn may_have_rare_results(&self) -> bool {
+        self.run.has_user_job || self.scenario.file.load.graph.is_some()
     }
 
     /// When a phase began.

@@ -56,6 +56,8 @@ pub(crate) struct Now {
     pub(crate) has_records: bool,
     /// The checkpoint of each transaction, and whether it is committed.
     pub(crate) transactions: Vec<(u64, bool)>,
+    /// The table of the graph word `upserts`. The last write of a key wins.
+    pub(crate) upserts: BTreeMap<u64, u64>,
     /// For the web UI. A fault that lasts has no end.
     pub(crate) faults: Vec<Fault>,
 }
@@ -115,6 +117,7 @@ impl Journal {
             has_wrapper: false,
             has_records: false,
             transactions: Vec::new(),
+            upserts: BTreeMap::new(),
             faults: Vec::new(),
         };
         Ok(Self { start, now: Arc::new(Mutex::new(now)) })

@@ -30,6 +30,7 @@ mod scenario;
 mod shell;
 mod sql;
 mod store;
+mod user_options;
 mod watch;
 mod wording;
 

@@ -60,6 +60,8 @@ const LAST_REQUEST_LIMIT: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy)]
 pub(crate) struct Plan<'a> {
     pub(crate) scenario: &'a Scenario,
+    /// The options of `scenario` that come from the user's configuration.
+    pub(crate) user_options: &'a BTreeMap<String, String>,
     pub(crate) seed: u64,
     pub(crate) job: &'a Job,
     pub(crate) options: &'a ChaosRun,
@@ -434,6 +436,10 @@ impl<'a> Play<'a> {
         if let Some(job) = self.files {
             self.stop_files(job)?;
             parts::collect(&self.scratch.join("files"), &self.plan.directory.join(PARTS))?;
+        }
+        if self.has_generated_job() && self.load.parse_graph()?.is_some_and(|graph| graph.has_upserts()) {
+            let rows = Vec::from_iter(self.journal.now().upserts.clone());
+            self.journal.record(What::UpsertTable { records, rows });
         }
         self.collect_sink()?;
         self.journal.record(What::Phase(Phase::Finished));

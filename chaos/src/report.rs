@@ -11,7 +11,7 @@ use perennial::testing::wire::End;
 use perennial_commands::output::{table, thousands};
 use serde::Serialize;
 
-use crate::check::{Effect, Judgement, Timeline, Verdict, judge};
+use crate::check::{CANNOT_TELL, Judgement, Timeline, Verdict, judge};
 use crate::evidence::{Evidence, Run, SCENARIO, What};
 use crate::scenario::BUILT_IN;
 
@@ -109,11 +109,20 @@ impl Report {
                 effect.fault.clone(),
                 effect.failover_ms.map_or("-".to_owned(), ms),
                 effect.restarts.to_string(),
-                ms(effect.processing_pause_ms),
+                effect.processing_pause_ms.map_or(CANNOT_TELL.to_owned(), ms),
                 ms(effect.output_pause_ms),
                 thousands(effect.late),
             ]
         })
+    }
+}
+
+/// The longest of the pauses, each of which is `None` if it could not be measured.
+fn longest(pauses_ms: impl Iterator<Item = Option<u64>>) -> String {
+    match pauses_ms.max() {
+        None => "-".to_owned(),
+        Some(None) => CANNOT_TELL.to_owned(),
+        Some(Some(ms)) => format!("{} ms", thousands(ms)),
     }
 }
 
@@ -135,9 +144,6 @@ fn repeat_line(evidence: &Evidence, directory: &Path) -> String {
 pub(crate) fn summary(reports: &[Report]) -> String {
     let rows = reports.chunk_by(|one, next| one.run.scenario == next.run.scenario).map(|runs| {
         let effects = || runs.iter().flat_map(|run| &run.judgement.faults);
-        let longest = |ms: fn(&Effect) -> u64| {
-            effects().map(ms).max().map_or("-".to_owned(), |ms| format!("{} ms", thousands(ms)))
-        };
         let worst = runs.iter().map(|run| run.judgement.verdict).max().unwrap_or(Verdict::Skipped);
         let alike = runs.iter().filter(|run| run.judgement.verdict == worst).count();
         let caveat = runs.iter().filter(|run| run.judgement.verdict == worst).map(|run| run.judgement.caveat()).max();
@@ -147,8 +153,8 @@ pub(crate) fn summary(reports: &[Report]) -> String {
             effects().count().to_string(),
             runs.iter().map(|run| run.elections).sum::<usize>().to_string(),
             effects().map(|effect| effect.restarts).sum::<u64>().to_string(),
-            longest(|effect| effect.processing_pause_ms),
-            longest(|effect| effect.output_pause_ms),
+            longest(effects().map(|effect| effect.processing_pause_ms)),
+            longest(effects().map(|effect| Some(effect.output_pause_ms))),
         ]
     });
     table(["Scenario", "Verdict", "Faults", "Elections", "Restarts", "Max processing pause", "Max output pause"], rows)

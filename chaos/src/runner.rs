@@ -12,31 +12,43 @@ use crate::job::Job;
 use crate::play::{Plan, play};
 use crate::report::Report;
 use crate::scenario::Scenario;
+use crate::user_options::UserOptions;
 
 pub(crate) struct Runner<'a> {
     job: Job,
     options: &'a ChaosRun,
     global: &'a Global,
+    user: &'a UserOptions,
     runtime: Runtime,
 }
 
 impl<'a> Runner<'a> {
-    pub(crate) fn new(job: Job, options: &'a ChaosRun, global: &'a Global) -> Result<Self> {
+    pub(crate) fn new(job: Job, options: &'a ChaosRun, global: &'a Global, user: &'a UserOptions) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
             .build()
             .context("cannot start the threads of `perennial chaos`")?;
         runtime.block_on(async { console::listen() })?;
-        Ok(Self { job, options, global, runtime })
+        Ok(Self { job, options, global, user, runtime })
     }
 
     /// With `is_told`, each phase and fault is printed.
     pub(crate) fn run(&self, scenario: &Scenario, seed: u64, is_told: bool) -> Result<Report> {
-        let Self { job, options, global, runtime } = self;
+        let Self { job, options, global, user, runtime } = self;
         let _inside = runtime.enter();
-        let directory = &prepare(scenario, seed, job, options)?;
-        play(Plan { scenario, seed, job, options, global, directory, is_told })?;
+        let configured = user.apply(scenario);
+        let directory = &prepare(&configured, seed, job, options)?;
+        play(Plan {
+            scenario: &configured.scenario,
+            user_options: &configured.applied,
+            seed,
+            job,
+            options,
+            global,
+            directory,
+            is_told,
+        })?;
         Report::of(directory, true)
     }
 

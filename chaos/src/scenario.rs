@@ -313,6 +313,8 @@ mod tests {
             ("about: x\nsteps: [cut tm-1 from tm-2 above many bytes]", "`many` is not a number of bytes"),
             ("about: x\nsteps: [sleep 2s..1s]", "ends before it begins"),
             ("about: x\nsteps: [deploy brokn]", "`deploy broken`"),
+            ("about: x\nsteps: [drop 100% between leader and all]", "from 1% to 99%"),
+            ("about: x\nsteps: [readdress leader]", "needs a TaskManager"),
             ("about: x\nsteps: [try heal]", "only a fault"),
             ("about: x\nsteps: [heal]\nload: {graph: [lsit]}", "`lsit`"),
             ("about: x\nsteps: [{repeat: 2}]", "a block of steps must be"),

@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use perennial::testing::wire::{self, End, Input, Said, Task};
+use perennial_examples::verified_graph::upserts::Row;
 use rustix::net::sockopt;
+use serde::Deserialize;
 
 use crate::evidence::What;
 use crate::journal::Journal;
@@ -46,6 +48,14 @@ pub(crate) struct Store {
     address: SocketAddr,
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
+}
+
+/// The first message of a connection.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Opening {
+    Verifier(Said),
+    Upserts(Vec<Row>),
 }
 
 struct Shared {
@@ -178,15 +188,30 @@ impl Shared {
 
     fn converse(&self, socket: &TcpStream) {
         let mut reader = BufReader::new(socket);
-        if let Ok(Said::Hello(task)) = wire::receive(&mut reader) {
-            let number = self.open(&task);
-            // A conversation ends with an error, because its task ends without a word.
-            _ = self.answer(number, task.end, &mut reader);
-            let mut now = self.journal.now();
-            now.tasks.get_mut(number).map(Option::take);
-            now.record(What::Closed(number));
+        match wire::receive(&mut reader) {
+            Ok(Opening::Verifier(Said::Hello(task))) => {
+                let number = self.open(&task);
+                // A conversation ends with an error, because its task ends without a word.
+                _ = self.answer(number, task.end, &mut reader);
+                let mut now = self.journal.now();
+                now.tasks.get_mut(number).map(Option::take);
+                now.record(What::Closed(number));
+            }
+            Ok(Opening::Upserts(rows)) => _ = self.apply_upserts(rows, &mut reader),
+            _ => {}
         }
         _ = socket.shutdown(Shutdown::Both);
+    }
+
+    /// Applies and acknowledges each message until the connection ends.
+    fn apply_upserts(&self, mut rows: Vec<Row>, reader: &mut BufReader<&TcpStream>) -> io::Result<()> {
+        let socket = *reader.get_ref();
+        socket.set_write_timeout(Some(WRITE_LIMIT))?;
+        loop {
+            self.journal.now().upserts.extend(rows);
+            wire::send(socket, &())?;
+            rows = wire::receive(&mut *reader)?;
+        }
     }
 
     fn open(&self, task: &Task) -> usize {

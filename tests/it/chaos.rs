@@ -52,17 +52,22 @@ fn a_stored_run_is_judged_again_and_changed_evidence_fails_it() -> Result<()> {
 
 #[test]
 #[ignore = "slow: real processes"]
-fn a_run_uses_neither_the_directories_nor_the_savepoint_of_an_installation() -> Result<()> {
+fn a_run_uses_the_options_but_neither_the_directories_nor_the_savepoint_of_an_installation() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let production = directory.path().join("production");
     let option = |key: &str| format!("{key}: {}/{key}\n", production.display());
-    let config = ["jobmanager.data-dir", "execution.state-recovery.path"].map(option).concat();
+    let config =
+        ["jobmanager.data-dir", "execution.checkpointing.dir", "execution.state-recovery.path"].map(option).concat();
     fs::write(directory.path().join("config.yaml"), config)?;
     let defaults = directory.path().join("defaults.yaml");
     fs::write(&defaults, option("env.log.dir"))?;
-    let mut command = chaos(directory.path(), &["run", "--fault", "kill follower", "--rate", "500", "--untimed"]);
+    let steps = "[let one = leader, sh grep -qa heartbeat.timeout=20s /proc/$one_pid/cmdline, kill follower]";
+    fs::write(directory.path().join("mine.yaml"), format!("about: x\nsteps: {steps}"))?;
+    let mut command = chaos(directory.path(), &["run", "mine.yaml", "--rate", "500", "--untimed"]);
+    command.args(["--config", "config.yaml", "-D", "heartbeat.timeout=20s"]);
     command.env("FLINK_CONF_DIR", directory.path()).env("PERENNIAL_DEFAULTS", defaults);
-    ends_with(0, command)?;
+    let said = ends_with(0, command)?;
+    ensure!(said.contains("not applied, because") && said.contains(" -D heartbeat.timeout=20s --rate"), "{said}");
     ensure!(!production.exists());
     Ok(())
 }

@@ -86,12 +86,12 @@ impl Driver {
         }
         let ports: Vec<String> = free_ports(setup.jobmanagers.into())?.iter().map(u16::to_string).collect();
         let name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-        let options = setup.options.iter().map(|(key, value)| format!("{key}: {value}\n"));
+        let options = setup.process_options().into_iter().map(|(key, value)| format!("{key}: {value}"));
         let environment = vec![
             ("NAME", name),
             ("PORTS", ports.join(" ")),
             ("TASKMANAGERS", setup.taskmanagers.to_string()),
-            ("OPTIONS", format!("{}taskmanager.numberOfTaskSlots: {}", options.collect::<String>(), setup.slots)),
+            ("OPTIONS", Vec::from_iter(options).join("\n")),
         ];
         let endpoints = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let who = Who::Script { script, directory: directory.to_owned(), environment, up: None };

@@ -184,6 +184,10 @@ impl Processes {
         Ok(())
     }
 
+    pub(crate) fn readdress(&mut self, node: &Node) -> Result<()> {
+        self.cluster.readdress_taskmanager(index_of(node)?)
+    }
+
     pub(crate) fn throttle(&mut self, node: &Node) {
         self.throttled.push((node.clone(), Instant::now()));
     }

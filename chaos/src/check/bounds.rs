@@ -40,26 +40,35 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, effects: &[
         findings.push(Finding { rule: format!("leader changes: {count}"), seen: seen.to_string(), outcome });
     }
     type Measure = fn(&Effect) -> Option<u64>;
-    // The last of each says whether the median counts, or the longest.
-    let times: [(_, &str, Measure, bool); 5] = [
+    let untested = ("none", Outcome::Untested);
+    let unsteady = if effects.is_empty() { &untested } else { &("no steady flow of records", Outcome::Unmeasured) };
+    // The last two of each: whether the median counts instead of the longest, and the finding if nothing was measured.
+    let times: [(_, &str, Measure, bool, _); 5] = [
         // With a driver the time from the event to the fault is not known.
-        (expect.failover.filter(|_| !evidence.run.has_driver), "a failover", |effect| effect.failover_ms, false),
-        (expect.processing_pause, "a processing pause", |effect| Some(effect.processing_pause_ms), false),
+        (
+            expect.failover.filter(|_| !evidence.run.has_driver),
+            "a failover",
+            |effect| effect.failover_ms,
+            false,
+            &untested,
+        ),
+        (expect.processing_pause, "a processing pause", |effect| effect.processing_pause_ms, false, unsteady),
         (
             expect.median_processing_pause,
             "the median processing pause",
-            |effect| Some(effect.processing_pause_ms),
+            |effect| effect.processing_pause_ms,
             true,
+            unsteady,
         ),
-        (expect.output_pause, "an output pause", |effect| Some(effect.output_pause_ms), false),
-        (expect.late, "a delay at the source", |effect| Some(effect.waited_ms), false),
+        (expect.output_pause, "an output pause", |effect| Some(effect.output_pause_ms), false, &untested),
+        (expect.late, "a delay at the source", |effect| Some(effect.waited_ms), false, &untested),
     ];
-    for (bound, what, measure, is_median) in times {
+    for (bound, what, measure, is_median, missing) in times {
         let Some(most) = bound.map(|bound| bound.most_ms) else { continue };
         let mut times: Vec<_> = effects.iter().filter_map(|effect| Some((measure(effect)?, &effect.fault))).collect();
         times.sort_unstable();
         let (seen, outcome) = match if is_median { times.get(times.len() / 2) } else { times.last() }.copied() {
-            None => ("none".to_owned(), Outcome::Untested),
+            None => (missing.0.to_owned(), missing.1.clone()),
             Some((ms, _)) if ms <= most => (format!("{ms} ms"), Outcome::Holds),
             Some((ms, fault)) => (
                 format!("{ms} ms"),

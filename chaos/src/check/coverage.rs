@@ -23,8 +23,9 @@ pub(crate) struct Exercised {
 
 impl Exercised {
     pub(super) fn of(evidence: &Evidence, timeline: &Timeline<'_>) -> Self {
-        // An empty transaction cannot expose a bug in the user's sink.
-        Self::count(evidence, timeline, evidence.sink.is_some())
+        // An empty transaction cannot expose a bug in the user's sink. But the rate of a SQL job is limited by its input, so a
+        // window may have results in few checkpoints. Its PASS is then partial.
+        Self::count(evidence, timeline, evidence.sink.is_some() && !evidence.run.is_sql)
     }
 
     fn count(evidence: &Evidence, timeline: &Timeline<'_>, needs_results: bool) -> Self {
@@ -43,7 +44,8 @@ impl Exercised {
     }
 
     /// What a PASS of a user's job does and does not cover.
-    pub(super) fn notes(self, evidence: &Evidence) -> Vec<String> {
+    pub(super) fn notes(self, evidence: &Evidence, timeline: &Timeline<'_>) -> Vec<String> {
+        let with_results = Self::count(evidence, timeline, true);
         let has_sink = evidence.sink.is_some();
         let advice = if evidence.scenario.file.expect.recovery {
             "to test it, give the job more input, so that it is writing output when a fault interrupts a checkpoint"
@@ -52,8 +54,8 @@ impl Exercised {
         };
         let gaps = [
             (self.restores == 0, "that state is restored"),
-            (has_sink && self.aborted_transactions == 0, "that the sink publishes output only on commit"),
-            (has_sink && self.repeated_commits == 0, "that the sink's commit is idempotent"),
+            (has_sink && with_results.aborted_transactions == 0, "that the sink publishes output only on commit"),
+            (has_sink && with_results.repeated_commits == 0, "that the sink's commit is idempotent"),
         ];
         let gaps =
             gaps.iter().filter(|(is_gap, _)| *is_gap).map(|(_, claim)| format!("{NOT_TESTED}: {claim}; {advice}"));
@@ -93,9 +95,7 @@ pub(super) fn findings(evidence: &Evidence, timeline: &Timeline<'_>, is_whole: b
         let seen = "the job committed no results after the first fault; raise --rate or `load.records`".to_owned();
         findings.push(finding("results after a fault are correct", seen, false));
     }
-    // The rate of a SQL job is limited by its input, so a window may have results in few checkpoints. Its PASS is then partial.
-    let needs_results = evidence.sink.is_some() && !evidence.run.is_sql;
-    let recovery = || Exercised::count(evidence, timeline, needs_results).finding();
+    let recovery = || Exercised::of(evidence, timeline).finding();
     findings.extend(evidence.scenario.file.expect.recovery.then(recovery));
     findings
 }

@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use perennial_cluster::Difference;
 use perennial_examples::running_sums::number_of;
+use perennial_examples::verified_graph::upserts;
 
 use super::timeline::Transaction;
 use super::{Finding, Outcome, Timeline, at, changelog};
@@ -38,6 +39,7 @@ pub(super) fn check(evidence: &Evidence, timeline: &Timeline<'_>) -> (Vec<Findin
     }
     findings.extend(evidence.parts.as_deref().map(|all| parts(all, evidence.scenario.file.load.parallelism.into())));
     findings.extend(length_of_parts(evidence));
+    findings.extend(upsert_table(evidence));
     // A job with its own check may not be deterministic, so its sink must have the results of this very run.
     let output = checked.map(|(_, output)| output);
     let expected = evidence.sink_expected.as_ref().or(output.as_ref()).or(evidence.expected.as_ref());
@@ -153,6 +155,19 @@ fn results(
         })
     };
     finding(rule, difference, place, fate)
+}
+
+fn upsert_table(evidence: &Evidence) -> Option<Finding> {
+    let (records, rows) = evidence.events.iter().find_map(|event| match &event.what {
+        What::UpsertTable { records, rows } => Some((*records, rows)),
+        _ => None,
+    })?;
+    let line = |(key, value): upserts::Row| format!("{key},{value}\n");
+    let expected = String::from_iter(upserts::expected(records).map(line));
+    let actual = String::from_iter(rows.iter().copied().map(line));
+    let difference = Difference::of(&expected, [((), actual.as_str())]);
+    let rule = "the upsert table has the last value of each key";
+    Some(finding(rule, &difference, |()| "in the upsert table".to_owned(), |_| " by the upsert sink".to_owned()))
 }
 
 fn length_of_parts(evidence: &Evidence) -> Option<Finding> {

@@ -74,7 +74,7 @@ fn untouched(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
         ))
     });
     // The autoscaler replaces tasks without a fault. Its rescales do not count as restarts, so those are still checked.
-    let is_fixed = !evidence.scenario.is_autoscaled();
+    let is_fixed = !(evidence.run.is_autoscaled || evidence.scenario.is_autoscaled());
     let moved = moved.filter(|_| is_fixed);
     let opened = timeline.tasks.iter().map(|(us, _)| *us).filter(|_| is_fixed);
     let mut anew =
@@ -94,7 +94,7 @@ fn untouched(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
 
 fn progress(evidence: &Evidence, timeline: &Timeline<'_>) -> Finding {
     // A user's job or a window may have rare results. Its empty transactions show that checkpoints complete.
-    let has_rare_results = evidence.run.has_user_job || evidence.scenario.file.load.graph.is_some();
+    let has_rare_results = evidence.may_have_rare_results();
     let outputs: Vec<_> = timeline.committed().filter(|(_, it)| has_rare_results || !it.lines.is_empty()).collect();
     let witness = timeline.elections().find_map(|reign| {
         let later = outputs.get(outputs.partition_point(|(us, _)| *us < reign.from_us)..).unwrap_or_default();

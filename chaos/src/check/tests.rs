@@ -96,7 +96,7 @@ fn a_fault_has_the_pauses_and_the_election_that_follow_it() {
     assert_eq!(judgement.verdict, Verdict::Pass, "{}", judgement.reason);
     let times = Effect {
         failover_ms: Some(40),
-        processing_pause_ms: 20,
+        processing_pause_ms: Some(20),
         output_pause_ms: 900,
         waited_ms: 25,
         ..Effect::default()
@@ -274,6 +274,7 @@ fn restored() -> Evidence {
     let mut evidence = passing();
     evidence.run.has_user_job = true;
     evidence.events[10].what = What::Fault { text: "kill tm-1".into(), may_restart: true };
+    [400, 650].into_iter().for_each(|ms| add(&mut evidence, ms, slice(10, 1)));
     add(&mut evidence, 1050, task(End::Sink, 1, Some(1)));
     add(&mut evidence, 1060, What::Recommitted(0));
     evidence
@@ -365,4 +366,58 @@ fn a_sql_job_is_judged_by_its_final_rows_and_its_tables() {
     assert!(judged(&evidence).notes[0].contains("'sink.delivery-guarantee' = 'exactly-once'"));
     evidence.prepared = "+\n+\n+\n".into();
     assert_verdict(&evidence, Verdict::Fail, "is duplicated in checkpoint 2");
+}
+
+#[test]
+fn a_gap_at_a_sink_is_a_pause_only_in_a_steady_flow() {
+    let results = |records, pause_ms: u64| What::Slice(1, Slice { records, pause_us: pause_ms * 1000, waited_us: 0 });
+    // The gap begins at 900 ms. A checkpoint passes from 1400 to 1500 ms.
+    for (job, baseline, records, gap_ms, pause_ms) in [
+        ("windows", &[800][..], 100, 450, 20),
+        ("sparse", &[300, 550, 800], 1, 450, 20),
+        ("without results for a while", &[300, 550, 800], 100, 900, 20),
+        ("stalled", &[300, 550, 800], 100, 450, 440),
+    ] {
+        let mut evidence = restored();
+        baseline.iter().for_each(|ms| add(&mut evidence, *ms, results(records, 10)));
+        add(&mut evidence, 900 + gap_ms, results(records, gap_ms));
+        let judgement = judged(&evidence);
+        assert_eq!(judgement.faults[0].processing_pause_ms, Some(pause_ms), "{job}");
+        assert_eq!(judgement.verdict, if pause_ms > 200 { Verdict::Fail } else { Verdict::Pass }, "{job}");
+    }
+}
+
+#[test]
+fn without_a_steady_flow_only_the_pause_of_commits_is_known() {
+    let mut evidence = restored();
+    remove(&mut evidence, 400);
+    let judgement = judged(&evidence);
+    assert_eq!((judgement.verdict, judgement.caveat()), (Verdict::Pass, " (partial)"));
+    assert_eq!(judgement.faults[0].processing_pause_ms, None);
+    evidence.scenario.file.expect.output_pause = "800ms".parse().ok();
+    assert_verdict(&evidence, Verdict::Fail, "an output pause took 900 ms");
+}
+
+#[test]
+fn the_table_and_the_notes_of_a_sql_job_have_the_same_counts() {
+    let rows = || Some("\n\n\n".to_owned());
+    let mut evidence = Evidence { prepared: "+\n+\n+\n".into(), expected: rows(), sink: rows(), ..restored() };
+    (evidence.run.is_sql, evidence.scenario.file.expect.recovery) = (true, true);
+    add(&mut evidence, 2110, What::Prepared { task: 1, checkpoint: 4, bytes: 0..0 });
+    let judgement = judged(&evidence);
+    assert!(judgement.findings.iter().any(|it| judgement.notes[0] == format!("exercised: {}", it.seen)));
+    assert_eq!(judgement.caveat(), " (partial)");
+}
+
+#[test]
+fn an_overwritten_or_missing_upsert_fails() {
+    for (rows, verdict, reason) in [
+        (vec![(0, 1000), (1, 500)], Verdict::Pass, ""),
+        (vec![(0, 731), (1, 500)], Verdict::Fail, "`0,731` is wrong in the upsert table"),
+        (vec![(0, 1000)], Verdict::Fail, "`1,500` is lost"),
+    ] {
+        let mut evidence = passing();
+        add(&mut evidence, 2250, What::UpsertTable { records: 1500, rows });
+        assert_verdict(&evidence, verdict, reason);
+    }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use perennial::testing::wire::{End, Slice, Task};
 use serde::Serialize;
 
+use super::steady::Flow;
 use crate::evidence::{Evidence, Phase, What};
 
 /// A record that has waited longer for the job is late, unless the scenario says otherwise.
@@ -21,6 +22,10 @@ pub(crate) struct Timeline<'a> {
     commits: Vec<usize>,
     /// With the pause of a restart in the first slice after it.
     pub(crate) slices: Vec<(u64, End, Slice)>,
+    /// The subtasks at which a gap between records is a pause.
+    steady: Vec<Flow<'a>>,
+    /// Whether a checkpoint without results means that the output has paused.
+    has_steady_results: bool,
     /// When the count of restarts rose, once for each.
     pub(crate) restarts: Vec<u64>,
     /// The phase of the faults.
@@ -68,9 +73,9 @@ pub(crate) struct Effect {
     /// The time until the next leader was seen.
     pub(crate) failover_ms: Option<u64>,
     pub(crate) restarts: u64,
-    /// The longest time without a record at a source or sink, beyond the ordinary.
-    pub(crate) processing_pause_ms: u64,
-    /// The longest time between two commits with results.
+    /// The longest time without a record at a source or sink, beyond the ordinary. `None` if none has a steady flow.
+    pub(crate) processing_pause_ms: Option<u64>,
+    /// The longest time between two commits. Empty ones count only for a job that may have rare results.
     pub(crate) output_pause_ms: u64,
     /// Records that have waited too long for a source.
     pub(crate) late: u64,
@@ -88,6 +93,7 @@ impl<'a> Timeline<'a> {
             ..Self::default()
         };
         let (mut epochs, mut restarts, mut last_slices) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
+        let mut flows = BTreeMap::new();
         for event in &evidence.events {
             let us = event.us;
             match &event.what {
@@ -129,7 +135,10 @@ impl<'a> Timeline<'a> {
                     if number >= newest {
                         let pause_us = if number > newest { us - *last_us } else { slice.pause_us };
                         (*newest, *last_us) = (*number, us);
-                        timeline.slices.push((us, task.end, Slice { pause_us, ..*slice }));
+                        let slice = Slice { pause_us, ..*slice };
+                        timeline.slices.push((us, task.end, slice));
+                        let flow = flows.entry((&task.operator, task.subtask));
+                        flow.or_insert_with(|| Flow { task, slices: Vec::new() }).slices.push((us, slice));
                     }
                 }
                 What::Closed(number) if last_slices.values().any(|(newest, _)| newest == number) => {
@@ -163,8 +172,15 @@ impl<'a> Timeline<'a> {
             }
         }
         let baseline = evidence.began(Phase::Baseline).unwrap_or_default()..timeline.from_us;
+        // The built-in job is steady by design, so a slow baseline cannot switch its bounds off.
+        let is_built_in = !evidence.may_have_rare_results();
+        let checkpoints = Vec::from_iter(timeline.committed().map(|(us, transaction)| transaction.prepared_us..us));
+        timeline.steady =
+            flows.into_values().filter(|it| is_built_in || it.is_steady(&baseline, &checkpoints)).collect();
+        timeline.has_steady_results = is_built_in;
         for end in [End::Source, End::Sink] {
-            let slices = timeline.slices.iter().filter(|(us, of, _)| *of == end && baseline.contains(us));
+            let flows = timeline.steady.iter().filter(|flow| flow.task.end == end);
+            let slices = flows.flat_map(|flow| &flow.slices).filter(|(us, _)| baseline.contains(us));
             let mut pauses: Vec<u64> = slices.map(|(.., slice)| slice.pause_us).collect();
             pauses.sort_unstable();
             timeline.ordinary.insert(end, pauses.get(pauses.len() * 999 / 1000).copied().unwrap_or_default());
@@ -223,6 +239,7 @@ impl<'a> Timeline<'a> {
         let effect = |fault: &Fault<'_>| Effect {
             fault: fault.text.to_owned(),
             at_ms: fault.from_us / 1000,
+            processing_pause_ms: (!self.steady.is_empty()).then_some(0),
             ..Effect::default()
         };
         let mut effects: Vec<Effect> = self.faults.iter().map(effect).collect();
@@ -234,18 +251,23 @@ impl<'a> Timeline<'a> {
             blame(*from_us, *from_us, &|effect| _ = effect.failover_ms.get_or_insert(from_us / 1000 - start_us / 1000));
         }
         self.restarts.iter().for_each(|us| blame(*us, *us, &|effect| effect.restarts += 1));
-        for (us, end, slice) in &self.slices {
-            let beyond_ms = slice.pause_us.saturating_sub(self.ordinary.get(end).copied().unwrap_or_default()) / 1000;
-            blame(us.saturating_sub(slice.pause_us), *us, &|effect| {
-                effect.processing_pause_ms = effect.processing_pause_ms.max(beyond_ms)
-            });
+        for flow in &self.steady {
+            let ordinary_us = self.ordinary.get(&flow.task.end).copied().unwrap_or_default();
+            for (us, slice) in &flow.slices {
+                let beyond_ms = slice.pause_us.saturating_sub(ordinary_us) / 1000;
+                blame(us.saturating_sub(slice.pause_us), *us, &|effect| {
+                    effect.processing_pause_ms = effect.processing_pause_ms.max(Some(beyond_ms))
+                });
+            }
+        }
+        for (us, _, slice) in &self.slices {
             blame(us.saturating_sub(slice.waited_us), *us, &|effect| {
                 effect.waited_ms = effect.waited_ms.max(slice.waited_us / 1000);
                 effect.late += if slice.waited_us / 1000 > self.late_ms { slice.records } else { 0 };
             });
         }
-        let outputs: Vec<u64> =
-            self.committed().filter(|(_, transaction)| !transaction.lines.is_empty()).map(|(us, _)| us).collect();
+        let outputs = self.committed().filter(|(_, it)| !self.has_steady_results || !it.lines.is_empty());
+        let outputs: Vec<u64> = outputs.map(|(us, _)| us).collect();
         for (before, us) in outputs.iter().zip(outputs.iter().skip(1)) {
             blame(*before, *us, &|effect| effect.output_pause_ms = effect.output_pause_ms.max((us - before) / 1000));
         }

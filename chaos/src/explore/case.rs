@@ -52,7 +52,7 @@ impl Case {
         for episode in Vec::from_iter(numbered).chunk_by(|one, next| one.0 == next.0) {
             let steps = Vec::from_iter(episode.iter().flat_map(|(_, steps)| steps.iter().cloned()));
             let is_used = |name: &&str| {
-                steps.iter().flat_map(|step| step.split(' ')).any(|word| word.strip_prefix('$') == Some(name))
+                steps.iter().flat_map(|step| step.split([' ', ','])).any(|word| word.strip_prefix('$') == Some(name))
             };
             all.extend(VARIABLES.into_iter().filter(is_used).map(|name| format!("let {name} = {name}")));
             all.extend(steps);

@@ -57,6 +57,10 @@ enum Kind {
     Hang,
     Link,
     Disk,
+    SlowDisk,
+    Address,
+    /// A JobManager and a TaskManager fail together, as on a shared machine.
+    Host,
     Damage,
     Clock,
     /// A command that races with the other faults of its episode, and may fail.
@@ -89,6 +93,9 @@ pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster, ha
         (Kind::Hang, 3),
         (Kind::Link, 4 * usize::from(space.has_network)),
         (Kind::Disk, 2 * usize::from(space.has_disks || space.has_strace)),
+        (Kind::SlowDisk, 2 * usize::from(space.has_strace)),
+        (Kind::Address, 2),
+        (Kind::Host, 3),
         (Kind::Damage, 3),
         (Kind::Clock, usize::from(space.has_clocks)),
         (Kind::Command, 2),
@@ -112,11 +119,8 @@ pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster, ha
     for number in 0..count {
         parts.extend(generator.episode(&enabled).into_iter().map(|steps| Part::Steps(number, steps)));
     }
-    if cluster.suspects {
-        for _ in 0..generator.random.within(1..4) {
-            let hang = generator.short_hang();
-            parts.push(Part::Steps(count, vec![hang, "sleep 500ms..2s".to_owned()]));
-        }
+    for _ in 0..generator.random.within(1..4) {
+        parts.push(Part::Steps(count, vec![generator.pause(), "sleep 500ms..2s".to_owned()]));
     }
     parts
 }
@@ -129,6 +133,8 @@ impl Generator<'_> {
             return vec![self.procedure()];
         } else if kinds.first() == Some(&Kind::Capacity) {
             return vec![self.capacity()];
+        } else if kinds.first() == Some(&Kind::Host) && self.random.percent(50) && self.take_loss() {
+            return vec![self.replace_host()];
         }
         let mut groups = Vec::<Vec<String>>::new();
         // It comes first, because only a leader with a quorum accepts it.
@@ -158,8 +164,8 @@ impl Generator<'_> {
     }
 
     fn fault(&mut self, kind: Kind) -> String {
-        if kind == Kind::Hang && self.cluster.suspects && self.random.percent(40) {
-            return self.short_hang();
+        if kind == Kind::Hang && self.random.percent(40) {
+            return self.pause();
         }
         let fault = match kind {
             Kind::Crash | Kind::Deploy | Kind::Capacity => {
@@ -168,6 +174,10 @@ impl Generator<'_> {
             Kind::Hang => format!("{} {}", self.random.one_of(&["pause", "pause", "throttle"]), self.process()),
             Kind::Link => self.link(),
             Kind::Disk => self.disk(),
+            Kind::SlowDisk => format!("slow-disk {} by {}", self.machine(), self.random.one_of(&["200ms", "1s"])),
+            Kind::Address => format!("readdress {}", self.random.one_of(&["$machine", "$machine", "machines"])),
+            // A lost machine may refuse connections, or be silent.
+            Kind::Host => format!("{} {},$machine", self.random.one_of(&["kill", "pause"]), self.jobmanager()),
             Kind::Clock => format!("skew {} by {}", self.machine(), self.random.one_of(&["-1h", "-5s", "5s", "1h"])),
             Kind::Damage => return self.damage(),
             Kind::Command | Kind::Procedure => return format!("background {}", self.command()),
@@ -179,9 +189,23 @@ impl Generator<'_> {
         format!("try {fault} for {}", self.random.one_of(&["200ms", "2s", "3s", "5s"]))
     }
 
-    /// Ends around the suspicion timeout, so the TaskManager returns before, while or after its tasks move.
-    fn short_hang(&mut self) -> String {
-        format!("try pause {} for 300ms..800ms", self.random.one_of(&["machine", "machine", "taskmanager"]))
+    /// Ends around the suspicion timeout, after tasks have moved, or around the heartbeat timeout.
+    fn pause(&mut self) -> String {
+        let jobmanager = self.jobmanager();
+        let who = self.random.one_of(&[jobmanager, "machine", "machine", "taskmanager", "executor"]);
+        format!("try pause {who} for {}", self.random.one_of(&["300ms..800ms", "800ms..3s", "3s..6s"]))
+    }
+
+    /// The JobManager loses its disk, and the TaskManager returns at another address.
+    fn replace_host(&mut self) -> Vec<String> {
+        let member = self.jobmanager();
+        vec![
+            format!("kill {member}"),
+            "readdress $machine".to_owned(),
+            "wait progress".to_owned(),
+            format!("wipe {member}"),
+            format!("do perennial member replace {member}"),
+        ]
     }
 
     fn capacity(&mut self) -> Vec<String> {
@@ -225,12 +249,13 @@ impl Generator<'_> {
         protocols.extend((self.taskmanagers_left > 1).then_some(DATA_LINKS.as_slice()));
         let links = self.random.one_of(&protocols);
         let [one, other] = self.random.one_of(links);
-        match self.random.within(0..7) {
+        match self.random.within(0..8) {
             0 | 1 => format!("cut {one} from {other}"),
             2 => format!("mute {one} to {other}"),
             3 => format!("mute {other} to {one}"),
             4 => format!("cut {one} from {other} above 1400 bytes"),
             5 => format!("reset {one} from {other}"),
+            6 => format!("drop {}% between {one} and {other}", self.random.one_of(&[1, 5, 10])),
             _ => format!("delay {one} to {other} by {}ms", self.random.one_of(&[20, 50, 100])),
         }
     }

@@ -147,6 +147,7 @@ fn graph(random: &mut Random, has_large_state: bool) -> Vec<String> {
         words.push("large-state".to_owned());
     }
     words.extend(Graph::operators().filter(|_| random.percent(25)).map(str::to_owned));
+    words.extend(random.percent(50).then(|| "upserts".to_owned()));
     words.extend(random.percent(10).then(|| "turns-slow".to_owned()));
     words
 }
@@ -227,6 +228,21 @@ mod tests {
             assert!(texts.iter().any(|text| text.contains(part)), "{part}");
         }
         assert!(texts.iter().any(|text| !text.contains("suspicion-timeout")), "no case has the default");
+    }
+
+    #[test]
+    fn cases_include_pauses_of_each_process_lost_hosts_and_upserts() {
+        let texts = String::from_iter((0..300).map(|seed| case(seed, &space(true)).to_string()));
+        for who in ["$leader", "$follower", "machine", "taskmanager", "executor"] {
+            for time in ["300ms..800ms", "800ms..3s", "3s..6s"] {
+                assert!(texts.contains(&format!("pause {who} for {time}")), "{who} {time}");
+            }
+        }
+        for part in
+            ["$leader,$machine", "$follower,$machine", "readdress ", "slow-disk $follower", "% between", "upserts"]
+        {
+            assert!(texts.contains(part), "{part}");
+        }
     }
 
     #[test]

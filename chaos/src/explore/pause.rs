@@ -10,7 +10,7 @@ const BASE_S: u64 = 8;
 /// Seconds that a case gets on top if a step, a setting or a word of its graph contains one of these texts.
 const ALLOWANCES: [(&[&str], u64); 5] = [
     // Some losses are noticed only after `heartbeat.timeout`, and connections are retried with a back-off.
-    (&["kill ", "stop ", "power-off ", "cut ", "mute ", "reset "], 5),
+    (&["kill ", "stop ", "power-off ", "cut ", "mute ", "reset ", "drop ", "readdress "], 5),
     // Recovery may take several attempts, or a rollback.
     (&["deploy ", "damage ", "-disk ", "backup restore "], 8),
     // Transfers of the artifact and of the state take longer.

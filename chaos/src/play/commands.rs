@@ -17,6 +17,7 @@ use crate::evidence::{SINK, SINK_EXPECTED, Stop, What};
 use crate::parts;
 use crate::scenario::Fault;
 use crate::shell::Program;
+use crate::user_options::configures_cluster;
 
 /// Time to cancel a job when a run ends early.
 const CANCEL_LIMIT: Duration = Duration::from_secs(60);
@@ -41,6 +42,13 @@ impl Play<'_> {
     /// `perennial` with the user's flags. They may have the certificates for a cluster that already runs.
     pub(super) fn perennial(&self) -> Command {
         let (mut command, global) = (self.command(self.scratch.join("bin/perennial")), self.plan.global);
+        if configures_cluster(self.plan.options) {
+            // The user's file may name the certificates and checkpoint directory of another cluster.
+            command.env("PERENNIAL_CONFIG", "/dev/null").env_remove("PERENNIAL_CONF_DIR");
+            let of_client = self.plan.user_options.iter().filter(|(key, _)| key.starts_with("client."));
+            command.args(of_client.flat_map(|(key, value)| ["-D".to_owned(), format!("{key}={value}")]));
+            return command;
+        }
         command.envs(global.config.iter().map(|file| ("PERENNIAL_CONFIG", file)));
         command.envs(global.config_dir.iter().map(|directory| ("PERENNIAL_CONF_DIR", directory)));
         command.args(global.options.iter().flat_map(|option| ["-D", option]));
@@ -128,8 +136,9 @@ impl Play<'_> {
         let (options, sink) = (self.plan.options, &self.plan.scenario.file.sink);
         let (directory, committed, expected) = match (&options.committed, sink) {
             (Some(committed), _) => (Path::new("."), committed, &options.expected),
-            (None, Some(sink)) => (self.scratch, &sink.committed, &sink.expected),
-            (None, None) => return Ok(()),
+            // A SQL job writes to temporary tables, which the scenario's scripts cannot read.
+            (None, Some(sink)) if self.plan.job.sql().is_none() => (self.scratch, &sink.committed, &sink.expected),
+            (None, _) => return Ok(()),
         };
         // The committed lines come last: without the expected ones they would be judged by the default.
         for (script, name) in expected.iter().map(|script| (script, SINK_EXPECTED)).chain([(committed, SINK)]) {
@@ -237,9 +246,11 @@ impl Play<'_> {
         let jobs = [now.job.filter(|_| !has_ended && now.deployment.is_none()), now.waiting];
         let delete = now.deployment.as_ref().map(|name| format!("deployment delete {name}"));
         drop(now);
+        let run = |words: &str| Program::start(self.perennial().args(words.split(' ')))?.wait(CANCEL_LIMIT, || false);
+        // Older clusters refuse `--delete-state`.
+        let delete = delete.filter(|words| run(&format!("{words} --delete-state")).is_err());
         for words in delete.into_iter().chain(jobs.into_iter().flatten().map(|job| format!("cancel {job}"))) {
-            let cancel = Program::start(self.perennial().args(words.split(' ')));
-            if let Err(error) = cancel.and_then(|mut cancel| cancel.wait(CANCEL_LIMIT, || false)) {
+            if let Err(error) = run(&words) {
                 eprintln!("cleanup failed; run this yourself: perennial {words}\n{error:#}");
             }
         }

@@ -63,6 +63,7 @@ impl Play<'_> {
             Fault::Stop(target) => self.strike(Act::Stop, target, Act::Start),
             Fault::Pause(target) => self.strike(Act::Pause, target, Act::Resume),
             Fault::PowerOff(target) => self.power_off(target),
+            Fault::Readdress(target) => self.readdress(target),
             Fault::Throttle(target) => self.throttle(target),
             Fault::Disk(target, fault) => self.break_disk(target, *fault),
             Fault::Damage(target) => self.damage(target),
@@ -221,6 +222,18 @@ impl Play<'_> {
         Ok(is_hit)
     }
 
+    fn readdress(&mut self, target: &Target) -> Result<bool, Stop> {
+        let mut nodes = self.present_machines(target)?;
+        nodes.retain(|node| node.kind == Kind::Machine);
+        let is_hit = self.begin_on("restart", &nodes, " at a new address");
+        for node in nodes {
+            self.backend.act(Act::Kill, &node)?;
+            self.backend.processes()?.readdress(&node)?;
+            self.will_cure(Cure::Act(Act::Start, node));
+        }
+        Ok(is_hit)
+    }
+
     fn skew(&mut self, target: &Target, seconds: i64) -> Result<bool, Stop> {
         let nodes = self.resolve(target)?;
         let is_hit = self.begin_on("set the clock of", &nodes, &format!(" to {seconds:+} s"));
@@ -247,6 +260,9 @@ impl Play<'_> {
         let (flow, text) = match link {
             Link::Silent => (Flow::Hold, silent),
             Link::SilentAbove(bytes) => (Flow::HoldAbove(bytes), format!("{silent} above {bytes} bytes")),
+            Link::Lossy(percent) => {
+                (Flow::Lossy(percent), format!("drop {percent}% between {} and {}", names(&from), names(&to)))
+            }
             Link::Reset => (Flow::Cut, format!("reset {} from {}", names(&from), names(&to))),
             Link::Slow(time) => (Flow::Delay(time), format!("delay {} to {} by {time:?}", names(&from), names(&to))),
         };

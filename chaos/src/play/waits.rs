@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use perennial::testing::wire::End;
 use perennial_examples::verified_graph::LONG_BURST;
-use perennial_types::JobStatus;
+use perennial_types::config::options;
+use perennial_types::{JobStatus, parse_duration};
 
 use super::Play;
 use crate::backend::{Backend, Node};
@@ -77,6 +78,9 @@ impl Play<'_> {
         mut condition: impl FnMut(&mut Self) -> Result<T>,
     ) -> Result<T, Stop> {
         let limit = if matches!(self.backend, Backend::Processes(_)) { LIMIT } else { DRIVER_LIMIT };
+        // The user's failure detector may need longer than the limit.
+        let detection = self.plan.user_options.get(options::HEARTBEAT_TIMEOUT.key);
+        let limit = limit + detection.and_then(|time| parse_duration(time).ok()).unwrap_or_default();
         let (start, limit) = (Instant::now(), if self.turns_slow() { limit + LONG_BURST } else { limit });
         loop {
             let why = match condition(self) {

@@ -5,7 +5,7 @@ use perennial::testing::wire::End;
 use perennial_commands::output::thousands;
 use perennial_ui::drawing::{Axis, Band, STYLE, VIEW_BOX, lane};
 
-use super::{FAULT_HEAD, FAULTS_LISTED, FINDING_HEAD, Report};
+use super::{FAULT_HEAD, FAULTS_LISTED, FINDING_HEAD, Report, longest};
 use crate::check::{Outcome, Timeline, Verdict};
 use crate::evidence::{Evidence, Phase};
 
@@ -25,17 +25,14 @@ pub(super) fn page(report: &Report, evidence: &Evidence, timeline: &Timeline<'_>
         Verdict::Fail => "bad",
         Verdict::Skipped | Verdict::Inconclusive | Verdict::Harness => "warn",
     };
-    let longest = |ms: fn(&crate::check::Effect) -> u64| {
-        format!("{} ms", thousands(judgement.faults.iter().map(ms).max().unwrap_or(0)))
-    };
     let figures = [
         ("Input records", thousands(report.records)),
         (
             "Faults, elections, restarts",
             format!("{}, {}, {}", judgement.faults.len(), report.elections, timeline.restarts.len()),
         ),
-        ("Longest processing pause", longest(|effect| effect.processing_pause_ms)),
-        ("Longest output pause", longest(|effect| effect.output_pause_ms)),
+        ("Longest processing pause", longest(judgement.faults.iter().map(|effect| effect.processing_pause_ms))),
+        ("Longest output pause", longest(judgement.faults.iter().map(|effect| Some(effect.output_pause_ms)))),
     ];
     html! {
         (DOCTYPE)
@@ -139,7 +136,7 @@ fn faults(report: &Report) -> Markup {
             thead { tr { @for name in FAULT_HEAD { th { (name) } } } }
             tbody { @for row in report.fault_rows() { tr { @for cell in row { td { (cell) } } } } }
         }
-        p.muted { "The longest pause before the first fault is subtracted from each processing pause. Output \
+        p.muted { "Processing pauses are measured where records flow steadily, minus the usual gap there. Output \
             pauses include the checkpoint interval. Delayed records waited at the source for over a second." }
     }
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 use super::{Scenario, Tier};
+use crate::sql::is_script;
 
 /// Name and text of each file in `scenarios/`.
 pub(crate) const BUILT_IN: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
@@ -25,7 +26,8 @@ pub(crate) fn find(word: &str) -> Result<Vec<Scenario>> {
     if !found.is_empty() {
         return Ok(found);
     } else if !path.is_dir() {
-        ensure!(path.exists(), "`{word}` is neither a file nor a built-in scenario");
+        ensure!(!is_script(path), "`{word}` is a SQL script, not a scenario; test it with `--job {word}`");
+        ensure!(path.exists(), "`{word}` is neither a file nor a built-in scenario{}", suggestion(word));
         return Ok(vec![read(path)?]);
     }
     let mut paths = fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
@@ -35,8 +37,16 @@ pub(crate) fn find(word: &str) -> Result<Vec<Scenario>> {
     paths.iter().map(|path| read(path)).collect()
 }
 
+fn suggestion(word: &str) -> String {
+    let names = BUILT_IN.iter().map(|(name, _)| *name).chain(["quick", "all"]);
+    let nearest = names.map(|name| (strsim::damerau_levenshtein(name, word), name)).min();
+    let similar = nearest.filter(|(distance, name)| *distance <= name.len() / 3);
+    similar.map(|(_, name)| format!("; did you mean `{name}`?")).unwrap_or_default()
+}
+
 fn read(path: &Path) -> Result<Scenario> {
-    let text = fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text =
+        perennial_commands::settings::read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
     Scenario::parse(&path.file_stem().unwrap_or_default().to_string_lossy(), &text)
 }
 
@@ -52,6 +62,25 @@ pub(crate) fn of_faults(faults: &[String]) -> Result<Scenario> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_typo_and_a_script_get_a_suggestion() {
+        for (word, end) in
+            [("leader-kiled", "did you mean `leader-killed`?"), ("mine.sql", "`--job mine.sql`"), ("xyz", "scenario")]
+        {
+            assert!(find(word).unwrap_err().to_string().ends_with(end), "{word}");
+        }
+    }
+
+    #[test]
+    fn a_file_from_windows_is_read() {
+        let text = "\u{feff}about: größe\r\nsteps: [heal]\r\n";
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+            fs::write(file.path(), bytes).unwrap();
+            assert_eq!(read(file.path()).unwrap().file.about, "größe");
+        }
+    }
 
     #[test]
     fn built_in_scenarios_are_valid_and_in_the_manual() {

@@ -114,11 +114,11 @@ fn crash_points() -> impl Iterator<Item = String> {
 }
 
 fn targets(step: &Step) -> Vec<&Target> {
-    use Fault::{Damage, Disk, Kill, Network, Pause, PowerOff, Skew, Stop, Throttle};
+    use Fault::{Damage, Disk, Kill, Network, Pause, PowerOff, Readdress, Skew, Stop, Throttle};
     match step {
         Step::Fault(Network { from, to, .. }, _) | Step::Release(from, to) => vec![from, to],
         Step::Fault(Kill(who) | Stop(who) | Pause(who) | PowerOff(who) | Skew(who, _), _)
-        | Step::Fault(Throttle(who) | Disk(who, _) | Damage(who), _)
+        | Step::Fault(Throttle(who) | Disk(who, _) | Damage(who) | Readdress(who), _)
         | Step::Start(who)
         | Step::Forget(who)
         | Step::Refused(who)

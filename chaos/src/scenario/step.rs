@@ -58,6 +58,8 @@ pub(crate) enum Fault {
     /// Lets processes run only part of the time.
     Throttle(Target),
     PowerOff(Target),
+    /// Kills the machines of TaskManagers, which return with other IP addresses.
+    Readdress(Target),
     Disk(Target, DiskFault),
     /// Corrupts the files with job state.
     Damage(Target),
@@ -114,6 +116,8 @@ pub(crate) enum Link {
     Silent,
     /// Only packets of more than so many bytes are lost.
     SilentAbove(usize),
+    /// This percentage of the packets is lost.
+    Lossy(u8),
     Reset,
     Slow(Duration),
 }
@@ -343,6 +347,11 @@ impl Compiler {
             ["stop", who] => self.target(who).map(Fault::Stop),
             ["pause", who] => self.target(who).map(Fault::Pause),
             ["power-off", who] => self.target(who).map(Fault::PowerOff),
+            ["readdress", who] => {
+                let target = self.target(who)?;
+                ensure!(target.may_be_taskmanager(&self.variables), "`readdress` needs a TaskManager as its target");
+                Ok(Fault::Readdress(target))
+            }
             ["throttle", who] => self.target(who).map(Fault::Throttle),
             ["damage", who] => self.target(who).map(Fault::Damage),
             ["fill-disk", who] => Ok(Fault::Disk(self.target(who)?, DiskFault::Full)),
@@ -359,6 +368,13 @@ impl Compiler {
             ["mute" | "partition", from, "to", to] => network(from, to, Link::Silent, false),
             ["cut" | "partition", from, "from", to, "above", bytes, "bytes"] => network(from, to, above(bytes)?, true),
             ["mute" | "partition", from, "to", to, "above", bytes, "bytes"] => network(from, to, above(bytes)?, false),
+            ["drop", share, "between", from, "and", to] => {
+                let percent = share.strip_suffix('%').and_then(|number| number.parse::<u8>().ok());
+                let percent = percent.filter(|percent| (1..100).contains(percent));
+                let percent = percent.with_context(|| format!("`{share}` is not a whole percentage from 1% to 99%"))?;
+                network(from, to, Link::Lossy(percent), true)
+            }
+            ["drop", ..] => bail!("expected a step such as `drop 5% between leader and followers`"),
             ["reset", from, "from", to] => network(from, to, Link::Reset, true),
             ["delay", from, "to", to, "by", time] => {
                 network(from, to, Link::Slow(Duration::from_millis(time.parse::<Span>()?.most_ms)), true)

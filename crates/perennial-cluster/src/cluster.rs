@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -172,10 +173,10 @@ impl ClusterBuilder {
         let (rpc_ports, rest_ports) = ports.split_at(self.jobmanagers);
         let named = rpc_ports.iter().enumerate().map(|(index, port)| (format!("jm-{}", index + 1), *port));
         let proxy = if self.proxied { Some(Proxy::start(&named.collect::<Vec<_>>())?) } else { None };
-        let mut data_options = Vec::new();
+        let mut address_options = BTreeMap::new();
         if let Some(proxy) = proxy.as_ref().filter(|_| self.data_proxied) {
             for name in (1..=self.taskmanagers).map(|number| format!("tm-{number}")) {
-                data_options.push(proxy.add_taskmanager(&name, &dir.join(&name))?);
+                address_options.insert(name.clone(), proxy.add_taskmanager(&name, &dir.join(&name))?);
             }
         }
         let tls = self.config.get(options::SSL_DIR.key);
@@ -198,7 +199,9 @@ impl ClusterBuilder {
             attended: self.attended,
             clocks: self.clocks,
             proxy,
-            data_options,
+            data_proxied: self.data_proxied,
+            address_options,
+            new_addresses: 0,
             application: self.application,
         })
     }
@@ -221,8 +224,11 @@ pub struct Cluster {
     attended: bool,
     clocks: Option<Clocks>,
     proxy: Option<Proxy>,
-    /// For each TaskManager, the options that lead its data connections through the proxy.
-    data_options: Vec<Vec<String>>,
+    data_proxied: bool,
+    /// By name, the options of the TaskManagers that have an address of their own.
+    address_options: BTreeMap<String, Vec<String>>,
+    /// How often a TaskManager was given another address.
+    new_addresses: u32,
     application: Vec<String>,
     /// Directory of the certificates, when REST speaks https.
     tls: Option<&'static Path>,
@@ -431,10 +437,24 @@ impl Cluster {
     pub fn start_taskmanager(&mut self, index: usize) -> Result<()> {
         let name = format!("tm-{}", index + 1);
         let mut command = self.command("taskmanager", &name)?;
-        command.args(self.data_options.get(index).into_iter().flatten().flat_map(|option| ["-D", option]));
+        command.args(self.address_options.get(&name).into_iter().flatten().flat_map(|option| ["-D", option]));
         let process = Process::start(&name, command, &self.dir.join(format!("{name}.log")))?;
         self.introduce(&process);
         *self.taskmanagers.get_mut(index).with_context(|| format!("there is no taskmanager {index}"))? = Some(process);
+        Ok(())
+    }
+
+    /// Gives a TaskManager another loopback address from its next start on. It no longer listens on the previous one.
+    pub fn readdress_taskmanager(&mut self, index: usize) -> Result<()> {
+        let name = format!("tm-{}", index + 1);
+        self.new_addresses += 1;
+        let options = if self.data_proxied {
+            self.proxy()?.add_taskmanager(&name, &self.dir.join(&name))?
+        } else {
+            let ip = Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + self.new_addresses);
+            vec![format!("taskmanager.host={ip}"), format!("taskmanager.bind-host={ip}")]
+        };
+        self.address_options.insert(name, options);
         Ok(())
     }
 

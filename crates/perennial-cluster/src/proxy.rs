@@ -17,6 +17,7 @@
 //! connections stay open, as with a network that has gone silent.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::{Path, PathBuf};
@@ -51,6 +52,12 @@ const DATA_PORTS: u16 = 32;
 const DATA_FRONT: u16 = 32_100;
 const DATA_PORT: u16 = 32_200;
 
+/// Linux's shortest retransmission timeout. It doubles each time that the same packet is lost.
+const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// Bounds how long a delay outlasts its fault.
+const RETRANSMISSIONS_MAX: u32 = 5;
+
 /// What happens to bytes on the way from one process to another.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Flow {
@@ -62,6 +69,8 @@ pub enum Flow {
     /// A connection is held from its first write of more than so many bytes, as on a link with too small an MTU: TCP repeats the lost
     /// packet in vain, and delivers nothing behind it. Other connections, also new ones, work.
     HoldAbove(usize),
+    /// This percentage of the writes is lost and retransmitted after a timeout. Later bytes wait behind them.
+    Lossy(u8),
     /// They take so much longer.
     Delay(Duration),
     /// Connections are reset, and new ones at once.
@@ -100,7 +109,8 @@ struct Shared {
     /// Names of processes by pid.
     names: Mutex<BTreeMap<u32, String>>,
     /// Working directories of the TaskManagers that have fronts. They hold the pids of executors, which may outlive their parent.
-    homes: Mutex<BTreeMap<String, PathBuf>>,
+    /// A TaskManager has an entry for each address that it has had.
+    homes: Mutex<Vec<(String, PathBuf)>>,
     /// The port that each process listens on itself.
     ports: BTreeMap<String, u16>,
     /// Names that lead to another process.
@@ -162,7 +172,7 @@ impl Proxy {
     pub(crate) fn add_taskmanager(&self, name: &str, home: &Path) -> Result<Vec<String>> {
         let runtime = self.runtime.as_ref().context("the proxy has ended")?;
         let mut homes = self.shared.homes.lock().unwrap_or_else(PoisonError::into_inner);
-        homes.insert(name.to_owned(), home.to_owned());
+        homes.push((name.to_owned(), home.to_owned()));
         // Data ports are a range that nobody reserves, so each TaskManager has a loopback address to itself. No other proxy has this
         // one's front, which makes the address unique on the machine.
         let [high, low] = self.fronts.values().next().context("the proxy has no listening port")?.to_be_bytes();
@@ -308,6 +318,10 @@ impl Direction {
             match self.now()? {
                 Flow::Pass => return Ok(Duration::ZERO),
                 Flow::HoldAbove(most) if bytes <= most => return Ok(Duration::ZERO),
+                Flow::Lossy(percent) => {
+                    let random = RandomState::new();
+                    return Ok(retransmission_delay(|attempt| random.hash_one(attempt) % 100 < u64::from(percent)));
+                }
                 Flow::Delay(time) => return Ok(time),
                 Flow::Hold | Flow::HoldAbove(_) | Flow::Cut => self.ways.changed().await.map_err(|_| Reset)?,
             }
@@ -369,6 +383,12 @@ impl Direction {
         };
         tokio::try_join!(read, write).map(drop)
     }
+}
+
+/// The time until the first attempt to send a packet that is not lost.
+fn retransmission_delay(is_lost: impl Fn(u32) -> bool) -> Duration {
+    let lost = (0..RETRANSMISSIONS_MAX).take_while(|attempt| is_lost(*attempt));
+    lost.map(|attempt| RETRANSMISSION_TIMEOUT * 2_u32.pow(attempt)).sum()
 }
 
 /// One connection, from the moment it was accepted.
@@ -606,6 +626,18 @@ mod tests {
         stream.write_all(&[10]).unwrap();
         assert_eq!([ask(&mut stream, 20).unwrap(), hear(&mut stream).unwrap()], [11, 21]);
         assert!(start.elapsed() >= 2 * SILENCE);
+    }
+
+    #[test]
+    fn lost_packets_are_retransmitted_with_a_back_off() {
+        let delays = [0, 1, 2, 99].map(|losses| retransmission_delay(|attempt| attempt < losses).as_millis());
+        assert_eq!(delays, [0, 200, 600, 6200]);
+        let (proxy, front) = echo();
+        let mut stream = dial(front);
+        assert_eq!(ask(&mut stream, 1).unwrap(), 2);
+        proxy.set("here", "there", Flow::Lossy(100));
+        stream.write_all(&[1]).unwrap();
+        assert!(silent(&mut stream));
     }
 
     #[test]

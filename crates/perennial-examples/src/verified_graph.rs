@@ -9,11 +9,12 @@
 
 mod operators;
 mod reference;
+pub mod upserts;
 
 use std::time::Duration;
 
 use perennial::prelude::*;
-use perennial::testing::Verifier;
+use perennial::testing::{Verifier, wire};
 
 use crate::keyed_count::keys;
 use crate::running_sums::number_of;
@@ -110,6 +111,7 @@ pub struct Graph {
     /// Time for each slow record.
     slow_ms: Option<u64>,
     turns_slow: bool,
+    has_upserts: bool,
     operators: Vec<Operator>,
 }
 
@@ -126,7 +128,7 @@ impl Graph {
             graph.add(word).ok_or_else(|| JobError::Argument {
                 name: "graph".to_owned(),
                 problem: format!(
-                    "has `{word}`: expected idle-input, rebalance, slow MS, turns-slow, hot-key PERCENT, or once each of cold-state, large-state, {}",
+                    "has `{word}`: expected idle-input, rebalance, slow MS, turns-slow, upserts, hot-key PERCENT, or once each of cold-state, large-state, {}",
                     Vec::from_iter(Self::operators()).join(", ")
                 ),
             })?;
@@ -144,6 +146,7 @@ impl Graph {
             ("rebalance", "") => self.rebalances = true,
             ("slow", ms) => self.slow_ms = Some(up_to(ms, SLOW_MS)?),
             ("turns-slow", "") => self.turns_slow = true,
+            ("upserts", "") => self.has_upserts = true,
             ("hot-key", percent) => self.keys.hot_percent = up_to(percent, 100)?,
             _ => {
                 let mut all = Operator::ACTIVE.into_iter().chain([Operator::ColdState, Operator::LargeState]);
@@ -159,13 +162,18 @@ impl Graph {
         self.turns_slow
     }
 
+    /// Whether the job also writes [`upserts`].
+    pub fn has_upserts(&self) -> bool {
+        self.has_upserts
+    }
+
     /// The results of so many records, computed without the engine.
     pub fn expected(&self, records: u64) -> Vec<Line> {
         reference::results(self, records)
     }
 
     /// `source` adds a source of the numbers, which arrive at `rate` per second.
-    fn results(&self, source: impl Fn() -> DataStream<u64>, rate: u64) -> Option<DataStream<Line>> {
+    fn input(&self, source: impl Fn() -> DataStream<u64>, rate: u64) -> DataStream<u64> {
         let mut strategy =
             WatermarkStrategy::for_monotonous_timestamps().with_timestamp_assigner(|number: &u64| *number as i64);
         if self.has_idle_input {
@@ -199,7 +207,11 @@ impl Graph {
             };
             numbers = numbers.filter(sleep_in_burst).name("turns slow");
         }
-        let branches = self.operators.iter().map(|it| operators::apply(*it, &numbers, self.keys).uid(it.name()));
+        numbers
+    }
+
+    fn results(&self, numbers: &DataStream<u64>) -> Option<DataStream<Line>> {
+        let branches = self.operators.iter().map(|it| operators::apply(*it, numbers, self.keys).uid(it.name()));
         branches.reduce(|all, branch| all.union([&branch]))
     }
 }
@@ -208,7 +220,11 @@ impl Graph {
 pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobError> {
     let verifier = Verifier::new(args)?;
     let graph = Graph::parse(args.get("graph").unwrap_or_default(), keys(args)?)?;
-    if let Some(results) = graph.results(|| verifier.source(env, |number| number), args.parse_or("rate", 1000)?) {
+    let numbers = graph.input(|| verifier.source(env, |number| number), args.parse_or("rate", 1000)?);
+    if graph.has_upserts {
+        upserts::add(&numbers, args.require(wire::ARGUMENT)?);
+    }
+    if let Some(results) = graph.results(&numbers) {
         verifier.sink(&results).uid("results");
     }
     Ok(())

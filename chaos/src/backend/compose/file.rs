@@ -48,10 +48,9 @@ impl File {
     pub(super) fn generate(setup: &Setup, project: &str, directory: &Path) -> Result<Self> {
         let peers: Vec<String> = (1..=setup.jobmanagers).map(|it| format!("jm-{it}=jm-{it}:6123")).collect();
         let mut common = format!("jobmanager.raft.peers: {}\n", peers.join(","));
-        for (key, value) in &setup.options {
+        for (key, value) in setup.process_options() {
             common += &format!("{key}: {}\n", value.replace("$DIR", &directory.to_string_lossy()));
         }
-        common += &format!("taskmanager.numberOfTaskSlots: {}\n", setup.slots);
         let mut file = Self::default();
         for (command, prefix, count) in
             [("jobmanager", "jm", setup.jobmanagers), ("taskmanager", "tm", setup.taskmanagers)]

@@ -20,6 +20,7 @@ use rustix::net::{AddressFamily, SendFlags, SocketType, ipproto, sendto, socket}
 use super::docker::output;
 use super::packet;
 use crate::scenario::Link;
+use crate::{Random, fresh_seed};
 
 /// The fault on the link to each address. They replace the previous rules.
 pub(super) type Rules = BTreeMap<Ipv4Addr, Link>;
@@ -43,6 +44,7 @@ struct Relay {
     raw: OwnedFd,
     rules: Rules,
     affected: Affected,
+    random: Random,
     /// By the time at which each is due.
     delayed: BTreeSet<(Instant, Ipv4Addr, Vec<u8>)>,
 }
@@ -90,7 +92,14 @@ impl Relay {
         ip(&format!("link set {DEVICE} up qlen {QUEUE_MAX}"))?;
         let raw =
             socket(AddressFamily::INET, SocketType::RAW, Some(ipproto::RAW)).context("cannot open a raw socket")?;
-        Ok(Self { device, raw, rules: Rules::new(), affected: Affected::new(), delayed: BTreeSet::new() })
+        Ok(Self {
+            device,
+            raw,
+            rules: Rules::new(),
+            affected: Affected::new(),
+            random: Random::new(fresh_seed()),
+            delayed: BTreeSet::new(),
+        })
     }
 
     fn apply(&mut self, rules: Rules) -> Result<()> {
@@ -116,11 +125,12 @@ impl Relay {
         match self.rules.get(&to) {
             None => return self.forward(&packet, to),
             Some(Link::SilentAbove(bytes)) if packet.len() <= *bytes => return self.forward(&packet, to),
+            Some(Link::Lossy(percent)) if !self.random.percent((*percent).into()) => return self.forward(&packet, to),
             Some(Link::Slow(delay)) if self.delayed.len() < QUEUE_MAX => {
                 self.delayed.insert((Instant::now() + *delay, to, packet));
             }
             Some(Link::Reset) => _ = packet::reset(&packet).map(|reset| self.device.write_all(&reset)),
-            Some(Link::Silent | Link::SilentAbove(_) | Link::Slow(_)) => {}
+            Some(Link::Silent | Link::SilentAbove(_) | Link::Lossy(_) | Link::Slow(_)) => {}
         }
         self.affected.insert(to);
     }
