@@ -443,6 +443,8 @@ async fn dialler(peer: SocketAddr, accepted: &TcpStream, shared: &Shared) -> Opt
         });
         match found.await {
             Ok(Some(name)) => return Some(name),
+            // A probe closes its connection at once, and no later search could find its process.
+            _ if Socket::find(peer, front).is_ok_and(Socket::is_closed) => return None,
             _ if Instant::now() >= deadline => return None,
             _ => tokio::time::sleep(Duration::from_millis(5)).await,
         }

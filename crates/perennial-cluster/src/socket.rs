@@ -54,6 +54,11 @@ impl Socket {
         inode.map(|inode| Self { inode: u32::from_ne_bytes(*inode) }).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
+    /// Whether its process has closed it. The kernel keeps it until the other end closes too.
+    pub(crate) fn is_closed(self) -> bool {
+        self.inode == 0
+    }
+
     /// Whether a process has it open.
     pub fn is_held_by(self, pid: u32) -> bool {
         let (Ok(files), name) = (fs::read_dir(format!("/proc/{pid}/fd")), format!("socket:[{}]", self.inode)) else {
@@ -77,6 +82,7 @@ mod tests {
         let socket = Socket::between(own, other).unwrap();
         assert!(socket.is_held_by(std::process::id()) && !socket.is_held_by(std::os::unix::process::parent_id()));
         assert!(Socket::between(other, 0).is_ok() && Socket::between(1, 1).is_err());
+        assert!(!socket.is_closed());
         drop(stream);
         assert!(!socket.is_held_by(std::process::id()));
     }
