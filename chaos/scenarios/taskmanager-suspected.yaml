@@ -4,6 +4,8 @@ cluster:
   taskmanagers: 3
   slots: 1
 steps:
+  # The spare downloads the job's program in the background, which can outlast the first checkpoints.
+  - until test $(grep -l 'artifact fetched' tm-*.log | wc -l) = 3
   - pause machine for 2s
   - wait restart
   - heal
