@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use perennial_meta::{CheckpointHead, CompletedCheckpoint, Member, ReadError};
 use perennial_types::{JobId, JobManagerId, JobStatus};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::jobs::{File, Job};
@@ -54,11 +54,18 @@ pub(super) struct View {
     state: Mutex<Arc<State>>,
     last_contact: Mutex<Option<Instant>>,
     applied: watch::Sender<u64>,
+    /// For the repair task. Several receivers of `applied` would wake in a random order.
+    pub(super) changed: Notify,
 }
 
 impl View {
     pub(super) fn new(state: Arc<State>) -> Self {
-        Self { applied: watch::Sender::new(state.index), state: Mutex::new(state), last_contact: Mutex::default() }
+        Self {
+            applied: watch::Sender::new(state.index),
+            changed: Notify::new(),
+            state: Mutex::new(state),
+            last_contact: Mutex::default(),
+        }
     }
 
     pub(super) fn state(&self) -> Arc<State> {
@@ -69,6 +76,7 @@ impl View {
         *lock(&self.last_contact) = Some(Instant::now());
         if state.index > self.state().index {
             self.applied.send_replace(state.index);
+            self.changed.notify_one();
             *lock(&self.state) = state;
         }
     }

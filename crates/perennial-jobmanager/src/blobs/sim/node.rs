@@ -13,7 +13,7 @@ use super::network::Network;
 use super::{Disk, World, lock};
 use crate::backup::Leases;
 use crate::blobs::feed::Feeds;
-use crate::blobs::{BlobHandle, BlobStore, Log, Repair, Roster, disk, spawn_scrub, spawn_sweep};
+use crate::blobs::{BlobHandle, BlobStore, Repair, Roster, disk, spawn_scrub, spawn_sweep};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Health {
@@ -116,10 +116,9 @@ impl World {
 
 /// A deposed leader keeps repairing until it hears of its successor.
 async fn repair_while_leading(node: &Node) {
-    let mut applied = node.view.applied();
     loop {
         while node.view.state().leader != Some(node.id) {
-            applied.changed().await.unwrap();
+            node.view.changed.notified().await;
         }
         while node.view.state().leader == Some(node.id) {
             tokio::time::sleep(node.repair.round(&mut 0).await).await;
