@@ -91,6 +91,13 @@
 # Takes `true` or `false`.
 # execution.shutdown-on-application-finish: true
 
+# How at-least-once sinks are stopped when their task has been replaced. `auto`: sinks that write by key are fenced by
+# the database, or else need a lease from the leader. `lease`: all need a lease, and so wait while the JobManagers have
+# no quorum. `best-effort`: none needs a lease, and late writes can overwrite newer rows. Set it per job: jobs built
+# with 0.1.4 or older refuse it.
+# Takes `auto`, `lease` or `best-effort`.
+# execution.sink.fencing: auto
+
 # Applies when a job is restored from a savepoint or checkpoint and the data in its sinks' target systems has changed
 # since. If true, the job continues although its output will have missing records or duplicates, and logs what is
 # affected. If false, the job fails before it writes anything.
@@ -434,8 +441,9 @@
 # Takes a string.
 # resourcemanager.provider.kubernetes-deployment: ~
 
-# If a majority of JobManagers hear nothing from a TaskManager for this long, jobs with checkpoints move their tasks
-# from that TaskManager to free slots. By default 8 % of heartbeat.timeout, and at least 400 ms. 0 turns this off.
+# If a majority of JobManagers hear nothing from a TaskManager for this long, jobs whose last checkpoint is younger than
+# heartbeat.timeout move their tasks from that TaskManager to free slots. By default 8 % of heartbeat.timeout, and at
+# least 400 ms. 0 turns this off.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # resourcemanager.suspicion-timeout: ~
 
