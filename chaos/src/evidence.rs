@@ -133,6 +133,10 @@ pub(crate) enum What {
     Input(u64),
     /// The job with the file sink has stopped after so many records.
     FilesInput(u64),
+    /// An attempt has written a key of the upsert table after a later attempt did.
+    StaleUpsert {
+        key: u64,
+    },
     /// The final keys and values in the table of the graph word `upserts`, after an input of so many records.
     UpsertTable {
         records: u64,

@@ -56,8 +56,8 @@ pub(crate) struct Now {
     pub(crate) has_records: bool,
     /// The checkpoint of each transaction, and whether it is committed.
     pub(crate) transactions: Vec<(u64, bool)>,
-    /// The table of the graph word `upserts`. The last write of a key wins.
-    pub(crate) upserts: BTreeMap<u64, u64>,
+    /// The table of the graph word `upserts`. For each key, its last writer and value.
+    pub(crate) upserts: BTreeMap<u64, (u64, u64)>,
     /// For the web UI. A fault that lasts has no end.
     pub(crate) faults: Vec<Fault>,
 }
@@ -151,6 +151,13 @@ impl Now {
         self.record(What::Prepared { task, checkpoint, bytes });
         self.transactions.push((checkpoint, false));
         self.transactions.len() - 1
+    }
+
+    /// Writes a row of the upsert table. `writer` is higher for later attempts.
+    pub(crate) fn upsert(&mut self, writer: u64, key: u64, value: u64) {
+        if self.upserts.insert(key, (writer, value)).is_some_and(|(previous, _)| previous > writer) {
+            self.record(What::StaleUpsert { key });
+        }
     }
 
     /// The number of checkpoints with a committed transaction whose number is at least `first`.

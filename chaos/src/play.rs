@@ -438,7 +438,7 @@ impl<'a> Play<'a> {
             parts::collect(&self.scratch.join("files"), &self.plan.directory.join(PARTS))?;
         }
         if self.has_generated_job() && self.load.parse_graph()?.is_some_and(|graph| graph.has_upserts()) {
-            let rows = Vec::from_iter(self.journal.now().upserts.clone());
+            let rows = Vec::from_iter(self.journal.now().upserts.iter().map(|(key, (_, value))| (*key, *value)));
             self.journal.record(What::UpsertTable { records, rows });
         }
         self.collect_sink()?;

@@ -207,8 +207,10 @@ impl Shared {
     fn apply_upserts(&self, mut rows: Vec<Row>, reader: &mut BufReader<&TcpStream>) -> io::Result<()> {
         let socket = *reader.get_ref();
         socket.set_write_timeout(Some(WRITE_LIMIT))?;
+        // The time of its first write orders an attempt, also across rescales and resubmissions.
+        let writer = self.journal.us();
         loop {
-            self.journal.now().upserts.extend(rows);
+            rows.into_iter().for_each(|(key, value)| self.journal.now().upsert(writer, key, value));
             wire::send(socket, &())?;
             rows = wire::receive(&mut *reader)?;
         }
@@ -275,6 +277,20 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_upsert_over_that_of_a_later_connection_is_recorded() -> Result<()> {
+        let directory = tempfile::tempdir()?;
+        let store = Store::start([127, 0, 0, 1].into(), 1, &Journal::create(directory.path())?)?;
+        let (old, new) = (TcpStream::connect(store.address)?, TcpStream::connect(store.address)?);
+        for (socket, key, is_stale) in [(&old, 1, false), (&new, 1, false), (&old, 2, false), (&old, 1, true)] {
+            wire::send(socket, &[(key, 7)])?;
+            wire::receive::<()>(BufReader::new(socket))?;
+            let events = std::fs::read_to_string(directory.path().join(crate::evidence::EVENTS))?;
+            assert_eq!(events.contains("stale-upsert"), is_stale);
+        }
+        Ok(())
+    }
 
     #[test]
     fn a_spread_input_outlasts_the_run() {

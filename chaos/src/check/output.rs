@@ -39,7 +39,7 @@ pub(super) fn check(evidence: &Evidence, timeline: &Timeline<'_>) -> (Vec<Findin
     }
     findings.extend(evidence.parts.as_deref().map(|all| parts(all, evidence.scenario.file.load.parallelism.into())));
     findings.extend(length_of_parts(evidence));
-    findings.extend(upsert_table(evidence));
+    findings.extend(upsert_table(evidence).into_iter().flatten());
     // A job with its own check may not be deterministic, so its sink must have the results of this very run.
     let output = checked.map(|(_, output)| output);
     let expected = evidence.sink_expected.as_ref().or(output.as_ref()).or(evidence.expected.as_ref());
@@ -157,7 +157,7 @@ fn results(
     finding(rule, difference, place, fate)
 }
 
-fn upsert_table(evidence: &Evidence) -> Option<Finding> {
+fn upsert_table(evidence: &Evidence) -> Option<[Finding; 2]> {
     let (records, rows) = evidence.events.iter().find_map(|event| match &event.what {
         What::UpsertTable { records, rows } => Some((*records, rows)),
         _ => None,
@@ -167,7 +167,15 @@ fn upsert_table(evidence: &Evidence) -> Option<Finding> {
     let actual = String::from_iter(rows.iter().copied().map(line));
     let difference = Difference::of(&expected, [((), actual.as_str())]);
     let rule = "the upsert table has the last value of each key";
-    Some(finding(rule, &difference, |()| "in the upsert table".to_owned(), |_| " by the upsert sink".to_owned()))
+    // The final table misses an overwrite that a later update has repaired.
+    let stale = evidence.events.iter().find_map(|event| {
+        let What::StaleUpsert { key } = event.what else { return None };
+        Some(format!("at {} a replaced attempt overwrote its successor's value of key {key}", at(event.us)))
+    });
+    Some([
+        finding(rule, &difference, |()| "in the upsert table".to_owned(), |_| " by the upsert sink".to_owned()),
+        Finding::new("no replaced attempt overwrites its successor", rows.len(), "key", stale),
+    ])
 }
 
 fn length_of_parts(evidence: &Evidence) -> Option<Finding> {

@@ -419,5 +419,7 @@ fn an_overwritten_or_missing_upsert_fails() {
         let mut evidence = passing();
         add(&mut evidence, 2250, What::UpsertTable { records: 1500, rows });
         assert_verdict(&evidence, verdict, reason);
+        add(&mut evidence, 1700, What::StaleUpsert { key: 0 });
+        assert_verdict(&evidence, Verdict::Fail, reason);
     }
 }

@@ -1,6 +1,6 @@
 //! A branch that writes running counts by key, without transactions, to a table of `perennial chaos` that fences no writer.
 //!
-//! A key is a range of consecutive numbers, so its updates end soon. If a replaced attempt overwrites a count, it stays wrong.
+//! A key is a range of consecutive numbers, so its updates end soon. The successor of an attempt does not repair old keys.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Write};
