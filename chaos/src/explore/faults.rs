@@ -282,7 +282,7 @@ impl Generator<'_> {
             // Its files are hard links to the local ones, and have no replica.
             "try kill $machine".to_owned()
         } else if self.random.percent(50) && self.take_loss() {
-            // The leader usually stores no replicas.
+            // Readers ask the leader last.
             "try damage $follower".to_owned()
         } else {
             "try damage $machine".to_owned()
