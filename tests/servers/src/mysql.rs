@@ -47,6 +47,7 @@ impl Server {
             let new = TempDir::new_in(&installed).unwrap();
             run(Command::new(&server.server)
                 .args(&server.options)
+                .env("TMPDIR", server.dir.path())
                 .args(["--initialize-insecure", "--datadir"])
                 .arg(new.path()));
             // Each copy generates its own UUID.
@@ -62,6 +63,8 @@ impl Server {
     pub fn mariadb() -> Self {
         let server = Self::new("MariaDB", "/usr/sbin/mariadbd".into(), "/usr/bin/mariadb".into(), MARIADB);
         let mut install = Command::new("mariadb-install-db");
+        // A starting server deletes the temporary tables in its directory, also those of another test's server.
+        install.env("TMPDIR", server.dir.path());
         install.args(server.options.iter().filter(|option| !option.starts_with("--user")));
         run(install
             .args(["--auth-root-authentication-method=normal", "--skip-test-db"])
