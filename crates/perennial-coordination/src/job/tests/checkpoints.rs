@@ -17,12 +17,7 @@ impl Fixture {
 
     fn start(&mut self) {
         let this = self;
-        this.apply(Event::Start);
-        this.apply(Event::SlotsGranted(slots()));
-        this.recorded(IntentKind::Placement, 20);
-        this.recorded(IntentKind::Deployment, 21);
-        this.ready("a");
-        this.ready("b");
+        this.deploy();
         this.report("a", 0, ExecutionState::Running);
         assert_eq!(
             this.report("b", 1, ExecutionState::Running),

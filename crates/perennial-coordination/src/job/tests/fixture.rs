@@ -248,6 +248,16 @@ impl Fixture {
         this
     }
 
+    /// Starts the job, and deploys its tasks to both TaskManagers.
+    pub(super) fn deploy(&mut self) {
+        self.apply(Event::Start);
+        self.apply(Event::SlotsGranted(slots()));
+        self.recorded(IntentKind::Placement, 20);
+        self.recorded(IntentKind::Deployment, 21);
+        self.ready("a");
+        self.ready("b");
+    }
+
     pub(super) fn deployed(shape: Shape, strategy: RestartStrategy) -> Self {
         let mut this = Self::placed(shape, strategy);
         this.recorded(IntentKind::Deployment, 20);

@@ -35,12 +35,7 @@ fn vertex(checkpoint: u8, positions: [u8; 2]) -> VertexSnapshot {
 /// which the subtasks have advanced by `steps`.
 fn survived_failures(running_ms: u64, steps: [u8; 2]) -> u8 {
     let mut f = Fixture::with(Apart, always().with_attempts_without_progress(Some(2)), every_second());
-    f.apply(Event::Start);
-    f.apply(Event::SlotsGranted(slots()));
-    f.recorded(IntentKind::Placement, 20);
-    f.recorded(IntentKind::Deployment, 21);
-    f.ready("a");
-    f.ready("b");
+    f.deploy();
     f.report("b", 1, ExecutionState::Running);
     for number in 1..=10_u8 {
         let checkpoint = CheckpointId(number.into());

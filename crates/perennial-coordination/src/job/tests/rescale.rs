@@ -16,12 +16,7 @@ impl Fixture {
     /// Checkpoint 1 of two running tasks is completed.
     fn with_checkpoint() -> Self {
         let mut f = Fixture::with(Apart, losses_only(), every_second());
-        f.apply(Event::Start);
-        f.apply(Event::SlotsGranted(slots()));
-        f.recorded(IntentKind::Placement, 20);
-        f.recorded(IntentKind::Deployment, 21);
-        f.ready("a");
-        f.ready("b");
+        f.deploy();
         f.report("a", 0, ExecutionState::Running);
         f.report("b", 1, ExecutionState::Running);
         f.take_checkpoint(1);
