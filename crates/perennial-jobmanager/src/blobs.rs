@@ -11,6 +11,7 @@ mod cluster;
 mod disk;
 mod feed;
 mod files;
+mod late_calls;
 pub(crate) mod owner;
 mod packed;
 mod repair;
@@ -110,6 +111,7 @@ pub struct BlobHandle {
     /// Writes have their own connections, because one that waits for a slow disk takes the whole flow-control window.
     write_peers: Arc<dyn Peers>,
     feeds: Arc<feed::Feeds>,
+    late_calls: Arc<late_calls::LateCalls>,
     repaired_count: Arc<AtomicU64>,
     /// None without a log.
     packs: Option<Arc<PackIndex>>,
@@ -144,9 +146,15 @@ impl BlobHandle {
             write_peers: Arc::clone(&peers),
             peers,
             feeds: Arc::default(),
+            late_calls: Arc::default(),
             repaired_count: Arc::default(),
             packs: None,
         }
+    }
+
+    /// A clone for a call that may become late. The call must not keep its own owner alive.
+    fn for_call(&self) -> Self {
+        Self { late_calls: Arc::default(), ..self.clone() }
     }
 
     fn client(&self, member: &Member) -> Result<Arc<dyn BlobGateway>, Unavailable> {
@@ -240,7 +248,7 @@ impl BlobHandle {
         let (needed, mut asked) = (roster.needed(), JoinSet::new());
         let answering = roster.voters().filter(|member| !self.peers.is_silent(&member.address)).count();
         for member in roster.voters().cloned() {
-            let (handle, files, is_this) = (self.clone(), files.to_vec(), member.id == roster.this);
+            let (handle, files, is_this) = (self.for_call(), files.to_vec(), member.id == roster.this);
             asked.spawn(boxed(async move {
                 if is_this {
                     return Ok(handle.store.claim(&files, keep));
@@ -269,7 +277,7 @@ impl BlobHandle {
             copies.iter_mut().zip(there).for_each(|(copies, there)| *copies += usize::from(there));
         }
         // The slower voters must keep their replicas too.
-        asked.detach_all();
+        self.late_calls.adopt(asked);
         copies.iter().zip(&required).map(|(copies, required)| copies >= required).collect()
     }
 

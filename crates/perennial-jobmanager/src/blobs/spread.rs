@@ -79,7 +79,7 @@ impl Upload<'_> {
     fn start(&mut self, member: &Member, source: Option<Member>) {
         let feed = self.handle.feeds.open(member.id, Arc::clone(&self.progress));
         self.feeds.insert(member.id, Arc::clone(&feed));
-        let (handle, to, file, keep) = (self.handle.clone(), member.clone(), self.file, self.keep);
+        let (handle, to, file, keep) = (self.handle.for_call(), member.clone(), self.file, self.keep);
         self.writes.spawn(boxed(async move {
             let written = match source {
                 Some(from) => handle.copy(file, keep, &from, &to).await.map_err(|error| error.to_string()),
@@ -165,7 +165,7 @@ impl Drop for Upload<'_> {
     /// Aborting a write would not free the member's disk, but would hide that the member is overloaded.
     fn drop(&mut self) {
         self.feeds.values().for_each(|feed| feed.detach());
-        self.writes.detach_all();
+        self.handle.late_calls.adopt(std::mem::take(&mut self.writes));
     }
 }
 
