@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::panic::RefUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use perennial_coordination::lease::{Holder, Kind, TICK};
 use perennial_rpc::taskmanager::{LeaseGrant, LeaseRequest};
@@ -112,9 +112,14 @@ impl Lease {
     }
 
     /// While the lease is expired, the kernel closes this connection instead of retransmitting. It would otherwise deliver a request
-    /// from before a network partition when the partition ends, long after the successor's.
+    /// from before a network partition when the partition ends, long after the successor's. For the same reason, closing the
+    /// socket, as the end of the process does, discards what the server has not acknowledged.
     pub fn watch(&self, socket: &Arc<TcpStream>) {
-        if let Some((_, entry)) = &self.registered {
+        if let Some((leases, entry)) = &self.registered {
+            if leases.observe(entry).kind() == Kind::Exclusive {
+                // This cannot fail on a TCP socket.
+                _ = rustix::net::sockopt::set_socket_linger(socket, Some(Duration::ZERO));
+            }
             let (mut sockets, socket) = (entry.sockets(), Arc::downgrade(socket));
             sockets.retain(|known| known.strong_count() > 0 && !known.ptr_eq(&socket));
             sockets.push(socket);
@@ -259,8 +264,8 @@ impl Leases {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{ErrorKind, Read};
     use std::thread;
-    use std::time::Duration;
 
     use super::*;
     use crate::cancellation::Cancellation;
@@ -303,6 +308,19 @@ mod tests {
             leases.set_waived(may_write);
             leases.poll(context.task().job);
             assert_eq!(rustix::net::sockopt::tcp_user_timeout(&*socket).unwrap(), timeout_ms);
+        }
+    }
+
+    #[test]
+    fn closing_a_socket_for_upserts_aborts_its_connection() {
+        let (_, context) = context(SinkFencing::Auto);
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        for (mode, end) in [(WriteMode::Upsert, Err(ErrorKind::ConnectionReset)), (WriteMode::Append, Ok(0))] {
+            let socket = Arc::new(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
+            let (mut server, _) = listener.accept().unwrap();
+            context.lease(mode).watch(&socket);
+            drop(socket);
+            assert_eq!(server.read(&mut [0]).map_err(|error| error.kind()), end);
         }
     }
 
