@@ -113,10 +113,7 @@ impl Talk {
             let done = match next {
                 Ok(request) => self.send(request),
                 Err(TryRecvError::Empty) => self.receive(),
-                // The gate must outlast the requests in flight.
-                Err(TryRecvError::Disconnected) if self.shared.gate.get().is_some() && !self.pending.is_empty() => {
-                    self.receive()
-                }
+                Err(TryRecvError::Disconnected) if self.shared.gate.get().is_some() => return self.drain(),
                 Err(TryRecvError::Disconnected) => return,
             };
             if let Err(error) = done {
@@ -142,7 +139,10 @@ impl Talk {
             let failure = |source| Failure::Lost { broker: self.address.clone(), source };
             let socket = self.socket.take().map_or_else(|| connection.clone_socket().map(Arc::new), Ok);
             let socket = self.socket.insert(socket.map_err(failure).map_err(Error::Retry)?);
-            gate.pass(socket).map_err(failure).map_err(Error::GiveUp)?;
+            if let Err(failure) = gate.pass(socket).map_err(failure) {
+                self.drain();
+                return Err(Error::GiveUp(failure));
+            }
         }
         self.pending.push_back(connection.send_sharing(
             &produce(transactional_id.as_deref(), batches),
@@ -166,6 +166,11 @@ impl Talk {
             false => self.shared.answer(answer),
         }
         Ok(())
+    }
+
+    /// Waits for the requests in flight, because the gate must outlast them: a successor may write as soon as it is dropped.
+    fn drain(&mut self) {
+        while !self.pending.is_empty() && self.receive().is_ok() {}
     }
 
     /// No answer will come: neither to what was sent, nor to what comes before the thread is dropped.

@@ -1,6 +1,8 @@
 //! The producer beside a real broker.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use perennial_kafka::connection::Dial;
@@ -82,6 +84,34 @@ fn each_compression_is_accepted() {
         }
         assert_eq!(read.values().map(Vec::len).sum::<usize>(), 5000);
     }
+}
+
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn a_gate_that_refuses_a_request_outlasts_the_earlier_ones() {
+    let producer = Producer::start(cluster(broker()), ProducerOptions::default()).unwrap();
+    // A new topic may refuse its first requests.
+    write(&producer, "gated", &["0"]);
+    producer.flush().wait(PATIENCE).unwrap();
+    let ((entered, sockets), (permit, permits)) = (mpsc::channel(), mpsc::channel());
+    let permits = Mutex::new(permits);
+    producer.set_gate(move |socket| {
+        entered.send(Arc::clone(socket)).unwrap();
+        permits.lock().unwrap().recv().map_err(std::io::Error::other)
+    });
+    write(&producer, "gated", &["1"]);
+    let socket = sockets.recv_timeout(PATIENCE).unwrap();
+    write(&producer, "gated", &["2"]);
+    // The second request should be queued before the first is sent. Nothing shows that, and the assertions hold either way.
+    std::thread::sleep(Duration::from_millis(300));
+    permit.send(()).unwrap();
+    drop(permit);
+    producer.flush().wait(PATIENCE).unwrap_err();
+    drop(producer);
+    // The channel closes with the gate.
+    while sockets.recv_timeout(PATIENCE).is_ok() {}
+    socket.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
+    assert_eq!(socket.peek(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock), "a response is unread");
 }
 
 /// What a checkpoint has is enough for another process, also when the broker was killed in between.
