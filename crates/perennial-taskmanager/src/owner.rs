@@ -169,6 +169,8 @@ pub(crate) struct Owner {
     status: watch::Sender<TaskManagerStatus>,
     /// The leader at which this TaskManager is registered, for its executors.
     led_by: watch::Sender<Option<LeaderFeatures>>,
+    /// Whether the last leader granted leases. Otherwise sinks may be writing without them.
+    are_leases_in_force: bool,
     pulse: watch::Sender<Pulsing>,
     /// The programs that are downloaded in advance.
     prefetched: watch::Sender<prefetch::Wanted>,
@@ -231,6 +233,7 @@ impl Owner {
             inbox,
             status,
             led_by: watch::Sender::new(None),
+            are_leases_in_force: false,
             pulse: watch::Sender::new(Pulsing {
                 pulse: Pulse { from: dir.id().clone(), executors: None, jobs_with_leases: Vec::new() },
                 until: Instant::now(),
@@ -397,10 +400,10 @@ impl Owner {
     fn update_pulse(&self) {
         let addresses =
             self.executors.keys().filter_map(|job| Some((*job, self.ledger.data_address(*job)?.to_owned())));
-        let with_leases = self.executors.iter().filter(|(_, executor)| executor.has_leases).map(|(job, _)| *job);
+        let with_leases = self.executors.iter().filter(|(_, executor)| self.are_leases_in_force && executor.has_leases);
         self.pulse.send_modify(|pulsing| {
             pulsing.pulse.executors = Some(addresses.collect());
-            pulsing.pulse.jobs_with_leases = with_leases.collect();
+            pulsing.pulse.jobs_with_leases = with_leases.map(|(job, _)| *job).collect();
         });
     }
 
@@ -682,10 +685,15 @@ impl Owner {
         self.peers.get(&stream).map_or_else(|| "(gone)".to_owned(), |peer| peer.stream.address.clone())
     }
 
-    fn publish(&self) {
+    fn publish(&mut self) {
         let leader = self.registrar.leader();
         let features = leader.and_then(|(stream, _)| Some(self.peers.get(&stream)?.features));
         self.led_by.send_if_modified(|known| std::mem::replace(known, features) != features);
+        if let Some(LeaderFeatures { grants_leases }) = features
+            && std::mem::replace(&mut self.are_leases_in_force, grants_leases) != grants_leases
+        {
+            self.update_pulse();
+        }
         let status = TaskManagerStatus {
             leader: leader.and_then(|(stream, epoch)| Some((self.registrar.jobmanager(stream)?, epoch))),
             cluster: self.registrar.cluster(),

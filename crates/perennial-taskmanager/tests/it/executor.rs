@@ -65,7 +65,7 @@ fn serve(mode: &str, spec: &ExecutorSpec) -> ! {
             beats: false,
             uses_relay: false,
             shares_downloads: false,
-            has_leases: false,
+            has_leases: true,
             reads_compact_deploy: false,
         };
         let say = |stream: &mut UnixStream, message| _ = write_from_executor(stream, &message);

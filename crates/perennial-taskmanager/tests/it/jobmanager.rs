@@ -90,10 +90,10 @@ impl JobManager {
         self.state.lock().unwrap().hesitates = true;
     }
 
-    /// Accepts the registration it has heard.
+    /// Accepts the registration it has heard. Unlike the automatic answer, this one offers leases.
     pub(crate) fn accept(&self) {
         for stream in &self.state.lock().unwrap().streams {
-            _ = stream.try_send(ToTaskManager::Registered { cluster: self.cluster, grants_leases: false });
+            _ = stream.try_send(ToTaskManager::Registered { cluster: self.cluster, grants_leases: true });
         }
     }
 

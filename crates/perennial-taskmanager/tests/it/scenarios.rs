@@ -133,6 +133,28 @@ fn ready() -> Result<CommandDone, CommandError> {
     Ok(CommandDone::ExecutorReady { data_address: "127.0.0.1:4242".to_owned() })
 }
 
+/// A leader moves such a job on suspicion, which is safe only while its sinks check their leases.
+#[tokio::test]
+async fn a_job_is_reported_to_have_leases_only_under_a_leader_that_grants_them() {
+    let (old, new) = (JobManager::start(1).await, JobManager::start(2).await);
+    let setup = Setup::new(&[&old, &new]);
+    let taskmanager = setup.start().await;
+    old.lead(1);
+    old.registration().await;
+    assert_eq!(start_executor(&old, 1, JOB, "good").await, ready());
+    let with_leases = |message: &FromTaskManager| match message {
+        FromTaskManager::Pulse(pulse) if !pulse.executors.as_ref()?.is_empty() => Some(pulse.jobs_with_leases.clone()),
+        _ => None,
+    };
+    assert_eq!(new.hears("a pulse with the executor", with_leases).await, []);
+    new.hesitate();
+    new.lead(2);
+    new.registration().await;
+    new.accept();
+    new.hears("a pulse with leases", |message| with_leases(message).filter(|jobs| *jobs == [JOB])).await;
+    taskmanager.shutdown().await;
+}
+
 /// The first leader registers the TaskManager; it dies with a job running; the second hears of the job, and what
 /// happened while nobody led, without anything having been stopped.
 #[tokio::test]
