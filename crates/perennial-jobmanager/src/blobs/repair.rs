@@ -214,7 +214,7 @@ impl Repair {
                 let waiting = tokio::time::timeout(IN_FLIGHT_WAIT_MAX, self.wait_for_checkpoints());
                 (first_answers, _) = tokio::join!(self.handle.lists(&leaving), waiting);
             }
-            self.repair_now(&roster).await
+            self.repair_now(&roster, &leaving).await
         };
         let Ok(repaired) = tokio::time::timeout(BRING_MAX, repair).await else {
             return Err("checkpoint files are still being copied between the JobManagers; try again".to_owned());
@@ -284,17 +284,24 @@ impl Repair {
     }
 
     /// Brings every file to a majority of these future voters, as far as that is possible.
-    async fn repair_now(&self, roster: &Roster) -> Result<Repaired, ReadError> {
+    async fn repair_now(&self, roster: &Roster, leaving: &[Member]) -> Result<Repaired, ReadError> {
         let Wanted { named: before, mut unreadable, .. } = self.wanted().await?;
         if before.is_empty() {
             // Nobody has to wait for members that do not answer.
             return Ok(Repaired::default());
         }
         let (named, mut lists) = self.survey(&roster.members, &before).await?;
+        let mut preserved = named.clone();
+        if unreadable.iter().any(|checkpoint| checkpoint.file.is_some()) {
+            // Quarantined metadata may become readable again, and may name any file of a leaving voter.
+            for file in leaving.iter().filter_map(|member| lists.files.get(&member.id)).flat_map(HashMap::keys) {
+                preserved.entry(*file).or_default();
+            }
+        }
         let mut known = self.known.lock().await;
-        let unverified = known.verifier.verify_remaining(&self.handle, roster, &named, &mut lists).await;
+        let unverified = known.verifier.verify_remaining(&self.handle, roster, &preserved, &mut lists).await;
         self.publish(&mut known.copier, &named, &lists);
-        let mut short = find_short(&named, &lists, roster);
+        let mut short = find_short(&preserved, &lists, roster);
         let mut tasks = JoinSet::from_iter(roster.voters().filter_map(|to| copy_to(&self.handle, roster, to, &short)));
         if !tasks.is_empty() {
             // Its tasks would copy the same files.
@@ -306,10 +313,10 @@ impl Repair {
         {
             lists.add(to, files);
             reasons.extend(failure);
-            short = find_short(&named, &lists, roster);
+            short = find_short(&preserved, &lists, roster);
             self.publish(&mut known.copier, &named, &lists);
         }
-        // Metadata that no member has stays unreadable, and must not hold up other checkpoints.
+        // Metadata that no member lists may stay unreadable, and must not hold up other checkpoints.
         let is_listed = |file: FileDigest| lists.files.values().any(|files| files.contains_key(&file));
         unreadable.retain(|checkpoint| checkpoint.file.is_some_and(is_listed));
         Ok(Repaired { short, silent: lists.silent, reasons, unreadable, unverified })

@@ -4,8 +4,11 @@ use perennial_types::{CheckpointId, JobId, JobStatus, SnapshotKind};
 use super::super::tests::{CONTENT, Group, blob, hang_disk, metadata};
 use super::*;
 
-/// A log with one checkpoint, which has these files.
-struct Checkpoint(Vec<Blob>);
+/// A log with one checkpoint.
+enum Checkpoint {
+    WithFiles(Vec<Blob>),
+    WithMetadataIn(Blob),
+}
 
 impl Log for Checkpoint {
     fn applied(&self) -> watch::Receiver<u64> {
@@ -26,13 +29,18 @@ impl Log for Checkpoint {
 
     fn checkpoints(&self, job: JobId) -> Result<Vec<CompletedCheckpoint>, ReadError> {
         let (id, kind, location) = (CheckpointId(1), SnapshotKind::Checkpoint, format!("cluster:/{job}/chk-1"));
-        let inline = Some(metadata(id, self.0.iter().map(|file| (Some(file.digest), file.bytes))));
+        let (location, inline) = match self {
+            Self::WithFiles(files) => {
+                (location, Some(metadata(id, files.iter().map(|it| (Some(it.digest), it.bytes)))))
+            }
+            Self::WithMetadataIn(file) => (format!("{location}@{}", file.digest), None),
+        };
         Ok(vec![CompletedCheckpoint { id, kind, started_ms: 0, at_ms: 0, location, bytes: 0, metadata_crc: 0, inline }])
     }
 }
 
 fn repair(group: &Group, files: &[Blob]) -> Repair {
-    Repair::new(Checkpoint(files.to_vec()), group.handles[0].clone())
+    Repair::new(Checkpoint::WithFiles(files.to_vec()), group.handles[0].clone())
 }
 
 /// The under-replicated files by their copies, and the backlogs by member, after a round.
@@ -91,6 +99,15 @@ async fn a_majority_of_the_future_voters_gets_each_file() {
     let file = group.put_only_at(&[3, 4], b"state").await;
     repair(&group, &[file]).bring(&[1, 2].map(JobManagerId)).await.unwrap();
     assert_eq!(group.holders(file), [1, 2, 3, 4]);
+}
+
+#[tokio::test]
+async fn all_files_of_a_leaving_voter_are_preserved_while_metadata_is_unreadable() {
+    let group = Group::start(3, &[]).await;
+    let file = group.put_only_at(&[3], b"state").await;
+    let repair = Repair::new(Checkpoint::WithMetadataIn(blob(b"unreadable")), group.handles[0].clone());
+    repair.bring(&[1, 2].map(JobManagerId)).await.unwrap();
+    assert_eq!(group.holders(file), [1, 2, 3]);
 }
 
 #[tokio::test]

@@ -61,7 +61,7 @@ fn a_seed_always_gives_the_same_trace() {
 
 #[test]
 fn seeds_that_found_rare_bugs_pass() {
-    for seed in [1459, 1847, 2422, 6117, 7549, 7712] {
+    for seed in [1459, 1644, 1847, 2422, 6117, 7549, 7712] {
         assert_eq!(run(seed).violations, Vec::<String>::new(), "seed {seed}");
     }
 }
