@@ -1,6 +1,7 @@
 //! What shortens the pause after a TaskManager is lost. The heartbeat timeout is so long here that it cannot be the cause.
 
 use anyhow::{Context, Result, ensure};
+use perennial_tests::fake_taskmanager::FakeTaskManager;
 use perennial_tests::{Cluster, ClusterBuilder, Submission, send_signal, wait_for};
 use rustix::process::Signal;
 
@@ -18,6 +19,14 @@ fn without_heartbeat_timeout() -> ClusterBuilder {
 /// The index of a TaskManager that runs an executor.
 fn working(cluster: &Cluster) -> Result<usize> {
     (0..cluster.taskmanager_count()).find(|index| !cluster.executors_on(*index).is_empty()).context("no executor runs")
+}
+
+/// Stops a TaskManager and its executors, and returns their process ids.
+fn pause_machine(cluster: &mut Cluster, index: usize) -> Result<Vec<u32>> {
+    let machine: Vec<u32> =
+        cluster.executors_on(index).into_iter().chain([cluster.taskmanager(index)?.pid()]).collect();
+    machine.iter().try_for_each(|pid| send_signal(*pid, Signal::STOP))?;
+    Ok(machine)
 }
 
 fn wait_running_without(cluster: &Cluster, job: &Submission, taskmanager: usize) -> Result<()> {
@@ -57,9 +66,7 @@ fn tasks_move_from_a_silent_taskmanager_to_a_spare_that_has_the_program() -> Res
     (0..3).try_for_each(|index| cluster.taskmanager(index)?.wait_said(&["artifact fetched"], LIMIT))?;
 
     let silent = working(&cluster)?;
-    let machine: Vec<u32> =
-        cluster.executors_on(silent).into_iter().chain([cluster.taskmanager(silent)?.pid()]).collect();
-    machine.iter().try_for_each(|pid| send_signal(*pid, Signal::STOP))?;
+    let machine = pause_machine(&mut cluster, silent)?;
     wait_running_without(&cluster, &job, silent)?;
     more(&mut cluster, 2)?;
     machine.iter().try_for_each(|pid| send_signal(*pid, Signal::CONT))?;
@@ -69,6 +76,26 @@ fn tasks_move_from_a_silent_taskmanager_to_a_spare_that_has_the_program() -> Res
     })?;
     more(&mut cluster, 2)?;
     judge(&mut cluster, &job, &out)
+}
+
+#[test]
+#[ignore = "slow: real processes"]
+fn no_task_moves_on_suspicion_while_a_taskmanager_without_leases_is_registered() -> Result<()> {
+    let builder = without_heartbeat_timeout().taskmanagers(1, 1);
+    // The default would follow the heartbeat timeout, and be 48 s.
+    let mut cluster = builder.config("resourcemanager.suspicion-timeout", "3 s").start()?;
+    cluster.submit_with("idle", 1, &INTERVAL, &[])?;
+    more(&mut cluster, 2)?;
+    let runtime = tokio::runtime::Runtime::new()?;
+    let _context = runtime.enter();
+    // Like release 0.1.4, the fake reports no version.
+    let _attached = FakeTaskManager::new("old-spare", 1).with_heartbeats().attach(cluster.rpc_address(0)?);
+    cluster.jobmanager(0)?.wait_said(&["TaskManager registered", "old-spare"], LIMIT)?;
+
+    let machine = pause_machine(&mut cluster, 0)?;
+    let suspected = cluster.jobmanager(0)?.wait_said(&["is suspected to have failed", "tm-1", "moving_jobs=0"], LIMIT);
+    machine.iter().try_for_each(|pid| send_signal(*pid, Signal::CONT))?;
+    suspected
 }
 
 #[test]
