@@ -32,13 +32,12 @@ pub(super) fn apply(config: &BTreeMap<String, String>, graph: &mut JobGraph, ori
         return;
     }
     graph.config.insert(interval.to_owned(), CHECKPOINT_INTERVAL.to_owned());
-    if config.keys().any(|key| key.starts_with("restart-strategy.")) {
+    if origin == Origin::Deployment || config.keys().any(|key| key.starts_with("restart-strategy.")) {
         return;
     }
     // Checkpoints turn on unlimited restarts, but a script that waits for the job must learn of its failure.
     let is_bounded = graph.config.get(options::PIPELINE_SQL_BOUNDED.key).is_some_and(|value| value == "true");
-    let is_legacy_script = origin == Origin::Submission && is_legacy(graph);
-    let key = is_bounded.then_some(LIMIT_KEY).or(is_legacy_script.then_some(LEGACY_LIMIT_KEY));
+    let key = is_bounded.then_some(LIMIT_KEY).or(is_legacy(graph).then_some(LEGACY_LIMIT_KEY));
     graph.config.extend(key.map(|key| (key.to_owned(), ATTEMPTS_WITHOUT_PROGRESS.to_owned())));
 }
 
@@ -90,7 +89,9 @@ mod tests {
             !with_defaults(&[sql], Origin::Submission).config.contains_key(LIMIT_KEY),
             "an executable of release 0.1.3 refuses the key"
         );
-        let deployed = with_defaults(&[sql], Origin::Deployment);
-        assert_eq!(attempts_without_progress(&deployed.config, &deployed), None);
+        for own in [&[sql][..], &[sql, bounded]] {
+            let deployed = with_defaults(own, Origin::Deployment);
+            assert_eq!(attempts_without_progress(&deployed.config, &deployed), None, "{own:?}");
+        }
     }
 }
