@@ -394,6 +394,8 @@ fn without_a_steady_flow_only_the_pause_of_commits_is_known() {
     let judgement = judged(&evidence);
     assert_eq!((judgement.verdict, judgement.caveat()), (Verdict::Pass, " (partial)"));
     assert_eq!(judgement.faults[0].processing_pause_ms, None);
+    let json = serde_json::to_value(&judgement.faults[0]).unwrap();
+    assert_eq!((&json["processing-pause-ms"], &json["processing-pause-measured"]), (&0.into(), &false.into()));
     evidence.scenario.file.expect.output_pause = "800ms".parse().ok();
     assert_verdict(&evidence, Verdict::Fail, "an output pause took 900 ms");
 }

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use perennial::testing::wire::{End, Slice, Task};
-use serde::Serialize;
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
 
 use super::steady::Flow;
 use crate::evidence::{Evidence, Phase, What};
@@ -74,12 +75,21 @@ pub(crate) struct Effect {
     pub(crate) failover_ms: Option<u64>,
     pub(crate) restarts: u64,
     /// The longest time without a record at a source or sink, beyond the ordinary. `None` if none has a steady flow.
+    #[serde(flatten, serialize_with = "serialize_processing_pause")]
     pub(crate) processing_pause_ms: Option<u64>,
     /// The longest time between two commits. Empty ones count only for a job that may have rare results.
     pub(crate) output_pause_ms: u64,
     /// Records that have waited too long for a source.
     pub(crate) late: u64,
     pub(crate) waited_ms: u64,
+}
+
+/// Released versions always print a number, so a second field says whether it was measured.
+fn serialize_processing_pause<S: Serializer>(pause_ms: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
+    let mut fields = serializer.serialize_map(None)?;
+    fields.serialize_entry("processing-pause-ms", &pause_ms.unwrap_or(0))?;
+    fields.serialize_entry("processing-pause-measured", &pause_ms.is_some())?;
+    fields.end()
 }
 
 impl<'a> Timeline<'a> {
