@@ -51,6 +51,12 @@ impl Run {
         Ok(Self { cluster, job, stores, counts: Rows::new(), files: 0 })
     }
 
+    /// Continues with the same tables in a new cluster.
+    fn restart(self, builder: ClusterBuilder) -> Result<Self> {
+        drop(self.cluster);
+        Ok(Self { counts: self.counts, ..Self::start(builder, self.stores)? })
+    }
+
     fn add_file(&mut self, keys: Range<u64>) -> Result<PathBuf> {
         self.files += 1;
         let path = self.cluster.dir().join(format!("input/{}.csv", self.files));
@@ -173,9 +179,14 @@ fn paused_and_cut_off_tasks_do_not_overwrite_their_successors() -> Result<()> {
     let server = postgres::Server::start();
     let mut stores = Vec::from([Kind::Fenced, Kind::Leased].map(|kind| in_postgres(&server, kind)));
     stores.extend(in_other_servers()?);
-    let mut run = Run::start(cluster().taskmanagers(2, 1).proxied(), stores)?;
+    let builder = || cluster().taskmanagers(2, 1).proxied();
+    let mut run = Run::start(builder(), stores)?;
     let faults = [Fault::Pause, Fault::Partition].into_iter().cycle();
     for (number, fault) in (0..2 * long_form_rounds()?.unwrap_or(1)).zip(faults) {
+        // Each suspicion doubles a TaskManager's timeout. Only in a new cluster do tasks move while the old ones still have their lease.
+        if number > 0 && number.is_multiple_of(2) {
+            run = run.restart(builder())?;
+        }
         println!("fault {number}: {fault:?}");
         run.replace_tasks(fault, number * KEYS..(number + 1) * KEYS)?;
     }
