@@ -1,4 +1,4 @@
-<!-- What `kafka engines`, `nexmark`, `large_state` and `back_pressure` fetch: Flink with its connectors for Kafka and PostgreSQL, its format for JSON, RocksDB and SQL. -->
+<!-- What the benchmarks against Flink fetch: Flink with its connectors for files, Kafka and PostgreSQL, its formats CSV and JSON, RocksDB and SQL. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>perennial</groupId>
@@ -20,6 +20,16 @@
       <groupId>org.apache.flink</groupId>
       <artifactId>flink-connector-kafka</artifactId>
       <version>5.0.0-2.2</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.flink</groupId>
+      <artifactId>flink-connector-files</artifactId>
+      <version>2.2.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.flink</groupId>
+      <artifactId>flink-csv</artifactId>
+      <version>2.2.1</version>
     </dependency>
     <dependency>
       <groupId>org.apache.flink</groupId>

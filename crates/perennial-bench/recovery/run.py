@@ -34,12 +34,27 @@ INSERT INTO markers SELECT k FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k O
 WHERE n = 1 AND is_marker;"""
 
 
+def free_ports(count: int) -> list[int]:
+    with contextlib.ExitStack() as probes:
+        return [probes.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+
+
+def fetch(address: str, path: str) -> Any:
+    with urllib.request.urlopen(f"http://{address}{path}", timeout=TIMEOUT_SECONDS) as response:
+        return json.load(response)
+
+
+def subtasks(get: Callable[[str], Any]) -> list[Any]:
+    """All subtasks of the running job, in the order of its vertices. `get` calls the REST API of Perennial or Flink."""
+    job = next(f"/jobs/{job['id']}" for job in get("/jobs")["jobs"] if job["status"] == "RUNNING")
+    return [subtask for vertex in get(job)["vertices"] for subtask in get(f"{job}/vertices/{vertex['id']}")["subtasks"]]
+
+
 class Cluster:
     """Three JobManagers, and TaskManagers with one slot each, in the working directory."""
 
     def __init__(self, binary: Path, taskmanagers: int, options: list[str], cleanup: contextlib.ExitStack) -> None:
-        with contextlib.ExitStack() as probes:
-            ports = [probes.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(6)]
+        ports = free_ports(6)
         self.binary, self.rest = binary, [f"127.0.0.1:{port}" for port in ports[3:]]
         self.arguments: dict[str, list[str]] = {}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
@@ -72,12 +87,10 @@ class Cluster:
         self.command("deploy", "job.yaml")
 
     def get(self, path: str) -> Any:
-        with urllib.request.urlopen(f"http://{self.rest[0]}{path}", timeout=TIMEOUT_SECONDS) as response:
-            return json.load(response)
+        return fetch(next(address for index, address in enumerate(self.rest) if self.processes[f"jm-{index}"].poll() is None), path)
 
     def busy_taskmanager(self) -> str:
-        job = next(f"/jobs/{job['id']}" for job in self.get("/jobs")["jobs"] if job["status"] == "RUNNING")
-        return str(self.get(f"{job}/vertices/{self.get(job)['vertices'][-1]['id']}")["subtasks"][0]["taskmanager-id"])
+        return str(next(task for task in reversed(subtasks(self.get)) if task["subtask"] == 0)["taskmanager-id"])
 
     def send(self, name: str, number: signal.Signals) -> None:
         """Signals a process and its executors."""
@@ -131,12 +144,18 @@ class Cluster:
 class Load:
     """Writes the job's input at a fixed rate, and records when output is committed."""
 
-    def __init__(self, keys_per_second: int) -> None:
+    def __init__(self, megabytes: int, keys_per_second: int) -> None:
+        """Writes the job's script and the bulk load to the working directory."""
         self.keys_per_file = keys_per_second // FILES_PER_SECOND
         self.files = 0
         self.pending: set[str] = set()
         self.parts: set[str] = set()
         self.commits: list[float] = []
+        Path("job.sql").write_text(SCRIPT.format(directory=Path.cwd()))
+        Path("in").mkdir()
+        Path("out").mkdir()
+        for _ in range(megabytes):
+            self.write(1_000_000 // KEY_BYTES)
 
     def write(self, keys: int) -> None:
         markers = [f"{self.files}-{index}" for index in range(MARKERS_PER_FILE)]
@@ -190,12 +209,7 @@ def main() -> None:
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory), contextlib.ExitStack() as cleanup:
         cluster = Cluster(arguments.previous or arguments.binary, 2 if arguments.jobmanagers else 5, arguments.options, cleanup)
-        load, background = Load(arguments.rate), cleanup.enter_context(ThreadPoolExecutor(1))
-        Path("job.sql").write_text(SCRIPT.format(directory=directory))
-        Path("in").mkdir()
-        Path("out").mkdir()
-        for _ in range(arguments.megabytes):
-            load.write(1_000_000 // KEY_BYTES)
+        load, background = Load(arguments.megabytes, arguments.rate), cleanup.enter_context(ThreadPoolExecutor(1))
         load.longest_pause(background.submit(cluster.deploy, 2, version=1), 2 * arguments.seconds)
         events: dict[str, Callable[[], object]] = {
             "no fault": lambda: None,
