@@ -16,6 +16,11 @@ fn without_heartbeat_timeout() -> ClusterBuilder {
     cluster().config("heartbeat.timeout", "10 min")
 }
 
+/// The default suspicion timeout would follow the heartbeat timeout, and be 48 s.
+fn with_suspicion() -> ClusterBuilder {
+    without_heartbeat_timeout().config("resourcemanager.suspicion-timeout", "3 s")
+}
+
 /// The index of a TaskManager that runs an executor.
 fn working(cluster: &Cluster) -> Result<usize> {
     (0..cluster.taskmanager_count()).find(|index| !cluster.executors_on(*index).is_empty()).context("no executor runs")
@@ -27,6 +32,15 @@ fn pause_machine(cluster: &mut Cluster, index: usize) -> Result<Vec<u32>> {
         cluster.executors_on(index).into_iter().chain([cluster.taskmanager(index)?.pid()]).collect();
     machine.iter().try_for_each(|pid| send_signal(*pid, Signal::STOP))?;
     Ok(machine)
+}
+
+/// Pauses the machine of the only job until the leader has suspected it, and has left the job there.
+fn expect_suspicion_without_move(cluster: &mut Cluster) -> Result<()> {
+    let silent = working(cluster)?;
+    let machine = pause_machine(cluster, silent)?;
+    let suspected = cluster.jobmanager(0)?.wait_said(&["is suspected to have failed", "moving_jobs=0"], LIMIT);
+    machine.iter().try_for_each(|pid| send_signal(*pid, Signal::CONT))?;
+    suspected
 }
 
 fn wait_running_without(cluster: &Cluster, job: &Submission, taskmanager: usize) -> Result<()> {
@@ -57,9 +71,7 @@ fn the_older_of_two_jobs_runs_in_the_slots_that_are_left() -> Result<()> {
 #[test]
 #[ignore = "slow: real processes"]
 fn tasks_move_from_a_silent_taskmanager_to_a_spare_that_has_the_program() -> Result<()> {
-    let builder = without_heartbeat_timeout().jobmanagers(3).taskmanagers(3, 1);
-    // The default would follow the heartbeat timeout, and be 48 s.
-    let mut cluster = builder.config("resourcemanager.suspicion-timeout", "3 s").start()?;
+    let mut cluster = with_suspicion().jobmanagers(3).taskmanagers(3, 1).start()?;
     let out = cluster.dir().join("out");
     let job = submit(&cluster, &out, &[&INTERVAL[..], &["-D", "restart-strategy.type=none"]].concat())?;
     more(&mut cluster, 2)?;
@@ -81,9 +93,7 @@ fn tasks_move_from_a_silent_taskmanager_to_a_spare_that_has_the_program() -> Res
 #[test]
 #[ignore = "slow: real processes"]
 fn no_task_moves_on_suspicion_while_a_taskmanager_without_leases_is_registered() -> Result<()> {
-    let builder = without_heartbeat_timeout().taskmanagers(1, 1);
-    // The default would follow the heartbeat timeout, and be 48 s.
-    let mut cluster = builder.config("resourcemanager.suspicion-timeout", "3 s").start()?;
+    let mut cluster = with_suspicion().taskmanagers(1, 1).start()?;
     cluster.submit_with("idle", 1, &INTERVAL, &[])?;
     more(&mut cluster, 2)?;
     let runtime = tokio::runtime::Runtime::new()?;
@@ -91,11 +101,18 @@ fn no_task_moves_on_suspicion_while_a_taskmanager_without_leases_is_registered()
     // Like release 0.1.4, the fake reports no version.
     let _attached = FakeTaskManager::new("old-spare", 1).with_heartbeats().attach(cluster.rpc_address(0)?);
     cluster.jobmanager(0)?.wait_said(&["TaskManager registered", "old-spare"], LIMIT)?;
+    expect_suspicion_without_move(&mut cluster)
+}
 
-    let machine = pause_machine(&mut cluster, 0)?;
-    let suspected = cluster.jobmanager(0)?.wait_said(&["is suspected to have failed", "tm-1", "moving_jobs=0"], LIMIT);
-    machine.iter().try_for_each(|pid| send_signal(*pid, Signal::CONT))?;
-    suspected
+#[test]
+#[ignore = "slow: real processes"]
+fn a_job_with_rare_checkpoints_does_not_move_on_suspicion_even_right_after_one() -> Result<()> {
+    let mut cluster = with_suspicion().taskmanagers(2, 1).start()?;
+    let job = cluster.submit_with("idle", 1, &["-D", "execution.checkpointing.interval=2h"], &[])?;
+    cluster.wait_state(&job, "RUNNING", LIMIT)?;
+    (0..2).try_for_each(|index| cluster.taskmanager(index)?.wait_said(&["artifact fetched"], LIMIT))?;
+    cluster.run_cli(&["checkpoint", &job.job])?;
+    expect_suspicion_without_move(&mut cluster)
 }
 
 #[test]

@@ -176,6 +176,10 @@ impl ResourceManagerHandle {
     }
 }
 
+/// The longest checkpoint interval of a job that moves on suspicion, in heartbeat timeouts. A move saves one timeout at most. That means
+/// little to a job that commits much less often, and does not justify the duplicates of a false suspicion.
+const MOVE_INTERVAL_MAX_TIMEOUTS: u32 = 10;
+
 /// A registered TaskManager.
 struct Known {
     session: Arc<Session>,
@@ -346,10 +350,12 @@ impl ResourceManager {
         let held = self.ledger.jobs_on(taskmanager).filter_map(|job| self.masters.get(job));
         // Releases that report no version have no leases either. A successor on such a TaskManager would not wait for the old lease to end.
         let are_all_upgraded = self.known.values().all(|known| known.session.version.is_some());
+        let interval_max = self.heartbeat_timeout.saturating_mul(MOVE_INTERVAL_MAX_TIMEOUTS);
         let candidates = held.filter(|master| {
             let age = master.view.borrow().checkpoint_age(perennial_base::unix_ms());
             let has_leases = are_all_upgraded && jobs_with_leases.contains(&master.about.job);
-            master.about.checkpointing.when.interval.is_some() && should_move(has_leases, age, self.heartbeat_timeout)
+            master.about.checkpointing.when.interval.is_some_and(|interval| interval <= interval_max)
+                && should_move(has_leases, age, self.heartbeat_timeout)
         });
         let by_age: BTreeSet<(u64, JobId)> =
             candidates.map(|master| (master.about.submitted_ms, master.about.job)).collect();
