@@ -91,6 +91,8 @@ struct Job {
     unsent: Vec<(CheckpointId, Weak<AtomicU64>)>,
     /// Describes a file that was found to differ from what its task wrote, until the owner takes note.
     damage: Option<String>,
+    /// The checkpoint whose local copies tasks have last restored, and the attempts that have found those copies damaged.
+    restored: Option<(CheckpointId, BTreeSet<u32>)>,
 }
 
 impl Job {
@@ -104,6 +106,7 @@ impl Job {
             named: BTreeMap::new(),
             unsent: Vec::new(),
             damage: None,
+            restored: None,
         }
     }
 }
@@ -395,6 +398,7 @@ impl Courier {
                     continue;
                 }
                 (*location, file.inline) = (path.display().to_string(), None);
+                self.note_restore(job, checkpoint);
                 wanted.insert(path.clone());
                 if !matches!(way, Way::Here) && !std::mem::replace(&mut has_place, true) {
                     self.place(job, cluster, checkpoint).map_err(|error| self.unusable(&error))?;

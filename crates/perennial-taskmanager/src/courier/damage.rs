@@ -1,14 +1,18 @@
 //! Finds and counts damage to the state files on this machine. A restore then downloads them from the JobManagers.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use perennial_types::planted::Bug;
-use perennial_types::{Declined, JobId, StateFile};
+use perennial_types::{CheckpointId, Declined, JobId, StateFile};
 use tracing::warn;
 
 use super::{Courier, Parcel, lock};
+
+/// Restores of one checkpoint that may find its local copies damaged. Copies that are damaged every time were written that way.
+const DAMAGED_RESTORES_MAX: usize = 3;
 
 impl Courier {
     /// How often damage was found since the process started.
@@ -48,6 +52,30 @@ impl Courier {
             self.distrust(job);
             self.count_damage(failure);
         }
+    }
+
+    /// A task is about to restore local copies of this checkpoint's files.
+    pub(super) fn note_restore(&self, job: JobId, checkpoint: CheckpointId) {
+        self.job(job, |job| {
+            job.restored.take_if(|(restored, _)| *restored != checkpoint);
+            job.restored.get_or_insert((checkpoint, BTreeSet::new()));
+        });
+    }
+
+    /// Whether a failure that its executor calls final may come from a copy that was damaged after its download. The JobManagers have
+    /// the file, so the next attempt can succeed.
+    pub(crate) fn can_restore_again(&self, job: JobId, attempt: u32, failure: &str) -> bool {
+        let is_of_file = failure.contains(" cannot be restored: ") && failure.contains(".state is damaged");
+        let count = |job: &mut super::Job| {
+            let (_, attempts) = job.restored.as_mut()?;
+            attempts.insert(attempt);
+            Some(attempts.len())
+        };
+        let can_retry = is_of_file && self.job(job, count).is_some_and(|count| count <= DAMAGED_RESTORES_MAX);
+        if can_retry {
+            self.distrust(job);
+        }
+        can_retry
     }
 
     /// Before a restore, counts a file that was uploaded from here and has been deleted or truncated since.

@@ -446,6 +446,20 @@ async fn a_file_that_the_store_has_lost_is_verified_before_its_second_upload() {
 }
 
 #[tokio::test]
+async fn a_copy_that_is_damaged_after_its_download_is_restored_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let (courier, jobmanagers) =
+        (Courier::new(directory.path().join("checkpoints")), vec![Store::default().serve().await]);
+    let failure = "the state of operator `count` cannot be restored: a-0-0-3.state is damaged at byte 8";
+    assert!(!courier.can_restore_again(JOB, 0, failure), "the checkpoint is in external storage");
+    let report = courier.bring_out(take(&courier, 2, &[]), jobmanagers.clone()).await;
+    courier.bring_in(JOB, CLUSTER, deployment(&report), LazyRuns::Unshared, jobmanagers).await.unwrap();
+    assert!(!courier.can_restore_again(JOB, 1, "division by zero"));
+    let retried = [1, 1, 2, 3, 4].map(|attempt| courier.can_restore_again(JOB, attempt, failure));
+    assert_eq!(retried, [true, true, true, true, false]);
+}
+
+#[tokio::test]
 async fn damage_that_a_restore_or_a_task_finds_is_counted() {
     let damages: [fn(&Courier, &Path); 4] = [
         |_, path| fs::remove_file(path).unwrap(),

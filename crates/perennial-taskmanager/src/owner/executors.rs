@@ -272,6 +272,9 @@ impl Owner {
     fn execution(&mut self, mut report: ExecutionReport) {
         // A state that is known says nothing new, but what comes with it may: it was said while nobody was connected.
         let checkpoints = std::mem::take(&mut report.checkpoints);
+        if let Some(failure) = report.failure.as_ref().filter(|_| report.unrecoverable) {
+            report.unrecoverable = !self.courier.can_restore_again(report.job, report.attempt.attempt, failure);
+        }
         let is_new = self.ledger.record(report.clone());
         // A task says that it has no part in a checkpoint before it finishes, which would be taken for an answer.
         for report in checkpoints {
