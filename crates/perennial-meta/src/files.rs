@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use perennial_types::sync_directory;
@@ -37,6 +38,21 @@ pub(crate) fn create_dir_all(dir: &Path) -> io::Result<()> {
     }
     fs::create_dir(dir)?;
     sync_parent(dir)
+}
+
+/// The same for a directory whose files have passwords. One that exists keeps the rights of its group, which a volume or a backup agent
+/// may need.
+pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
+    let allowed = if dir.is_dir() { 0o7770 } else { 0o7700 };
+    create_dir_all(dir)?;
+    let mode = dir.metadata()?.permissions().mode() & 0o7777;
+    // The directory may belong to another user, or be on a file system without modes.
+    if mode & !allowed != 0
+        && let Err(error) = fs::set_permissions(dir, fs::Permissions::from_mode(mode & allowed))
+    {
+        tracing::warn!(directory = %dir.display(), %error, "cannot make the metadata directory private, so other users may read passwords in it");
+    }
+    Ok(())
 }
 
 /// Makes everything durable that is in a directory now, names included.

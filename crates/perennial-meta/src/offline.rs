@@ -194,7 +194,7 @@ pub fn restore_snapshot<'a>(path: &'a Path, config: &'a MetaConfig) -> BoxFuture
             last_membership: StoredMembership::new(source.meta.last_log_id, membership),
         };
 
-        std::fs::create_dir_all(&dir).map_err(|source| OpenError::io("create", &dir, source))?;
+        crate::files::create_private_dir(&dir).map_err(|source| OpenError::io("create", &dir, source))?;
         let marker = Marker {
             cluster: Some(cluster),
             member: this.id.0,

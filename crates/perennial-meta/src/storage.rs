@@ -53,7 +53,7 @@ impl Storage {
     /// Opens or makes the directory; the place in a group is needed to make the one of a member that joins. Blocks.
     pub(crate) fn open(config: &MetaConfig, place: Option<&Place>) -> Result<Self, OpenError> {
         let dir = config.data_dir.join("meta");
-        files::create_dir_all(&dir).map_err(|source| OpenError::io("create", &dir, source))?;
+        files::create_private_dir(&dir).map_err(|source| OpenError::io("create", &dir, source))?;
         let lock = lock(&dir)?;
         settle(&config.data_dir, &dir)?;
         let marker = open_marker(&dir, config, place)?;

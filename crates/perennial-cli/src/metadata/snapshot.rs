@@ -3,6 +3,7 @@
 use perennial_commands::args::{Format, Global, SnapshotCommand};
 use perennial_commands::{Exit, Failure, output, settings};
 use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -34,7 +35,8 @@ async fn save(file: &Path, global: &Global, config: &Configuration) -> Result<()
     let SnapshotContent { size, mut bytes } = settings::client(global, config)?.save_snapshot().await?;
     let beside = file.with_extension("writing");
     let written = async {
-        let mut out = std::fs::File::create(&beside)?;
+        // The metadata has the passwords of jobs and connections.
+        let mut out = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&beside)?;
         let mut received = 0;
         while let Some(chunk) = bytes.next().await {
             let chunk = chunk?;
