@@ -116,7 +116,14 @@ impl Kubernetes {
         }
         self.client = Some(client);
         let effect = if is_applied { Effect::Applied } else { Effect::Nothing };
-        Ok(Outcome { effect, status: self.status(&deployment, wanted) })
+        let status = match condition_is(&deployment, "Progressing", "False").filter(|_| !is_applied) {
+            Some(message) => Status::Failing(format!(
+                "Deployment {}: idle pods are not removed, because its rollout is stuck: {message}",
+                self.deployment
+            )),
+            None => self.status(&deployment, wanted),
+        };
+        Ok(Outcome { effect, status })
     }
 
     fn failed(&self, effect: Effect, error: &ApiError) -> Outcome {
@@ -235,10 +242,14 @@ fn number(object: &Value, pointer: &str) -> u64 {
 
 /// The message of a condition, if the condition is true.
 fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a str> {
+    condition_is(object, kind, "True")
+}
+
+fn condition_is<'a>(object: &'a Value, kind: &str, status: &str) -> Option<&'a str> {
     let field = |condition: &'a Value, name| condition.get(name).and_then(Value::as_str).unwrap_or_default();
     let mut conditions = object.pointer("/status/conditions")?.as_array()?.iter();
     let found =
-        conditions.find(|condition| field(condition, "type") == kind && field(condition, "status") == "True")?;
+        conditions.find(|condition| field(condition, "type") == kind && field(condition, "status") == status)?;
     Some(field(found, "message"))
 }
 
