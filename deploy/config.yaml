@@ -475,8 +475,8 @@
 
 # Restarts in a row that failed tasks may cause on a cluster; one more failure fails the job. A checkpoint in which a
 # source has advanced, 1 s or more after a restart, resets the count. Lost processes and machines do not count. The
-# default is 5 for a bounded SQL job without a checkpoint interval and without `restart-strategy` options; other jobs
-# have no limit.
+# default is 5 for a bounded SQL job without a checkpoint interval and without `restart-strategy` options; deployments
+# and other jobs have no limit.
 # Takes a whole number.
 # restart-strategy.attempts-without-progress: ~
 
@@ -618,6 +618,10 @@
 # lets the leader start TaskManagers.
 # Takes a whole number.
 # slotmanager.number-of-slots.min: 0
+
+# The SQL gateway refuses a statement whose planning takes more memory. The leader plans two at a time.
+# Takes a size such as `32 kb`, `64 mb`, `1 g`.
+# sql-gateway.planner.memory.max: 384 mb
 
 # A `SELECT` of the SQL gateway is cancelled if its result is not read for this long. With 0, it lasts as long as its
 # session.

@@ -13,6 +13,8 @@ pub mod query;
 pub mod rest;
 mod roles;
 mod submit;
+#[doc(hidden)]
+pub mod tables;
 
 pub use artifact::{Artifact, ArtifactFileError};
 pub use client::Client;

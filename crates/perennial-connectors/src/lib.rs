@@ -90,6 +90,7 @@ pub use postgres::cdc::{PostgresCdcSource, PostgresCdcSources};
 #[cfg(feature = "postgres")]
 pub use postgres::{
     PostgresError, PostgresLookup, PostgresSink, PostgresSinks, execute_in_postgres, is_postgres_table_name,
+    postgres_table_has_rows,
 };
 pub use socket::{SocketError, SocketSource, SocketSources};
 

@@ -72,5 +72,13 @@ pub fn execute_in_postgres(address: &str, statements: &str) -> Result<(), UserEr
     Ok(session.transaction(async |transaction: &Transaction<'_>| transaction.control(statements).await)?)
 }
 
+/// Whether a table has a row. `None` if the server does not tell at once. For `perennial sql`: not a stable API.
+#[doc(hidden)]
+pub fn postgres_table_has_rows(address: &str, table: &str) -> Option<bool> {
+    let query = is_postgres_table_name(table).then(|| format!("SELECT EXISTS (SELECT FROM {table})"))?;
+    let mut session = Session::new(&address::parse(address).ok()?).ok()?;
+    session.try_once(async |transaction: &Transaction<'_>| transaction.query_one(&query, &[]).await).ok()?
+}
+
 /// The operator, unless the program names it.
 const NAME: &str = "PostgreSQL Sink";

@@ -29,6 +29,7 @@
 
 mod assign;
 mod changes;
+mod declarations;
 mod fit;
 mod message;
 mod metadata;
@@ -50,7 +51,7 @@ use perennial_types::{
 };
 
 pub use assign::StateAssigner;
-pub use changes::{Difference, differences};
+pub use changes::{Difference, Severity, differences};
 pub use fit::{CannotRestore, OperatorFit, Taken, Values, adapt, compare};
 pub use message::{Effect, Event, Participant, Snapshot, Timer};
 pub use metadata::StoredCheckpoint;

@@ -6,7 +6,11 @@
 //! ```
 //! Each step follows from the metadata log, so a new leader repeats it or continues. A job is submitted only after its
 //! predecessor has ended, when that job's checkpoints are final. A rollback thus never goes back behind committed output.
+//!
+//! The next job commits the transactions in the checkpoint that it restores. If it lacks a sink, or if no job follows, the old job is
+//! stopped instead of cancelled, so that it commits them itself.
 
+mod commit;
 mod plan;
 mod reconcile;
 #[cfg(test)]
@@ -16,6 +20,7 @@ use perennial_types::deployment::UpgradeMode;
 use perennial_types::deployment::record::{Deployment, RestorePoint};
 use perennial_types::{JobId, JobStatus, VertexParallelism};
 
+pub use commit::{deletion_request, uncommitted_output};
 pub use plan::{action, begin, earlier_version, restore_point, version};
 pub use reconcile::{AbortError, Observed, RequestState, Step, abort, reconcile, step_failed};
 
@@ -30,6 +35,8 @@ pub struct JobState {
     pub running_since_ms: Option<u64>,
     /// Whether a user has stopped it with a savepoint, before the end of its input.
     pub is_stopped: bool,
+    /// Whether it has ended at a final checkpoint of its deployment, whose output its sinks have committed.
+    pub has_final_commit: bool,
     /// Its parallelism now.
     pub parallelism: VertexParallelism,
     /// Location of the latest checkpoint that it has taken itself. Must be read after the status.
@@ -46,9 +53,10 @@ impl JobState {
         !self.status.is_globally_terminal()
     }
 
-    /// Whether it was cancelled or stopped, or has reached the end of its input.
+    /// Whether a user has cancelled or stopped it, or it has reached the end of its input.
     fn has_ended_without_failure(&self) -> bool {
         matches!(self.status, JobStatus::Cancelling | JobStatus::Canceled | JobStatus::Finished)
+            && !self.has_final_commit
     }
 
     /// Whether its sinks may have committed output, which rules out a rollback.

@@ -485,7 +485,7 @@ impl Job {
         match &self.phase {
             // Somebody waits for a savepoint that was taken of the last records.
             Phase::Active if self.regions.all_finished() && self.checkpoints.is_copying() => {}
-            Phase::Active if self.regions.all_finished() => self.record_end(Outcome::Finished, out),
+            Phase::Active if self.regions.all_finished() => self.finish(out),
             Phase::Active => {
                 if self.waiting_for == RECONCILING && !self.regions.any_reconciling() {
                     self.waiting_for.clear();

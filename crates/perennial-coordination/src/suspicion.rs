@@ -19,10 +19,22 @@ const SIMULTANEOUS: Duration = Duration::from_secs(5);
 /// If more than this part of the TaskManagers is silent, the cause is probably the network or a common overload.
 const SUSPECTED_PART: usize = 3;
 
+/// The longest checkpoint interval of a job that moves on suspicion, in heartbeat timeouts. A move saves one timeout at most. That means
+/// little to a job that commits much less often, and does not justify the duplicates of a false suspicion.
+const MOVE_INTERVAL_MAX_TIMEOUTS: u32 = 10;
+
 /// Whether a job leaves a suspect before `heartbeat_timeout`. Without leases, the old tasks could overwrite the output of the new
 /// ones. Without a recent checkpoint, the replay would cost more than the wait.
-pub fn should_move(has_leases: bool, checkpoint_age: Option<Duration>, heartbeat_timeout: Duration) -> bool {
-    has_leases && checkpoint_age.is_some_and(|age| age < heartbeat_timeout)
+pub fn should_move(
+    has_leases: bool,
+    checkpoint_interval: Option<Duration>,
+    checkpoint_age: Option<Duration>,
+    heartbeat_timeout: Duration,
+) -> bool {
+    let interval_max = heartbeat_timeout.saturating_mul(MOVE_INTERVAL_MAX_TIMEOUTS);
+    has_leases
+        && checkpoint_interval.is_some_and(|interval| interval <= interval_max)
+        && checkpoint_age.is_some_and(|age| age < heartbeat_timeout)
 }
 
 /// The suspicions of one JobManager. Times are since any fixed moment, and do not go back.
@@ -116,9 +128,16 @@ mod tests {
 
     #[test]
     fn a_job_moves_only_with_leases_and_a_recent_checkpoint() {
-        let rows = [(true, Some(4), true), (true, Some(5), false), (true, None, false), (false, Some(0), false)];
-        for (has_leases, age_s, moves) in rows {
-            assert_eq!(should_move(has_leases, age_s.map(Duration::from_secs), Duration::from_secs(5)), moves);
+        for (has_leases, interval_s, age_s, moves) in [
+            (true, Some(50), Some(4), true),
+            (true, Some(51), Some(4), false),
+            (true, None, Some(4), false),
+            (true, Some(1), Some(5), false),
+            (true, Some(1), None, false),
+            (false, Some(1), Some(0), false),
+        ] {
+            let [interval, age] = [interval_s, age_s].map(|seconds| seconds.map(Duration::from_secs));
+            assert_eq!(should_move(has_leases, interval, age, Duration::from_secs(5)), moves);
         }
     }
 

@@ -12,6 +12,7 @@
 
 mod cluster_places;
 mod correction;
+pub(crate) mod final_checkpoint;
 mod in_cluster;
 mod owner;
 mod predecessors;
@@ -68,7 +69,7 @@ pub(crate) fn location(all: &str, job: JobId, checkpoint: CheckpointId) -> Strin
 pub(crate) fn completed(stored: &StoredCheckpoint) -> CompletedCheckpoint {
     CompletedCheckpoint {
         id: stored.checkpoint(),
-        kind: stored.kind,
+        kind: if stored.is_final_checkpoint() { stored.metadata.kind } else { stored.kind },
         started_ms: stored.started_ms,
         at_ms: stored.metadata.at_ms,
         location: stored.location.clone(),
@@ -96,7 +97,12 @@ pub(crate) fn recovered(
     let own = newest.as_ref().filter(|newest| Some(newest.id) != restored && !newest.kind.is_savepoint());
     let of_job = own.and_then(|newest| newest.location.rsplit_once('/')).map_or(&*head.directory, |(of_job, _)| of_job);
     let all = of_job.strip_suffix(&format!("/{job}")).map(str::to_owned);
-    let completed = newest.map(|newest| stored(places, newest)).transpose()?.map(Arc::new);
+    let mut completed = newest.map(|newest| stored(places, newest)).transpose()?;
+    let final_id = final_checkpoint::completed(state, job)?;
+    if let Some(newest) = completed.as_mut().filter(|newest| Some(newest.id) == final_id) {
+        newest.kind = final_checkpoint::STOP;
+    }
+    let completed = completed.map(Arc::new);
     let in_flight = head.in_flight.into_iter().map(|reserved| reserved.id).collect();
     let requests = open_requests(state, job)?;
     Ok((CheckpointRecord { counter: head.counter.0, in_flight, completed, requests }, all))
@@ -105,7 +111,7 @@ pub(crate) fn recovered(
 /// Snapshots of a job that users wait for, oldest first.
 pub(crate) fn open_requests(state: &StateReader, job: JobId) -> Result<Vec<SnapshotRequest>, ReadError> {
     let open = state.snapshot_requests(job)?.into_iter().filter(RequestedSnapshot::is_open);
-    Ok(open.map(|open| open.request).collect())
+    Ok(open.map(|open| final_checkpoint::for_coordinator(open.request)).collect())
 }
 
 /// What a job was started from, with its number; `None` for a job that began anew, or that has a checkpoint of its own.
@@ -217,13 +223,14 @@ pub(crate) fn store(
     places: &Places,
     location: String,
     metadata: CheckpointMetadata,
+    kind: SnapshotKind,
     started_ms: u64,
 ) -> std::io::Result<Arc<StoredCheckpoint>> {
-    if metadata.kind.is_savepoint() && Home::of(&location) == Home::Storage {
+    if kind.is_savepoint() && Home::of(&location) == Home::Storage {
         // Its files are for somebody who comes later, from anywhere: what this machine cannot read is lost with another.
         check_files(places, &location, &metadata).map_err(|source| std::io::Error::other(NotShared { source }))?;
     }
-    let (id, kind) = (metadata.checkpoint, metadata.kind);
+    let id = metadata.checkpoint;
     let (location, EncodedMetadata { metadata, encoded, crc }) = match Home::of(&location) {
         Home::Cluster => keep_metadata(places, location, metadata)?,
         Home::Storage => (location.clone(), write_metadata(places, &location, metadata)?),
@@ -307,7 +314,7 @@ pub(crate) fn open_restored(
 /// What a checkpoint is compared with a job for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Check {
-    /// The job will start from a later checkpoint, so the records that this one holds do not count.
+    /// The job will start from a later checkpoint, so the records and transactions that this one holds do not count.
     Preview,
     /// The job starts from it.
     Final,
@@ -336,7 +343,8 @@ pub(crate) fn open_and_compare(
     let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();
     let taken = Taken { metadata: &metadata, keyed: &keyed };
     match adapt(&taken, graph, settings.allow_non_restored) {
-        Err(CannotRestore::PendingRecords { .. }) if check == Check::Preview => {}
+        Err(CannotRestore::PendingRecords { .. } | CannotRestore::PendingTransactions { .. })
+            if check == Check::Preview => {}
         adapted => adapted.map_err(|source| CannotStart::Fit { location: location.clone(), source })?,
     }
     let differences = differences(&taken, graph).into_iter().map(|difference| difference.text).collect();
@@ -380,7 +388,7 @@ mod tests {
         let metadata =
             CheckpointMetadata { job, checkpoint, kind, at_ms: 9, vertices, counts: Default::default(), output: None };
         let location = location(directory.path().to_str().unwrap(), job, checkpoint);
-        let written = store(&Places::default(), location.clone(), metadata, 5).unwrap();
+        let written = store(&Places::default(), location.clone(), metadata, SnapshotKind::Checkpoint, 5).unwrap();
         let entry = completed(&written);
         assert!(written.encoded.len() > 4 << 20 && entry.inline.is_none());
         assert_eq!(stored(&Places::default(), entry.clone()).unwrap(), *written);
@@ -414,7 +422,8 @@ mod tests {
                 output: None,
             };
             let location = format!("cluster:/{}/chk-3", metadata.job);
-            store(&Places::default(), location, metadata, 5).map_err(|error| error.to_string())
+            store(&Places::default(), location, metadata, SnapshotKind::Checkpoint, 5)
+                .map_err(|error| error.to_string())
         };
         keep(Some(FileDigest::from_bytes([1; 32])), None).unwrap();
         keep(None, Some(b"state")).unwrap();
@@ -433,7 +442,7 @@ mod tests {
             counts: Default::default(),
             output: None,
         };
-        assert!(store(&Places::default(), "/proc/nowhere".to_owned(), metadata, 5).is_err());
+        assert!(store(&Places::default(), "/proc/nowhere".to_owned(), metadata, SnapshotKind::Checkpoint, 5).is_err());
     }
 
     #[test]
@@ -450,7 +459,7 @@ mod tests {
             counts: Default::default(),
             output: None,
         };
-        store(&Places::default(), location.clone(), metadata, 5).unwrap();
+        store(&Places::default(), location.clone(), metadata, SnapshotKind::Checkpoint, 5).unwrap();
         let mut graph = JobGraph {
             name: "job".to_owned(),
             vertices: Vec::new(),

@@ -372,9 +372,11 @@ impl JobMaster {
                 let Snapshot { checkpoint, kind, location, .. } = snapshot;
                 let counts = self.statistics.counts();
                 let (at_ms, output) = (unix_ms(), None);
-                let metadata = CheckpointMetadata { job, checkpoint, kind, at_ms, vertices, counts, output };
+                let stored_kind = checkpoints::final_checkpoint::stored_kind(kind, location.as_deref());
+                let metadata =
+                    CheckpointMetadata { job, checkpoint, kind: stored_kind, at_ms, vertices, counts, output };
                 let location = self.about.location(&self.claim.directory, checkpoint, location);
-                self.write_metadata(metadata, location, started_ms);
+                self.write_metadata(metadata, kind, location, started_ms);
             }
             Effect::CopyCheckpoint { savepoint, of } => self.copy_checkpoint(savepoint, of),
             Effect::Probe { taskmanager, data_address } => {

@@ -60,6 +60,7 @@ enum Request {
     Relocate { job: JobId, slots: Vec<Assignment>, faults: Vec<Fault>, offers: watch::Sender<Offer> },
     ReleaseSlot { job: JobId, slot: Assignment },
     Transfer { job: JobId, successor: JobId },
+    TransferOnRelease { job: JobId, successor: JobId },
     ReleaseOn { job: JobId, taskmanager: TaskManagerId },
     Release { job: JobId },
     Describe { answer: oneshot::Sender<Vec<TaskManagerSummary>> },
@@ -113,6 +114,11 @@ impl ResourceManagerHandle {
     /// Reserves the slots of a job that is about to end for its successor.
     pub(crate) async fn transfer(&self, job: JobId, successor: JobId) {
         _ = self.inbox.send(Request::Transfer { job, successor }).await;
+    }
+
+    /// The same for a job that may still continue: the successor gets only the slots that the job gives back.
+    pub(crate) async fn transfer_on_release(&self, job: JobId, successor: JobId) {
+        _ = self.inbox.send(Request::TransferOnRelease { job, successor }).await;
     }
 
     /// Gives back one slot.
@@ -175,10 +181,6 @@ impl ResourceManagerHandle {
         count.await.ok()?
     }
 }
-
-/// The longest checkpoint interval of a job that moves on suspicion, in heartbeat timeouts. A move saves one timeout at most. That means
-/// little to a job that commits much less often, and does not justify the duplicates of a false suspicion.
-const MOVE_INTERVAL_MAX_TIMEOUTS: u32 = 10;
 
 /// A registered TaskManager.
 struct Known {
@@ -297,6 +299,7 @@ impl ResourceManager {
                 offers.send_modify(|offer| offer.relocated = Some(moves));
             }
             Request::Transfer { job, successor } => self.ledger.transfer(job, successor),
+            Request::TransferOnRelease { job, successor } => self.ledger.transfer_on_release(job, successor),
             Request::ReleaseSlot { job, slot } => {
                 self.ledger.release_slot(job, &slot);
                 self.grant();
@@ -350,12 +353,10 @@ impl ResourceManager {
         let held = self.ledger.jobs_on(taskmanager).filter_map(|job| self.masters.get(job));
         // Releases that report no version have no leases either. A successor on such a TaskManager would not wait for the old lease to end.
         let are_all_upgraded = self.known.values().all(|known| known.session.version.is_some());
-        let interval_max = self.heartbeat_timeout.saturating_mul(MOVE_INTERVAL_MAX_TIMEOUTS);
         let candidates = held.filter(|master| {
             let age = master.view.borrow().checkpoint_age(perennial_base::unix_ms());
             let has_leases = are_all_upgraded && jobs_with_leases.contains(&master.about.job);
-            master.about.checkpointing.when.interval.is_some_and(|interval| interval <= interval_max)
-                && should_move(has_leases, age, self.heartbeat_timeout)
+            should_move(has_leases, master.about.checkpointing.when.interval, age, self.heartbeat_timeout)
         });
         let by_age: BTreeSet<(u64, JobId)> =
             candidates.map(|master| (master.about.submitted_ms, master.about.job)).collect();

@@ -4,6 +4,7 @@ mod bind;
 pub mod calls;
 mod catalog;
 mod error;
+mod location;
 mod logical;
 mod parse;
 pub mod physical;

@@ -16,6 +16,8 @@ use crate::table::{Changes, Table};
 pub struct Plan {
     /// Each comes after its inputs.
     pub steps: Vec<Step>,
+    /// The version of the planner that has given the steps.
+    pub version: u32,
     /// The steps that version 1 of the planner gives, if they are other ones. Its savepoints need them.
     pub first_version: Option<Vec<Step>>,
     /// What they were planned with.
@@ -26,7 +28,7 @@ impl Plan {
     /// The plan of version 1 of the planner.
     pub fn of_first_version(&self) -> Self {
         let steps = self.first_version.as_ref().unwrap_or(&self.steps).clone();
-        Self { steps, first_version: None, settings: self.settings.clone() }
+        Self { steps, version: 1, first_version: None, settings: self.settings.clone() }
     }
 
     /// The `ORDER BY … LIMIT` or `LIMIT` that a `SELECT` ends with, and for each result column the column of that step which it shows.
@@ -56,6 +58,32 @@ impl Plan {
         }
         let is_final = self.steps.last()?.changes == Changes::InsertOnly;
         self.final_top_n().filter(|_| is_final).map(|(top, _)| top.last.saturating_sub(top.first).saturating_add(1))
+    }
+
+    /// Appends the fields of a `SELECT`'s `ORDER BY` to its result, so that [`result_order`](Self::result_order) has all of them.
+    pub fn append_sort_columns(&mut self) {
+        let Some((top, _)) = self.final_top_n().filter(|(top, _)| top.order.len() > self.result_order().len()) else {
+            return;
+        };
+        let sorted = Vec::from_iter(top.order.iter().map(|field| field.column));
+        let collect = self.steps.iter().position(|step| step.operator == Operator::Collect);
+        let input = |index: &usize| {
+            let step = self.steps.get(*index).filter(|step| !matches!(step.operator, Operator::TopN(_)))?;
+            step.inputs.first().copied()
+        };
+        let mut path = Vec::from_iter(std::iter::successors(collect, input));
+        let fields = path.pop().and_then(|top| self.steps.get(top)).map(|top| top.columns.clone()).unwrap_or_default();
+        for mut column in sorted {
+            let Some(field) = fields.get(column) else { continue };
+            for index in path.iter().rev() {
+                let Some(step) = self.steps.get_mut(*index) else { continue };
+                if let Operator::Calc(calc) = &mut step.operator {
+                    calc.projection.push(Expr::column(column, field.ty.clone()));
+                }
+                column = step.columns.len();
+                step.columns.push(field.clone());
+            }
+        }
     }
 
     /// The `ORDER BY` of a `SELECT`, up to the first field that is not in its result.

@@ -2,11 +2,11 @@
 
 use std::ops::Range;
 
+use perennial_types::sql_catalog::MASK;
+
 use crate::script::lexer::{Kind, Lexeme, significant, slice};
 use crate::script::{blank_comments, quote_string, tidy};
 use crate::{Span, SqlError};
-
-const MASK: &str = "******";
 
 const PLACEHOLDER: &str = "${secret:";
 

@@ -9,6 +9,8 @@ use crate::{Span, SqlError};
 pub struct Table {
     /// Without catalog and database.
     pub name: String,
+    /// Its database.
+    pub database: String,
     /// Of the name in its declaration.
     pub span: Span,
     /// In declared order.
@@ -149,7 +151,7 @@ pub enum Changes {
     Retract,
 }
 
-/// Validates a table's options for one use. Only [`columns`](Self::columns) does I/O.
+/// Validates a table's options for one use. Only the methods that ask a server do I/O.
 pub trait Connectors {
     /// The changes that reading it gives.
     fn source(&self, table: &Table) -> Result<Changes, SqlError>;
@@ -163,5 +165,25 @@ pub trait Connectors {
     /// Asks an Iceberg catalog for the columns of a table of which only the options are known. `None` if it has no such table.
     fn columns(&self, _table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
         Ok(None)
+    }
+
+    /// Checks that its connector exists and knows the keys of its options.
+    fn check_keys(&self, _table: &Table) -> Result<(), SqlError> {
+        Ok(())
+    }
+
+    /// Whether any connector or format has an option with this key.
+    fn knows_option(&self, _key: &str) -> bool {
+        true
+    }
+
+    /// Asks the store of a sink whether it has rows. False without an answer.
+    fn has_rows(&self, _table: &Table) -> bool {
+        false
+    }
+
+    /// Asks the brokers of a Kafka table, of which only the options are known, why it cannot be written in transactions.
+    fn transaction_obstacle(&self, _table: &Table) -> Option<String> {
+        None
     }
 }

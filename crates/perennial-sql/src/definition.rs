@@ -19,8 +19,8 @@ use crate::connect::is_index;
 use crate::operators::lineage::{Lineage, shorten};
 use crate::operators::{join, over, sorted, window};
 
-/// The options that say which data a table stands for. Addresses and credentials may change.
-const IDENTITY: [&str; 14] = [
+/// The options that release 0.1.4 compares. The [declaration](crate::declaration) has all others that count.
+pub(crate) const IDENTITY: [&str; 14] = [
     "connector",
     "topic",
     "topic-pattern",
@@ -66,6 +66,7 @@ pub(crate) fn of(plan: &Plan) -> Vec<Option<Definition>> {
     }
     for definition in definitions.iter_mut().flatten() {
         definition.truncates_parsed_times = plan.settings.truncates_parsed_times;
+        definition.planner_version = Some(plan.version);
     }
     definitions
 }
@@ -77,6 +78,7 @@ fn definition(step: &Step, inputs: &[&Meaning], parts: Parts) -> Definition {
     let query = query.rsplit_once('#').map_or(query, |(sink, _)| sink);
     definition.scope = format!("{query}/{}", kind.trim_end_matches(|it: char| it.is_ascii_digit() || it == '-'));
     definition.parts = parts;
+    definition.table = crate::declaration::of(&step.operator);
     let all = |select: fn(&Meaning) -> &BTreeSet<String>| {
         Vec::from_iter(BTreeSet::from_iter(inputs.iter().flat_map(|input| select(input)).cloned()))
     };

@@ -190,6 +190,7 @@ mod tests {
         for primary_key in [vec![], vec![0]] {
             let table = Table {
                 name: "t".to_owned(),
+                database: String::new(),
                 span: Span::default(),
                 columns: Vec::new(),
                 primary_key,

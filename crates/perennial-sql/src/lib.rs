@@ -3,6 +3,7 @@
 //! [`SqlProgram`] and the items of [`functions`] are stable. All else is internal to the `perennial` binary.
 
 pub mod connect;
+mod declaration;
 mod definition;
 pub mod formats;
 pub mod functions;

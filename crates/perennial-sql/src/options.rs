@@ -21,10 +21,15 @@ impl OptionSpec {
     }
 
     pub(crate) fn matches(&self, key: &str) -> bool {
-        match self.key.split_once('*') {
-            Some((start, end)) => key.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
-            None => self.key == key,
-        }
+        matches(self.key, key)
+    }
+}
+
+/// Whether a key fits a pattern, in which one `*` stands for any text.
+pub(crate) fn matches(pattern: &str, key: &str) -> bool {
+    match pattern.split_once('*') {
+        Some((start, end)) => key.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        None => pattern == key,
     }
 }
 

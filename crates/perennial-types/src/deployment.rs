@@ -155,6 +155,9 @@ pub struct Revision {
     pub job: Option<JobId>,
     /// The savepoint that was taken of the previous version.
     pub savepoint: Option<String>,
+    /// Names the sinks that it has removed although they may have uncommitted output, and the checkpoint that has this output.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uncommitted_output: Option<String>,
 }
 
 impl Revision {
@@ -171,6 +174,7 @@ impl Revision {
             reason: None,
             job: None,
             savepoint: None,
+            uncommitted_output: None,
         }
     }
 }

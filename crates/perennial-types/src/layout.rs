@@ -18,7 +18,7 @@ use std::marker::PhantomData;
 use serde::{Deserialize, Serialize};
 
 pub use conversion::{Conversion, Mismatch};
-pub use definition::Definition;
+pub use definition::{Definition, TableDeclaration};
 pub use state::{
     MigrateValue, Migration, REQUESTS, SPLITS, StateLayout, TRANSACTIONS, Unreadable, WrittenState, kept, type_name,
 };

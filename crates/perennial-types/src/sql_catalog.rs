@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Key;
 use crate::deployment::{DeploymentSpec, DeploymentState};
 
 /// The name of the catalog in SQL.
@@ -12,6 +13,12 @@ pub const CATALOG: &str = "cluster";
 
 /// The database that always exists, and has no entry.
 pub const DEFAULT_DATABASE: &str = "default_database";
+
+/// What viewers get in place of a secret.
+pub const MASK: &str = "******";
+
+/// A masked URL keeps its scheme, without which no table that has the URL could be planned.
+const SCHEMES: [&str; 5] = ["jdbc:postgresql://", "jdbc:mysql://", "jdbc:mariadb://", "http://", "https://"];
 
 /// Identifies an entry. Its database comes first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -96,6 +103,30 @@ pub struct Entry {
     pub options: BTreeMap<String, String>,
     /// Of a materialized table: the replication slots that it reads. Sessions that use the catalog refuse other jobs on them.
     pub slots: BTreeSet<String>,
+    /// Of a materialized table: the entries that its job was planned with, each with its [fingerprint](Self::fingerprint) at that time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inputs: Vec<(Name, u32)>,
+    /// Of a materialized table: the secrets of its job that come from connections.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub connection_secrets: Vec<ConnectionSecret>,
+}
+
+/// A secret of a job whose value belongs to a connection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConnectionSecret {
+    /// Its position in `pipeline.sql.secrets`.
+    pub position: usize,
+    /// The connection.
+    pub connection: Name,
+    /// Its position among the secrets of that connection.
+    pub index: usize,
+}
+
+impl Entry {
+    /// Changes with the definition that readers of the entry get, but not with its secrets.
+    pub fn fingerprint(&self) -> u32 {
+        self.table.as_ref().unwrap_or(&self.statement).sql.key_hash()
+    }
 }
 
 /// The whole catalog.
@@ -120,6 +151,18 @@ impl Catalog {
         self.entries.iter().chain(&self.pending).find(|entry| entry.dependencies.contains(name))
     }
 
+    /// The entries that name this one.
+    pub fn readers<'a>(&'a self, name: &'a Name) -> impl Iterator<Item = &'a Entry> {
+        self.entries.iter().filter(move |entry| entry.dependencies.contains(name))
+    }
+
+    /// The inputs of a materialized table whose definitions have changed since its job was planned.
+    pub fn changed_inputs<'a>(&'a self, table: &'a Entry) -> impl Iterator<Item = &'a Name> {
+        let has_changed =
+            |(name, fingerprint): &&(Name, u32)| self.entry(name).map(Entry::fingerprint) != Some(*fingerprint);
+        table.inputs.iter().filter(has_changed).map(|(name, _)| name)
+    }
+
     /// Replaces or removes an entry in this copy, for a dry run.
     pub fn set(&mut self, name: &Name, entry: Option<Entry>) {
         self.entries.retain(|other| other.name != *name);
@@ -132,7 +175,10 @@ impl Catalog {
         for entry in self.entries.iter_mut().chain(&mut self.pending) {
             entry.options.clear();
             for text in entry.table.iter_mut().chain([&mut entry.statement]) {
-                text.secrets.fill("******".to_owned());
+                for secret in &mut text.secrets {
+                    let scheme = SCHEMES.iter().find(|scheme| secret.starts_with(**scheme));
+                    *secret = scheme.map_or_else(|| MASK.to_owned(), |scheme| format!("{scheme}{MASK}/{MASK}"));
+                }
             }
         }
         self
@@ -144,7 +190,7 @@ impl Catalog {
 pub enum Change {
     /// Creates or replaces an entry other than a materialized table.
     Put(Box<Entry>),
-    /// Removes an entry. The job of a materialized table is cancelled.
+    /// Removes an entry. The job of a materialized table ends.
     Drop(Name),
     /// Creates or upgrades the materialized table of this spec.
     Materialize(Box<DeploymentSpec>),

@@ -101,6 +101,48 @@ fn each_change_is_applied_once_or_rolled_back() -> Result<()> {
     Ok(())
 }
 
+/// The part files stay in progress for an hour, so only a final commit publishes them.
+#[test]
+#[ignore = "slow: real processes"]
+fn a_suspended_moved_or_dropped_table_has_published_its_rows() -> Result<()> {
+    let cluster = cluster().jobmanagers(1).taskmanagers(1, 2).start()?;
+    let (session, directory) = (Session::open(&cluster, "")?, cluster.dir().to_owned());
+    let [input, first, second] = ["in", "first", "second"].map(|name| directory.join(name));
+    fs::create_dir(&input)?;
+    let define = |out: &Path| {
+        session.run(&format!(
+            "CREATE OR ALTER MATERIALIZED TABLE copies WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv',
+               'sink.rolling-policy.rollover-interval' = '1 h') FRESHNESS = INTERVAL '1' SECOND AS SELECT n FROM numbers",
+            out.display()
+        ))
+    };
+    let write = |number: u64, out: &Path| {
+        fs::write(directory.join("new"), format!("{number}\n"))?;
+        fs::rename(directory.join("new"), input.join(number.to_string()))?;
+        wait_for("the row in a part file", LIMIT, || {
+            let mut texts = fs::read_dir(out)?.flatten().flat_map(|file| fs::read_to_string(file.path()));
+            texts.any(|text| text == format!("{number}\n")).then_some(()).context("none")
+        })
+    };
+    session.run(&format!(
+        "{PREAMBLE}; CREATE TABLE numbers (n BIGINT) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv',
+           'source.monitor-interval' = '100 ms')",
+        input.display()
+    ))?;
+    define(&first)?;
+    write(1, &first)?;
+    session.run("ALTER MATERIALIZED TABLE copies SUSPEND")?;
+    ensure!(rows(&first)? == [[1]]);
+    session.run("ALTER MATERIALIZED TABLE copies RESUME")?;
+    write(2, &first)?;
+    define(&second)?;
+    ensure!(rows(&first)? == [[1], [2]]);
+    write(3, &second)?;
+    session.run("DROP MATERIALIZED TABLE copies")?;
+    ensure!(rows(&second)? == [[3]]);
+    Ok(())
+}
+
 #[test]
 #[ignore = "slow: real processes"]
 fn a_table_keeps_the_older_plan_of_its_savepoint() -> Result<()> {

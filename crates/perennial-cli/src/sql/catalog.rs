@@ -1,16 +1,28 @@
 //! Changes of the cluster's catalog, as the shell and the SQL gateway both make them.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use perennial_client::Prepared;
+use perennial_client::tables::Observed;
+use perennial_commands::sql::{jobs_of, uncommitted_output};
+use perennial_rpc::dispatcher::request::{self, SendRequest};
 use perennial_rpc::dispatcher::sql::CatalogOutcome;
-use perennial_rpc::dispatcher::{DispatcherGateway, ErrorCode, RequestError};
-use perennial_types::PlanRequest;
+use perennial_rpc::dispatcher::{Ask, DispatcherGateway, ErrorCode, RequestError, query};
+use perennial_sql_planner::session::Rows;
 use perennial_types::config::ConfigValue;
 use perennial_types::config::options::{STATE_RECOVERY_IGNORE_UNCLAIMED, STATE_RECOVERY_PATH};
 use perennial_types::deployment::{DeploymentAction, DeploymentSpec, RevisionOutcome, StateFit};
-use perennial_types::sql_catalog::{Change, Entry};
+use perennial_types::sql_catalog::{Catalog, Change, Entry, Kind, Name};
+use perennial_types::{JobId, PlanRequest, format_duration};
+use tokio::time::{Instant, sleep};
 
 /// Prefixes of the options that `ALTER MATERIALIZED TABLE` does not keep: derived ones, and permissions for one change.
 const NOT_KEPT: [&str; 2] = ["pipeline.sql.", "execution.state-recovery."];
+
+/// How long `DROP` waits for the table's job: longer than the leader waits for its sinks.
+const DROP_TIMEOUT: Duration = Duration::from_secs(45);
+const DROP_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn refused(message: impl ToString) -> RequestError {
     RequestError::refused(ErrorCode::Other, message)
@@ -71,7 +83,8 @@ pub(super) async fn report(
         }
         _ => return Err(refused(format!("{subject} failed: {reason}"))),
     };
-    let warnings = plan.differences.iter().map(|difference| format!("warning: {difference}"));
+    let warnings =
+        plan.differences.iter().chain(&revision.uncommitted_output).map(|difference| format!("warning: {difference}"));
     let dropped = plan.operators.iter().filter(|operator| operator.state == StateFit::Dropped);
     let warnings = warnings.chain(dropped.map(|operator| {
         format!(
@@ -81,4 +94,72 @@ pub(super) async fn report(
         )
     }));
     Ok(Some([format!("{subject} is {state}")].into_iter().chain(warnings).collect()))
+}
+
+/// A materialized table that is about to be dropped.
+pub(super) struct Dropping {
+    name: String,
+    jobs: BTreeSet<JobId>,
+}
+
+impl Dropping {
+    /// To be called before the change is sent: afterwards the table's jobs may not be listed any more.
+    pub(super) async fn of(dispatcher: &dyn DispatcherGateway, change: &Change) -> Result<Option<Self>, RequestError> {
+        let Change::Drop(name @ Name::Relation(..)) = change else { return Ok(None) };
+        let catalog = dispatcher.request(request::MaskedCatalog).await?;
+        if catalog.entry(name).is_none_or(|entry| entry.kind != Kind::MaterializedTable) {
+            return Ok(None);
+        }
+        let name = name.to_string();
+        let status = dispatcher.deployments().await?.into_iter().find(|it| it.name == name);
+        Ok(status.map(|status| Self { name, jobs: jobs_of(status).collect() }))
+    }
+
+    /// Waits until the job has ended, and returns the warnings about its output. The table is dropped whatever fails here.
+    pub(super) async fn warnings(mut self, dispatcher: &dyn DispatcherGateway) -> Vec<String> {
+        let (name, deadline) = (self.name.clone(), Instant::now() + DROP_TIMEOUT);
+        let ended = async {
+            while let Some(status) =
+                dispatcher.deployments().await?.into_iter().find(|it| it.name == name && it.is_deleting)
+            {
+                self.jobs.extend(jobs_of(status));
+                sleep(DROP_INTERVAL).await;
+            }
+            dispatcher.retained_snapshots().await
+        };
+        let warnings = match tokio::time::timeout_at(deadline, ended).await {
+            Ok(Ok(retained)) => uncommitted_output(&self.jobs, &retained.unwrap_or_default().snapshots),
+            _ => vec!["its job may not have ended yet; if it cannot commit its output, `perennial savepoint list` shows its checkpoint".to_owned()],
+        };
+        warnings.iter().map(|warning| format!("warning: `{name}` is dropped, but {warning}")).collect()
+    }
+}
+
+/// The result of `SHOW MATERIALIZED TABLES`.
+pub(super) async fn table_rows(dispatcher: &dyn DispatcherGateway, names: &[Name]) -> Result<Rows, RequestError> {
+    // A session without the cluster's catalog has no such tables, and needs no cluster.
+    let (catalog, deployments, jobs, activity) = if names.is_empty() {
+        <(Catalog, _, _, _)>::default()
+    } else {
+        let catalog = dispatcher.request(request::MaskedCatalog).await?;
+        (
+            catalog,
+            dispatcher.deployments().await?,
+            dispatcher.ask(query::Jobs).await?,
+            dispatcher.ask(query::Activity).await?,
+        )
+    };
+    let observed =
+        Observed { deployments: &deployments, jobs: &jobs, activity: &activity, now_ms: perennial_base::unix_ms() };
+    let row = |name: &Name| {
+        let (Name::Relation(_, own), status) = (name, observed.status(&catalog, catalog.entry(name)?)) else {
+            return None;
+        };
+        let freshness = status.freshness.map(|age| format_duration(Duration::from_secs(age.as_secs())));
+        let (error, readers, outdated) =
+            (status.last_error, status.readers.join(", "), status.outdated_inputs.join(", "));
+        Some([own.clone(), status.status, freshness.unwrap_or_default(), error.unwrap_or_default(), readers, outdated])
+    };
+    let header = ["materialized table name", "status", "freshness", "last error", "readers", "changed inputs"];
+    Ok(Rows::new(header, names.iter().filter_map(row)))
 }

@@ -13,12 +13,13 @@ use perennial_sql::Error;
 use perennial_sql_planner::session::Rows;
 use perennial_sql_planner::{Job, Session};
 use perennial_types::config::options;
-use perennial_types::sql_catalog::{Catalog, Change, Entry};
+use perennial_types::sql_catalog::{Catalog, Change, Entry, Name};
 use perennial_types::{Configuration, PlanRequest, RequestId, RestoreSettings};
 use tokio::time::{Instant, sleep};
 
-use super::catalog::{materialize, older_plan, report};
+use super::catalog::{Dropping, materialize, older_plan, report, table_rows};
 use super::runner::print_rows;
+use super::warnings;
 
 /// How often the leader is asked about a rollout.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -117,6 +118,7 @@ impl<'a> Cluster<'a> {
                 (change, Some((entry, prepared)))
             }
         };
+        let dropping = Dropping::of(client, &change).await.map_err(failure)?;
         let mut change = CatalogChange { request: RequestId::random(), version, change };
         let (mut busy_since, mut is_uploaded) = (None, false);
         let outcome = loop {
@@ -148,7 +150,10 @@ impl<'a> Cluster<'a> {
         // The leader times out each phase of the rollout.
         loop {
             if let Some(lines) = report(client, &outcome).await.map_err(failure).map_err(of_rollout)? {
-                lines.iter().for_each(|line| eprintln!("{line}"));
+                lines.iter().chain(&warnings::of_catalog(self.session)).for_each(|line| eprintln!("{line}"));
+                if let Some(dropping) = dropping {
+                    dropping.warnings(client).await.iter().for_each(|line| eprintln!("{line}"));
+                }
                 return Ok(true);
             }
             sleep(POLL_INTERVAL).await;
@@ -158,6 +163,12 @@ impl<'a> Cluster<'a> {
     pub(super) async fn show_jobs(&self) -> Result<Exit, Failure> {
         let jobs = settings::client(self.global, &self.config)?.ask(query::Jobs).await?;
         print_rows(job_rows(jobs, self.format), self.format)?;
+        Ok(Exit::Done)
+    }
+
+    pub(super) async fn show_tables(&self, names: &[Name]) -> Result<Exit, Failure> {
+        let client = settings::client(self.global, &self.config)?;
+        print_rows(table_rows(&client, names).await.map_err(failure)?, self.format)?;
         Ok(Exit::Done)
     }
 

@@ -25,7 +25,7 @@ use tokio::process::Command;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::catalog::{materialize, older_plan, refused, report};
+use super::catalog::{Dropping, materialize, older_plan, refused, report, table_rows};
 use super::cluster::job_rows;
 use super::planner::{Effect, Input, Planned, ROLE, output};
 
@@ -42,6 +42,8 @@ pub(crate) struct Runner {
     /// Viewers take at most one of those permits, so that they cannot delay submitters.
     restricted_plans: Semaphore,
     plan_timeout: Duration,
+    /// Of the planner's process, in bytes.
+    memory_max: u64,
     /// It has the digest of the executable, which takes longer than planning a statement.
     first_job: OnceLock<Arc<Prepared>>,
 }
@@ -73,6 +75,7 @@ impl Runner {
             restricted_plans: Semaphore::new(1),
             first_job: OnceLock::new(),
             plan_timeout: config.get(&options::JOBMANAGER_PLAN_TIMEOUT),
+            memory_max: config.get(&options::SQL_GATEWAY_PLANNER_MEMORY_MAX).0,
         }
     }
 
@@ -85,7 +88,7 @@ impl Runner {
         let catalog = dispatcher.request(request::Catalog).await?;
         let version = catalog.version;
         let catalog = if statement.restriction.is_some() { catalog.masked() } else { catalog };
-        let (state, effect) = self.plan(&Input { statement, state, catalog }).await?;
+        let (state, effect) = self.plan(&Input { statement, state, catalog, memory_max: self.memory_max }).await?;
         (task.check_cancelled)()?;
         let change = |change: Change| CatalogChange { request: id, version, change };
         // After a failover, a name could stand for another job.
@@ -93,6 +96,7 @@ impl Runner {
         let started = match effect {
             Effect::Output(output) => Started::Finished(output),
             Effect::ShowJobs => Started::Finished(output(&job_rows(dispatcher.ask(query::Jobs).await?, Format::Table))),
+            Effect::ShowMaterializedTables(names) => Started::Finished(output(&table_rows(dispatcher, &names).await?)),
             Effect::Query { request, columns } => {
                 self.submit(dispatcher, &task, Some((task.admit_query)()?), request).await?;
                 Started::Query(columns)
@@ -101,8 +105,13 @@ impl Runner {
                 let job = self.submit(dispatcher, &task, None, request).await?;
                 if waits { Started::Waiting(Wait::Job(job)) } else { Started::Finished(Output::of_job(job)) }
             }
-            Effect::Change(planned) => {
-                Started::Waiting(Wait::Change(self.change(dispatcher, &task, change(planned), None).await?, Vec::new()))
+            Effect::Change { change: planned, mut warnings } => {
+                let dropping = Dropping::of(dispatcher, &planned).await?;
+                let outcome = self.change(dispatcher, &task, change(planned), None).await?;
+                if let Some(dropping) = dropping {
+                    warnings.extend(dropping.warnings(dispatcher).await);
+                }
+                Started::Waiting(Wait::Change(outcome, warnings))
             }
             Effect::Materialize { entry, mut request, warnings } => {
                 wait_for_rollout(dispatcher, &entry.name).await?;
@@ -245,10 +254,12 @@ async fn wait_for_rollout(dispatcher: &dyn DispatcherGateway, table: &Name) -> R
 async fn poll(dispatcher: &dyn DispatcherGateway, wait: &Wait) -> Result<Option<Output>, RequestError> {
     let unlisted = || refused("the job is no longer known to the cluster");
     match wait {
-        Wait::Change(outcome, warnings) => Ok(report(dispatcher, outcome).await?.map(|lines| match lines.len() {
-            0 => Output::default(),
-            _ => Output::column("result", [lines, warnings.clone()].concat()),
-        })),
+        Wait::Change(outcome, warnings) => {
+            Ok(report(dispatcher, outcome).await?.map(|lines| match lines.len() + warnings.len() {
+                0 => Output::default(),
+                _ => Output::column("result", [lines, warnings.clone()].concat()),
+            }))
+        }
         &Wait::Job(job) => {
             let summary = dispatcher.ask(query::Job(job)).await?.ok_or_else(unlisted)?.summary;
             match summary.status {

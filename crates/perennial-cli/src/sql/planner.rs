@@ -3,8 +3,10 @@
 //! It reads an [`Input`] and writes a result with [`Planned`], both as JSON. Parent and child are the same executable.
 
 use std::collections::BTreeMap;
-use std::io::{stdin, stdout};
+use std::io::{Write, stdin, stdout};
 use std::process::ExitCode;
+use std::thread;
+use std::time::Duration;
 
 use perennial_commands::sql::JOB;
 use perennial_jobmanager::sql::SessionState;
@@ -15,9 +17,9 @@ use perennial_sql_planner::session::Rows;
 use perennial_sql_planner::session::options::DML_SYNC;
 use perennial_sql_planner::table::Connectors;
 use perennial_sql_planner::{Action, Job, Session, Span, SqlError, script};
-use perennial_types::config::options::SAVEPOINT_DIR;
-use perennial_types::sql_catalog::{Catalog, Change, Entry};
-use perennial_types::{Configuration, PlanRequest};
+use perennial_types::config::options::{SAVEPOINT_DIR, SQL_GATEWAY_PLANNER_MEMORY_MAX};
+use perennial_types::sql_catalog::{Catalog, Change, Entry, Name};
+use perennial_types::{ByteSize, Configuration, PlanRequest};
 use serde::{Deserialize, Serialize};
 
 /// The only argument of the process.
@@ -26,11 +28,16 @@ pub(crate) const ROLE: &str = "plan-sql-statement";
 /// What errors call the text. The web UI finds their position by this name.
 const SOURCE: &str = "<statement>";
 
+/// How often the process measures its memory. Planning allocates a few megabytes in this time.
+const MEMORY_INTERVAL: Duration = Duration::from_millis(2);
+
 #[derive(Serialize, Deserialize)]
 pub(super) struct Input {
     pub(super) statement: Statement,
     pub(super) state: SessionState,
     pub(super) catalog: Catalog,
+    /// In bytes.
+    pub(super) memory_max: u64,
 }
 
 /// The session after the statement, and what remains to be done.
@@ -40,23 +47,52 @@ pub(super) type Planned = (SessionState, Effect);
 pub(super) enum Effect {
     Output(Output),
     ShowJobs,
+    ShowMaterializedTables(Vec<Name>),
     Query { request: PlanRequest, columns: String },
     Insert { request: PlanRequest, waits: bool },
-    Change(Change),
+    Change { change: Change, warnings: Vec<String> },
     Materialize { entry: Box<Entry>, request: PlanRequest, warnings: Vec<String> },
     CancelJob(String),
     StopJob { job: String, drain: bool, directory: Option<String> },
 }
 
 pub(crate) fn run() -> ExitCode {
-    let answered = serde_json::from_reader(stdin().lock()).and_then(|input| {
-        let mut session = Session::new();
-        serde_json::to_writer(stdout(), &plan(&mut session, input).map_err(|error| session.render(&error)))
+    let answered = serde_json::from_reader(stdin().lock()).and_then(|input: Input| {
+        let (mut session, limit) = (Session::new(), input.memory_max);
+        thread::Builder::new().spawn(move || limit_memory(limit)).map_err(serde_json::Error::io)?;
+        answer(&plan(&mut session, input).map_err(|error| session.render(&error)))
     });
     if answered.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn plan(session: &mut Session, Input { statement, mut state, catalog }: Input) -> Result<Planned, SqlError> {
+/// Writes the only answer, and ends the process.
+fn answer(result: &Result<Planned, String>) -> serde_json::Result<()> {
+    let mut out = stdout().lock();
+    serde_json::to_writer(&mut out, result)?;
+    out.flush().map_err(serde_json::Error::io)?;
+    std::process::exit(0)
+}
+
+/// Refuses the statement once the process has too much memory. A limit on its address space would count what the allocator only reserves.
+fn limit_memory(limit: u64) {
+    let allocated = || {
+        let status = std::fs::read_to_string("/proc/self/status").ok()?;
+        let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?.trim().strip_suffix(" kB")?;
+        Some(kib.parse::<u64>().ok()? << 10)
+    };
+    while let Some(bytes) = allocated() {
+        if bytes > limit {
+            let (limit, key) = (ByteSize(limit), SQL_GATEWAY_PLANNER_MEMORY_MAX.key);
+            _ = answer(&Err(format!(
+                "planning the statement takes more than {limit} of memory; simplify it, or raise {key}"
+            )));
+            return;
+        }
+        thread::sleep(MEMORY_INTERVAL);
+    }
+}
+
+fn plan(session: &mut Session, Input { statement, mut state, catalog, .. }: Input) -> Result<Planned, SqlError> {
     for (key, value) in &state.properties {
         session.configure(key, value).map_err(|error| error.hint("open a session without this property"))?;
     }
@@ -85,7 +121,10 @@ fn plan(session: &mut Session, Input { statement, mut state, catalog }: Input) -
     let before = options(session);
     session.load_catalog(catalog)?;
     let effect = effect(session.execute(only, connectors)?, session)?;
-    if let Some(reason) = statement.restriction.filter(|_| !matches!(effect, Effect::Output(_) | Effect::ShowJobs)) {
+    if let Some(reason) = statement
+        .restriction
+        .filter(|_| !matches!(effect, Effect::Output(_) | Effect::ShowJobs | Effect::ShowMaterializedTables(_)))
+    {
         return Err(SqlError::new(only.span, reason));
     }
     // The options of the request itself are not kept.
@@ -104,18 +143,21 @@ fn effect(action: Action, session: &Session) -> Result<Effect, SqlError> {
     Ok(match &action {
         Action::Done | Action::Warn(_) | Action::Quit | Action::LoadCatalog => Effect::Output(Output::default()),
         Action::Text(shown) => text(shown.clone()),
-        Action::Explain(job) => text(explained(job, &action)),
+        Action::Explain(job) => text(explained(job, &action, session)),
         Action::Rows(rows) => Effect::Output(output(rows)),
         Action::DescribeConnector(name, at) => Effect::Output(output(&describe_connector(name, *at)?)),
         Action::ShowJobs => Effect::ShowJobs,
+        Action::ShowMaterializedTables(names) => Effect::ShowMaterializedTables(names.clone()),
         Action::Query(job) => Effect::Query {
             request: request(job)?,
-            columns: gateway::columns(job.result_columns().unwrap_or_default()),
+            columns: gateway::columns(job.result_columns().unwrap_or_default(), &job.plan.result_order()),
         },
         Action::Insert(job) => Effect::Insert { request: request(job)?, waits: session.options().is(DML_SYNC, "true") },
-        Action::ChangeCatalog(_, change) => Effect::Change(change.clone()),
+        Action::ChangeCatalog(_, change) => {
+            Effect::Change { change: change.clone(), warnings: warnings(&action, session) }
+        }
         Action::Materialize(_, entry, job) => {
-            Effect::Materialize { entry: entry.clone(), request: request(job)?, warnings: warnings(&action) }
+            Effect::Materialize { entry: entry.clone(), request: request(job)?, warnings: warnings(&action, session) }
         }
         Action::StopJob { job, savepoint: false, .. } => Effect::CancelJob(job.clone()),
         Action::StopJob { job, drain, .. } => {
@@ -126,12 +168,12 @@ fn effect(action: Action, session: &Session) -> Result<Effect, SqlError> {
 }
 
 /// The gateway has no standard error, so a plan ends with its warnings.
-fn explained(job: &Job, action: &Action) -> String {
-    warnings(action).iter().fold(job.plan.explain(), |text, warning| format!("{text}\n{warning}"))
+fn explained(job: &Job, action: &Action, session: &Session) -> String {
+    warnings(action, session).iter().fold(job.plan.explain(), |text, warning| format!("{text}\n{warning}"))
 }
 
-fn warnings(action: &Action) -> Vec<String> {
-    super::warnings::of(action, &Configuration::new())
+fn warnings(action: &Action, session: &Session) -> Vec<String> {
+    [super::warnings::of(action, &Configuration::new()), super::warnings::of_catalog(session)].concat()
 }
 
 /// The plan of each job in a script, whose changes go only to this copy of the catalog.
@@ -147,7 +189,7 @@ fn explain(
         let action = session.execute(statement, connectors)?;
         if let Action::Query(job) | Action::Insert(job) | Action::Explain(job) | Action::Materialize(.., job) = &action
         {
-            plans.push(explained(job, &action));
+            plans.push(explained(job, &action, session));
         }
         match action {
             Action::Materialize(_, entry, _) | Action::ChangeCatalog(_, Change::Put(entry)) => {

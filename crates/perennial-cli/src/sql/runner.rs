@@ -110,6 +110,10 @@ impl<'a> Runner<'a> {
         if !matches!(action, Action::Query(_)) {
             warnings::of(&action, self.config).iter().for_each(|line| eprintln!("{line}"));
         }
+        // A change of the catalog has its warnings only once it is applied.
+        if matches!(action, Action::Insert(_) | Action::Explain(_)) {
+            warnings::of_catalog(&self.session).iter().for_each(|line| eprintln!("{line}"));
+        }
         let waits = self.arguments.wait || self.session.options().is(DML_SYNC, "true");
         match action {
             Action::Done => Ok(Flow::Continue),
@@ -146,6 +150,9 @@ impl<'a> Runner<'a> {
             Action::Materialize(version, entry, job) => {
                 Box::pin(self.use_catalog(Some((version, Planned::Materialize(entry, &job))))).await
             }
+            Action::ShowMaterializedTables(names) => {
+                interruptible(signals, Box::pin(cluster.show_tables(&names))).await
+            }
             Action::ShowJobs => interruptible(signals, Box::pin(cluster.show_jobs())).await,
             Action::StopJob { job, savepoint, drain } => {
                 interruptible(signals, Box::pin(cluster.stop(job, savepoint, drain))).await
@@ -174,7 +181,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Prints on another thread, so that signals are noticed while standard output blocks.
-    async fn run_here(&mut self, job: Job) -> Result<Flow, Failure> {
+    async fn run_here(&mut self, mut job: Job) -> Result<Flow, Failure> {
         let style = match self.arguments.output {
             Format::Json => Style::Json,
             _ if self.session.options().is(RESULT_MODE, "table") => {
@@ -187,8 +194,12 @@ impl<'a> Runner<'a> {
         let cancelled = cancel.clone();
         let mut running = perennial_base::spawn_blocking(move || {
             let mut out = stdout();
-            let columns = job.result_columns();
-            let printer = Printer::new(&mut out, style, columns.unwrap_or_default(), Some(&job.plan.settings.zone));
+            let columns = job.result_columns().map(<[_]>::to_vec);
+            if matches!(style, Style::Materialized { .. }) {
+                job.plan.append_sort_columns();
+            }
+            let printer =
+                Printer::new(&mut out, style, columns.as_deref().unwrap_or_default(), Some(&job.plan.settings.zone));
             let mut printer = printer.with_order(job.plan.result_order());
             let mut printed = Ok(());
             let ended = run_local(&job, options, &mut |rows| {

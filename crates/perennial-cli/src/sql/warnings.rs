@@ -2,13 +2,18 @@
 
 use perennial_commands::sql::warning_lines;
 use perennial_sql::{interval_warnings, is_bounded, warnings};
-use perennial_sql_planner::Action;
 use perennial_sql_planner::physical::{Operator, Source};
+use perennial_sql_planner::{Action, Session};
 use perennial_types::Configuration;
 use perennial_types::config::options;
 
 const NOT_REFRESHED: &str = "all inputs of the materialized table are bounded, so its job finishes and the table is not refreshed \
     after that. A `jdbc` table is read once, and so is a `filesystem` table without 'source.monitor-interval'";
+
+/// What the last statement does to the tables of the cluster's catalog.
+pub(super) fn of_catalog(session: &Session) -> Vec<String> {
+    session.warnings().iter().map(|warning| format!("warning: {warning}")).collect()
+}
 
 /// `config` has the options that the job does not set itself.
 pub(super) fn of(action: &Action, config: &Configuration) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! `perennial deployment`: lists, shows, aborts, rolls back and deletes what `perennial deploy` has created.
 
-mod delete;
+pub(super) mod delete;
 
 use std::time::{Duration, Instant};
 
@@ -108,7 +108,11 @@ fn overview(all: &[DeploymentStatus]) -> String {
 
 fn history(status: &DeploymentStatus) -> String {
     let rows = status.history.iter().map(|revision| {
-        let reason = revision.reason.as_deref().and_then(|reason| reason.lines().next());
+        let reason = revision
+            .reason
+            .as_deref()
+            .or(revision.uncommitted_output.as_deref())
+            .and_then(|reason| reason.lines().next());
         [
             revision.number.to_string(),
             output::date(revision.at_ms),

@@ -1,5 +1,7 @@
 //! The reader's end of the queue to the task.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::SyncSender;
 
 use perennial::{RuntimeContext, UserError};
@@ -27,6 +29,8 @@ pub(crate) struct Feed<S> {
     pub(super) has_sent_rows: bool,
     /// Signalled with the first batch.
     pub(super) resumed: Option<SyncSender<()>>,
+    /// Whether the first checkpoint needs that batch: set for a source with state, and after a failed connection.
+    pub(super) must_resume: Arc<AtomicBool>,
 }
 
 impl<S: Clone> Feed<S> {

@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use std::{io, mem};
@@ -27,7 +28,7 @@ const QUEUED_BATCHES: usize = 16;
 /// Beyond this many incomplete checkpoints the oldest is forgotten, which can only delay the release of the log.
 const PENDING_CHECKPOINTS_MAX: usize = 64;
 
-/// How long the first checkpoint of an upgraded job waits for the database.
+/// How long the first checkpoint of a job waits for the database.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(15);
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -165,6 +166,7 @@ async fn read_with_retries<R: Reader>(reader: &R, feed: &mut Feed<R::State>) -> 
             error_chain(&*error)
         );
         retries.inc();
+        feed.must_resume.store(true, Ordering::Relaxed);
         sleep(*pause).await;
     }
 }
@@ -205,15 +207,20 @@ struct Stored<S, M> {
 struct Running<S> {
     queue: mpsc::Receiver<Message<S>>,
     thread: JoinHandle<()>,
-    /// Until the first checkpoint of a job that has another job's state.
+    /// Until the first checkpoint of a job.
     resumed: Option<Receiver<()>>,
+    must_resume: Arc<AtomicBool>,
 }
 
 impl<S> Running<S> {
     /// An upgrade is final with its first checkpoint, so a wrong address or an expired savepoint has to fail before it.
     fn await_resumption(&mut self, reader: &impl Reader) -> Result<(), UserError> {
-        if self.resumed.take().is_none_or(|resumed| resumed.recv_timeout(RESUME_TIMEOUT).is_ok()) {
-            return Ok(());
+        let Some(resumed) = self.resumed.take() else { return Ok(()) };
+        match resumed.recv_timeout(RESUME_TIMEOUT) {
+            Ok(()) => return Ok(()),
+            // A new source may have to wait for the transactions that were open when it connected.
+            Err(RecvTimeoutError::Timeout) if !self.must_resume.load(Ordering::Relaxed) => return Ok(()),
+            Err(_) => {}
         }
         match self.queue.try_recv() {
             Ok(Message::End(Err(error))) => Err(error),
@@ -265,6 +272,7 @@ impl<T, R: Reader, M: Record + Copy> Source<T> for CdcSource<T, R, M> {
         }
         let (sender, queue) = mpsc::channel(QUEUED_BATCHES);
         let (signal, resumed) = sync_channel(1);
+        let must_resume = Arc::new(AtomicBool::new(self.state.is_some()));
         let feed = Feed {
             context: context.clone(),
             committed: self.committed.subscribe(),
@@ -273,11 +281,13 @@ impl<T, R: Reader, M: Record + Copy> Source<T> for CdcSource<T, R, M> {
             sent: self.state.clone(),
             has_sent_rows: false,
             resumed: Some(signal),
+            must_resume: Arc::clone(&must_resume),
         };
         let reader = Arc::clone(&self.reader);
         let thread = thread::Builder::new().name("cdc-reader".to_owned()).spawn(move || run(&*reader, feed))?;
-        let resumed = (self.state.is_some() && context.starts_job()).then_some(resumed);
-        self.running = Some(Running { queue, thread, resumed });
+        // A reader that only takes a snapshot may end without a batch.
+        let awaits_batch = context.starts_job() && (self.state.is_some() || self.reader.reads_log());
+        self.running = Some(Running { queue, thread, resumed: awaits_batch.then_some(resumed), must_resume });
         Ok(())
     }
 

@@ -21,6 +21,9 @@ const IDLE_WAIT: Duration = Duration::from_secs(60);
 /// How long a broker is asked at the start. Then the task fails, and its next attempt asks on.
 const BROKER_PATIENCE: Duration = Duration::from_secs(60);
 
+/// How long the first checkpoint of a job with another job's offsets waits for a broker.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// How long one partition is read before the others get a turn. A slow job needs minutes for one fetch, and event time would stand still.
 const TURN_TIME: Duration = Duration::from_millis(10);
 
@@ -78,6 +81,8 @@ pub(super) struct KafkaReader<D, S> {
     turn_began: Instant,
     /// When the group hears next of what was read, if it does so by the clock.
     commit_at: Option<Instant>,
+    /// Whether the source has the offsets of another job, and no broker has answered yet.
+    is_unconfirmed: bool,
 }
 
 impl<D, S> KafkaReader<D, S> {
@@ -101,6 +106,7 @@ impl<D, S> KafkaReader<D, S> {
             assigned_splits: None,
             turn_began: Instant::now(),
             commit_at: None,
+            is_unconfirmed: false,
         }
     }
 
@@ -310,6 +316,7 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> S
         let wake = move || waker.wake();
         self.consumer = Some(Consumer::new(settings.bootstrap.clone(), dial, topics, options, wake)?);
         self.restored = restored;
+        self.is_unconfirmed = context.origin().is_some();
         // The next checkpoint may be taken at once, and has to have every partition.
         let known = match &self.restored {
             Some(splits) => splits.iter().map(KafkaSplit::partition).collect(),
@@ -343,7 +350,9 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> S
                 self.report_lag();
             }
             let next = self.consumer.as_ref().map(Consumer::next).transpose();
-            match next.map_err(|error| KafkaError::Broker(error).for_source())?.flatten() {
+            let event = next.map_err(|error| KafkaError::Broker(error).for_source())?.flatten();
+            self.is_unconfirmed &= event.is_none();
+            match event {
                 Some(Event::Partitions(partitions)) => self.read(&partitions).map_err(KafkaError::for_source)?,
                 Some(Event::NewTopic(topic)) => self.begin_anew(&topic).map_err(KafkaError::for_source)?,
                 Some(Event::Fetched(fetched)) => (self.fetched, self.turn_began) = (Some(fetched), Instant::now()),
@@ -377,6 +386,11 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> S
     }
 
     fn snapshot(&mut self, checkpoint: CheckpointId) -> Result<Vec<KafkaSplit>, UserError> {
+        // An upgrade is final with its first checkpoint, so a wrong address or password has to fail before it.
+        if std::mem::take(&mut self.is_unconfirmed) && !self.has_ended() {
+            let answer = cluster(&self.plan.settings).persist(RESUME_TIMEOUT, Cluster::brokers);
+            answer.map_err(|error| KafkaError::Broker(error).for_source())?;
+        }
         if self.plan.settings.consumer.group.is_some() && self.plan.settings.consumer.commits_checkpoints {
             self.checkpoints.insert(checkpoint, self.offsets());
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Address;
 use super::column::Column;
@@ -117,6 +118,17 @@ impl Table {
     /// Checks that the columns exist, and that the user may read them.
     pub fn check_readable(&self) -> Result<(), MySqlError> {
         Session::check(&self.address, async |connection| self.readable_columns(connection).await.map(drop))
+    }
+
+    /// Whether it has a row. False if the server does not tell at once.
+    pub fn has_rows(&self) -> bool {
+        let found = AtomicBool::new(false);
+        _ = Session::check(&self.address, async |connection| {
+            let rows = connection.rows(&format!("{} LIMIT 1", self.select(&[]))).await?;
+            found.store(!rows.is_empty(), Ordering::Relaxed);
+            Ok(())
+        });
+        found.into_inner()
     }
 
     pub(super) async fn readable_columns(&self, connection: &mut Connection) -> Result<Vec<Column>, Failure> {

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use perennial_types::layout::TRANSACTIONS;
 use perennial_types::{
     CheckpointMetadata, ExecutionAttemptId, JobGraph, JobVertex, KeyGroupRange, MaxParallelism, OperatorId,
     OperatorRestore, OperatorSnapshot, TaskRestore, VertexId, VertexSnapshot,
@@ -101,7 +100,7 @@ fn divide(of: &StoredCheckpoint, graph: &JobGraph, vertex: &JobVertex) -> Result
         };
         let mut shares = vec![common; tasks.len()];
         divide_keyed(taken, id, vertex, location, &mut shares);
-        if operator.states.iter().any(|state| state.name == TRANSACTIONS && state.key.is_none()) {
+        if operator.has_transactions() {
             divide_transactions(taken, id, &mut shares);
         } else {
             divide_list(taken, id, &mut shares);
@@ -210,7 +209,7 @@ fn had_finished(metadata: &CheckpointMetadata, moves: &Moves, vertex: &JobVertex
 
 #[cfg(test)]
 mod tests {
-    use perennial_types::layout::StateLayout;
+    use perennial_types::layout::{StateLayout, TRANSACTIONS};
     use perennial_types::{
         CheckpointId, JobEdge, JobId, OperatorInfo, ShipStrategy, SnapshotKind, StateFile, TaskSnapshot,
     };

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use perennial_types::layout::{Definition, Layout, TypeLayout};
 use perennial_types::{CheckpointMetadata, JobGraph, OperatorId, OperatorInfo};
 
+use super::declarations;
 use super::fit::Taken;
 
 /// The part that marks the sinks of a SQL job whose plan differs from that of the planner's first version.
@@ -43,9 +44,13 @@ pub(super) fn compute_the_same(one: &OperatorInfo, other: &OperatorInfo) -> bool
 pub(super) fn needs_first_planner(metadata: &CheckpointMetadata, graph: &JobGraph) -> bool {
     let is_marked =
         |operator: &OperatorInfo| operator.definition().is_some_and(|it| it.parts.contains_key(PLANNER_VERSION));
+    // Release 0.1.4 has marked only the plans that differ, so its other state may be of either version.
+    let is_of_later_version = |operator: &OperatorInfo| {
+        is_marked(operator) || operator.definition().is_some_and(|it| it.planner_version > Some(1))
+    };
     let stored = stored(metadata);
     defined(graph).any(|operator| is_marked(operator) && stored.contains_key(&operator.id))
-        && !stored.into_values().any(is_marked)
+        && !stored.into_values().any(is_of_later_version)
 }
 
 /// Whether the checkpoint has parsed times in milliseconds, where the job would parse more digits. Release 0.1.3, which stored no
@@ -96,8 +101,20 @@ impl Moves {
 pub struct Difference {
     /// Names the operator and the consequence.
     pub text: String,
-    /// False if later results would be wrong too.
-    pub is_acceptable: bool,
+    /// What follows from it.
+    pub severity: Severity,
+}
+
+/// What a [`Difference`] does to a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Severity {
+    /// The results can be right, such as when the user has copied the old output.
+    Warning,
+    /// The user has to accept it.
+    NeedsFlag,
+    /// Later results would be wrong too.
+    Unsound,
 }
 
 /// The differences between a job and the checkpoint that it is to start from, in the order of its operators.
@@ -106,10 +123,17 @@ pub fn differences(taken: &Taken<'_>, graph: &JobGraph) -> Vec<Difference> {
     let is_restored = |uid: &&String| moves.origin(OperatorId::of_uid(uid)).is_some_and(|id| stored.contains_key(&id));
     let mut found = Vec::new();
     for (operator, now) in defined(graph).filter_map(|operator| Some((operator, operator.definition()?))) {
-        let mut add = |text: String, is_acceptable| {
-            found.push(Difference { text: format!("the operator `{}` {text}", operator.uid), is_acceptable });
+        let mut add = |text: String, severity| {
+            found.push(Difference { text: format!("the operator `{}` {text}", operator.uid), severity });
         };
         let before = moves.origin(operator.id).and_then(|id| stored.get(&id));
+        if let Some(old) = before.and_then(|before| before.definition()) {
+            let is_consumer = |other: Definition| other.retracting_sources.contains(&operator.uid);
+            let has_consumer = || defined(graph).filter_map(OperatorInfo::definition).any(is_consumer);
+            declarations::changes(&old, &now, has_consumer)
+                .into_iter()
+                .for_each(|(text, severity)| add(text, severity));
+        }
         if before.is_some_and(|before| compute_the_same(before, operator)) || is_swapped_sink(operator, &stored, graph)
         {
             continue;
@@ -119,14 +143,18 @@ pub fn differences(taken: &Taken<'_>, graph: &JobGraph) -> Vec<Difference> {
             (Some(before), ..) => {
                 // A producer with the state of another one would retract that one's rows.
                 let has_moved = |uid: &String| moves.origins.contains_key(&OperatorId::of_uid(uid));
-                let is_acceptable = !now.retracting_sources.iter().any(has_moved);
-                changes(taken, before, operator, &now).into_iter().for_each(|text| add(text, is_acceptable));
+                let severity =
+                    if now.retracting_sources.iter().any(has_moved) { Severity::Unsound } else { Severity::NeedsFlag };
+                changes(taken, before, operator, &now).into_iter().for_each(|text| add(text, severity));
             }
             (None, Some(source), _) => {
-                add(format!("is new, and would get retractions of rows that `{source}` emitted earlier"), false);
+                add(
+                    format!("is new, and would get retractions of rows that `{source}` emitted earlier"),
+                    Severity::Unsound,
+                );
             }
             (None, None, Some(source)) => {
-                add(format!("is new, and misses the rows that `{source}` has already read"), true)
+                add(format!("is new, and misses the rows that `{source}` has already read"), Severity::NeedsFlag)
             }
             (None, None, None) => {}
         }

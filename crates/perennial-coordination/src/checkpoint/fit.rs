@@ -6,14 +6,15 @@
 
 use std::collections::BTreeMap;
 
+use perennial_types::config::options::STATE_RECOVERY_IGNORE_UNCLAIMED;
 use perennial_types::layout::{REQUESTS, TRANSACTIONS, Unreadable, WrittenState};
 use perennial_types::{
     CheckpointId, CheckpointMetadata, ExecutionAttemptId, JobGraph, JobVertex, MaxParallelism, OperatorId,
-    OperatorInfo, VertexSnapshot,
+    OperatorInfo, PreparedOutput, VertexSnapshot,
 };
 
 use super::assign::taken_with;
-use super::changes::{Moves, compute_the_same, differences, needs_first_planner, needs_truncated_times};
+use super::changes::{Moves, Severity, compute_the_same, differences, needs_first_planner, needs_truncated_times};
 
 /// Why a checkpoint cannot be restored into a job.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -150,6 +151,34 @@ pub enum CannotRestore {
     /// The metadata makes no sense.
     #[error("the snapshot's metadata has the invalid max parallelism {0}")]
     Nonsense(u32),
+}
+
+impl CannotRestore {
+    /// The message for the author of a materialized table, who has neither flags nor job files.
+    pub fn for_table(&self) -> String {
+        let accept = format!("SET '{}' = 'true' until you RESET it", STATE_RECOVERY_IGNORE_UNCLAIMED.key);
+        let again = "drop the table, empty its output, and create it again";
+        let (problem, remedy) = match self {
+            Self::Changed { differences } => (
+                format!("its rows would differ from those of the new query: {}", listed(differences)),
+                format!("to accept this, {accept}. To compute everything again, {again}"),
+            ),
+            Self::NoSuchOperators { operators } => (
+                format!("the new query has no use for the state of {}", named(operators)),
+                format!("to drop that state, {accept}. To compute everything again, {again}"),
+            ),
+            Self::Unsound { differences } => (
+                format!("{}. The results would be wrong", listed(differences)),
+                format!("to compute everything again, {again}"),
+            ),
+            Self::PendingTransactions { uid } => (
+                format!("the sink `{uid}` may have uncommitted rows, which the changed query would drop"),
+                "RESUME the table first".to_owned(),
+            ),
+            other => (other.to_string(), format!("to compute everything again, {again}")),
+        };
+        format!("{problem}\nhint: nothing was changed; {remedy}")
+    }
 }
 
 fn named(operators: &[String]) -> String {
@@ -319,9 +348,10 @@ pub fn adapt(taken: &Taken<'_>, graph: &mut JobGraph, allow_non_restored: bool) 
     }
     check_uids(taken, graph, allow_non_restored)?;
     let left_out: Vec<OperatorFit> = compare(taken, graph).into_iter().filter(|fit| fit.wanted.is_none()).collect();
-    let changed = differences(taken, graph);
-    if changed.iter().any(|difference| !difference.is_acceptable) {
-        let differences = changed.into_iter().filter(|it| !it.is_acceptable).map(|it| it.text).collect();
+    let mut changed = differences(taken, graph);
+    changed.retain(|difference| difference.severity != Severity::Warning);
+    if changed.iter().any(|difference| difference.severity == Severity::Unsound) {
+        let differences = changed.into_iter().filter(|it| it.severity == Severity::Unsound).map(|it| it.text).collect();
         return Err(CannotRestore::Unsound { differences });
     }
     if !left_out.is_empty() && !allow_non_restored && changed.is_empty() {
@@ -363,7 +393,9 @@ fn check_pending_records(taken: &Taken<'_>, graph: &JobGraph) -> Result<(), Cann
         // The user can drop a sink, but its `INSERT` may only have got another number.
         let is_renumbered = before.definition_text().is_some() && operators().any(|it| compute_the_same(before, it));
         let drops_them = now.map_or(is_renumbered, |now| !has(now, TRANSACTIONS));
-        if has(before, TRANSACTIONS) && drops_them && !taken.metadata.kind.ends_job() {
+        let is_committed =
+            taken.metadata.kind.ends_job() || taken.metadata.prepared_output() == PreparedOutput::Committed;
+        if has(before, TRANSACTIONS) && drops_them && !is_committed {
             return Err(CannotRestore::PendingTransactions { uid });
         }
     }

@@ -43,6 +43,11 @@ impl StoredCheckpoint {
         subtasks.peek().is_some() && subtasks.all(|subtask| subtask.finished)
     }
 
+    /// Whether a deployment has ended its job with it. Tasks treat it as a stop, but it is stored and deleted as a checkpoint.
+    pub fn is_final_checkpoint(&self) -> bool {
+        self.kind.ends_job() && !self.metadata.kind.is_savepoint()
+    }
+
     /// Size of its files, in bytes.
     pub fn bytes(&self) -> u64 {
         self.metadata.vertices.iter().flat_map(|vertex| &vertex.subtasks).map(|subtask| subtask.bytes).sum()

@@ -2,7 +2,9 @@
 
 use perennial_types::config::options::PARALLELISM_DEFAULT;
 use perennial_types::deployment::record::{Deployment, RestorePoint, Rollout, Version};
-use perennial_types::deployment::{DeploymentAction, DeploymentSpec, DeploymentState, Revision, UpgradeMode};
+use perennial_types::deployment::{
+    DeploymentAction, DeploymentSpec, DeploymentState, Revision, RevisionOutcome, UpgradeMode,
+};
 use perennial_types::{JobStatus, Parallelism};
 
 use super::{JobState, latest_state};
@@ -96,9 +98,19 @@ pub fn earlier_version(deployment: &Deployment, revision: Option<u64>) -> Option
 /// The deployed version, at the parallelism that its job has now.
 fn current(deployment: &Deployment, job: Option<&JobState>) -> Option<Version> {
     let mut current = deployment.current.clone()?;
-    // An ended job may be of a version that has failed.
-    if let Some(job) = job.filter(|job| job.is_live()) {
-        current.parallelism.clone_from(&job.parallelism);
+    let is_of_failed_version =
+        |job| deployment.history.iter().any(|it| it.job == Some(job) && it.outcome != RevisionOutcome::Deployed);
+    match job {
+        Some(job) if job.is_live() => current.parallelism.clone_from(&job.parallelism),
+        // A later rescale has replaced the stored one, and has ended with its job.
+        Some(job)
+            if current.spec.state == DeploymentState::Running
+                && job.parallelism != current.parallelism
+                && !is_of_failed_version(job.id) =>
+        {
+            current.parallelism = current.spec.graph.parallelism();
+        }
+        _ => {}
     }
     Some(current)
 }

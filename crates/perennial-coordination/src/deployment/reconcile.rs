@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use perennial_types::deployment::record::{Deployment, Rollout, Version};
+use perennial_types::deployment::record::{Deployment, RestorePoint, Rollout, Version};
 use perennial_types::deployment::{
     DeploymentAction, DeploymentState, Revision, RevisionOutcome, RolloutPhase, UpgradeMode,
 };
-use perennial_types::{JobId, JobStatus, RequestId, SnapshotKind, VertexParallelism, format_duration};
+use perennial_types::{JobId, JobStatus, OperatorInfo, RequestId, SnapshotKind, VertexParallelism, format_duration};
 
+use super::commit::{continues_state, end_deleted_job, successor, uncommitted_output, unrestored_sinks};
 use super::plan::is_same_program;
 use super::{JobState, latest_state, restore_point};
 
@@ -16,6 +17,9 @@ const RESTARTS_MAX: u32 = 3;
 
 /// How long a version without checkpoints must not fail.
 const PROBATION: Duration = Duration::from_secs(3);
+
+/// The way out of a change that waits for a sink.
+const CANCEL_FIRST: &str = "to apply the change anyway, cancel the job first";
 
 /// Earlier versions that a deployment stores. Each pins its artifact, and is rewritten with every step.
 pub(super) const PREVIOUS_MAX: usize = 3;
@@ -27,8 +31,12 @@ pub struct Observed {
     pub now_ms: u64,
     /// The deployment's latest job.
     pub job: Option<JobState>,
-    /// The savepoint, checkpoint or rescale of the current phase.
+    /// The sinks that may have uncommitted output in the deployment's state.
+    pub pending_sinks: Vec<OperatorInfo>,
+    /// The savepoint, checkpoint or rescale of the current phase, or the stop of a deletion.
     pub request: RequestState,
+    /// When the stop of a deletion was requested.
+    pub requested_ms: Option<u64>,
     /// Whether this leader has completed [`Step::Prepare`].
     pub is_prepared: bool,
     /// An unused job id.
@@ -61,6 +69,15 @@ pub enum Step {
     Prepare(JobId),
     /// Request a savepoint or checkpoint.
     Snapshot(JobId, RequestId, SnapshotKind),
+    /// Request a final checkpoint. The job ends when its sinks have committed it.
+    Stop {
+        /// The job.
+        job: JobId,
+        /// The id of the request.
+        request: RequestId,
+        /// The job that gets its slots.
+        successor: Option<JobId>,
+    },
     /// Request a rescale.
     Rescale(JobId, RequestId, VertexParallelism),
     /// Store the deployment.
@@ -92,7 +109,7 @@ pub fn reconcile(deployment: &Deployment, observed: &Observed) -> Step {
     let job = observed.job.as_ref();
     if deployment.is_deleting {
         return match job.filter(|job| job.is_live()) {
-            Some(job) => Step::Cancel { job: job.id, successor: None },
+            Some(job) => end_deleted_job(job, observed),
             // The entry that unpins the jobs says whether their checkpoints are retained.
             None if deployment.pinned_jobs().next().is_some() => {
                 store(Deployment { job: None, restore: None, superseded: None, ..deployment.clone() })
@@ -126,7 +143,7 @@ pub fn step_failed(
     match rollout.phase {
         RolloutPhase::Verifying => None,
         RolloutPhase::Switching | RolloutPhase::RollingBack if decision.live_job().is_some() => None,
-        RolloutPhase::Switching => Some(decision.roll_back(reason)),
+        RolloutPhase::Switching if decision.should_run() => Some(decision.roll_back(reason)),
         // Giving up would leave no job to recover when the storage is back.
         RolloutPhase::RollingBack if is_transient => None,
         RolloutPhase::RollingBack if decision.has_target_committed() => Some(decision.verified()),
@@ -134,7 +151,7 @@ pub fn step_failed(
             let cause = deployment.history.last().and_then(|revision| revision.reason.as_deref()).unwrap_or_default();
             Some(decision.failed(&format!("{cause}; the rollback failed too: {reason}")))
         }
-        _ => Some(decision.failed(reason)),
+        _ => Some(decision.give_up(reason)),
     }
 }
 
@@ -161,7 +178,7 @@ pub fn abort(deployment: &Deployment, observed: &Observed, revision: u64) -> Res
         RolloutPhase::RollingBack => None,
         RolloutPhase::Verifying if decision.has_target_committed() => None,
         RolloutPhase::Switching | RolloutPhase::Verifying => Some(decision.roll_back(REASON)),
-        _ => Some(decision.failed(REASON)),
+        _ => Some(decision.give_up(REASON)),
     })
 }
 
@@ -184,15 +201,20 @@ impl Decision<'_> {
                 store(self.failed("the job was stopped or cancelled, or finished, during the change"))
             }
             (RolloutPhase::Switching | RolloutPhase::RollingBack, Some(job)) => {
-                Step::Cancel { job: job.id, successor: self.should_run().then_some(self.rollout.next_job) }
+                let has_successor = self.should_run() || phase == RolloutPhase::RollingBack;
+                Step::Cancel { job: job.id, successor: has_successor.then_some(self.rollout.next_job) }
             }
             (RolloutPhase::Switching, None) => self.start_target(),
             (RolloutPhase::RollingBack, None) => self.start_previous(),
             (RolloutPhase::Rescaling, Some(job)) => self.rescale(job),
             (RolloutPhase::Rescaling, None) => store(self.failed("the job ended before it was rescaled")),
+            (RolloutPhase::Checkpoint, None) if self.has_failed_to_commit() => {
+                store(self.roll_back(&format!("the job failed before {} had committed", self.sink_names())))
+            }
             (_, None) => self.switch(),
             (_, Some(job)) if self.should_run() && !self.observed.is_prepared => self.prepare(job),
             (RolloutPhase::Savepoint, Some(job)) => self.savepoint(job),
+            (RolloutPhase::Checkpoint, Some(job)) if self.needs_final_commit() => self.stop(job),
             (RolloutPhase::Checkpoint, Some(job)) => self.checkpoint(job),
             (_, Some(_)) => self.leave_preparing(),
         }
@@ -213,6 +235,31 @@ impl Decision<'_> {
 
     fn is_upgrade(&self) -> bool {
         self.deployment.history.last().is_some_and(|last| last.action == DeploymentAction::Upgrade)
+    }
+
+    fn unrestored_sinks(&self) -> Vec<&str> {
+        unrestored_sinks(&self.observed.pending_sinks, &self.rollout.target)
+    }
+
+    fn sink_names(&self) -> String {
+        Vec::from_iter(self.unrestored_sinks().iter().map(|uid| format!("`{uid}`"))).join(", ")
+    }
+
+    fn needs_final_commit(&self) -> bool {
+        !self.unrestored_sinks().is_empty()
+    }
+
+    /// Whether the new version runs without the latest state, or only moves sinks. Both are ways out of a broken job, so they wait for
+    /// no such job.
+    fn may_skip_commit(&self) -> bool {
+        let has_successor = |sink| successor(sink, &self.rollout.target).is_some();
+        self.should_run() && (!self.continues_state() || self.observed.pending_sinks.iter().all(has_successor))
+    }
+
+    fn has_failed_to_commit(&self) -> bool {
+        let has_failed = self.observed.job.as_ref().is_some_and(|job| job.status == JobStatus::Failed);
+        let has_checkpoint = matches!(self.observed.request, RequestState::Completed(_));
+        has_failed && self.needs_final_commit() && (has_checkpoint || !self.may_skip_commit())
     }
 
     fn rescale(&self, job: &JobState) -> Step {
@@ -240,13 +287,13 @@ impl Decision<'_> {
             return Step::Prepare(job.id);
         }
         let timeout = format_duration(self.timeout());
-        store(self.failed(&format!("the new version did not get its slots and job processes within {timeout}")))
+        store(self.give_up(&format!("the new version did not get its slots and job processes within {timeout}")))
     }
 
     fn leave_preparing(&self) -> Step {
         match self.rollout.target.spec.upgrade_mode {
             UpgradeMode::Savepoint => store(self.enter(RolloutPhase::Savepoint)),
-            UpgradeMode::Stateless => self.switch(),
+            UpgradeMode::Stateless if !self.needs_final_commit() => self.switch(),
             _ => store(self.enter(RolloutPhase::Checkpoint)),
         }
     }
@@ -269,8 +316,36 @@ impl Decision<'_> {
         )))
     }
 
+    /// Waits until the job has committed a final checkpoint and ended.
+    fn stop(&self, job: &JobState) -> Step {
+        let is_running = job.status == JobStatus::Running;
+        let failed = |problem: &str| {
+            let sinks = self.sink_names();
+            store(self.failed(&format!("{problem}, so {sinks} cannot commit its output; {CANCEL_FIRST}")))
+        };
+        match &self.observed.request {
+            // A rollback would restart the job that a user has cancelled.
+            _ if job.status == JobStatus::Cancelling => Step::Wait,
+            RequestState::Absent | RequestState::Pending if self.may_skip_commit() && !is_running => self.switch(),
+            RequestState::Failed(_) if self.may_skip_commit() => self.switch(),
+            RequestState::Failed(reason) => failed(&format!("the final checkpoint failed ({reason})")),
+            RequestState::Absent if !self.should_run() && !is_running => failed("the job does not run"),
+            _ if self.has_timed_out() => store(self.roll_back(&format!(
+                "{} did not commit its output within {}; {CANCEL_FIRST}",
+                self.sink_names(),
+                format_duration(self.timeout())
+            ))),
+            RequestState::Absent => Step::Stop {
+                job: job.id,
+                request: self.rollout.checkpoint_request,
+                successor: self.should_run().then_some(self.rollout.next_job),
+            },
+            _ => Step::Wait,
+        }
+    }
+
     /// Before an upgrade, the fresh checkpoint only shortens the replay, so a job that cannot take one is replaced without it. After
-    /// a suspension no restore follows, and transactions that a failure has left uncommitted would expire.
+    /// a suspension no restore follows at once, so the job has to have one.
     fn checkpoint(&self, job: &JobState) -> Step {
         let can_wait = job.status == JobStatus::Running && !self.has_timed_out();
         match self.observed.request {
@@ -297,12 +372,22 @@ impl Decision<'_> {
     }
 
     fn start_target(&self) -> Step {
+        let latest = latest_state(self.deployment, self.observed.job.as_ref()).filter(|_| self.needs_final_commit());
         if !self.should_run() {
-            return store(self.deployed());
+            let warning = latest.map(|_| {
+                let sinks = self.sink_names();
+                format!(
+                    "the job has ended without a final commit, so output of {sinks} may be missing until it resumes"
+                )
+            });
+            return store(revise(self.deployed(), |revision| revision.uncommitted_output = warning));
         }
         let Rollout { target, next_job, .. } = self.rollout;
         let restore = restore_point(self.deployment, self.observed.job.as_ref(), target);
-        let next = revise(self.enter(RolloutPhase::Verifying), |revision| revision.job = Some(*next_job));
+        let next = revise(self.enter(RolloutPhase::Verifying), |revision| {
+            revision.job = Some(*next_job);
+            revision.uncommitted_output = latest.map(|it| uncommitted_output(&self.unrestored_sinks(), &it.location));
+        });
         self.submit(next, target, restore.map(|restore| restore.location))
     }
 
@@ -345,7 +430,9 @@ impl Decision<'_> {
             return self.submit(next, &self.rollout.target, restore);
         }
         let was_stopped = job.is_some_and(|job| job.is_stopped);
-        match self.deployment.current.as_ref().filter(|_| self.is_upgrade() && !was_stopped) {
+        // A suspension is rolled back only while it stops a running job.
+        let was_running = self.is_upgrade() || !self.should_run();
+        match self.deployment.current.as_ref().filter(|_| was_running && !was_stopped) {
             Some(previous) => self.submit(self.conclude(RevisionOutcome::RolledBack), previous, restore),
             None => store(self.conclude(RevisionOutcome::Failed)),
         }
@@ -374,8 +461,24 @@ impl Decision<'_> {
         revise(self.enter(RolloutPhase::RollingBack), |revision| revision.reason = Some(reason.to_owned()))
     }
 
+    /// Ends the change before the new version was submitted. A final checkpoint cannot be withdrawn, so its job has to be restarted.
+    fn give_up(&self, reason: &str) -> Deployment {
+        let has_ended = self.observed.job.as_ref().is_some_and(|job| job.has_final_commit);
+        let may_end =
+            self.live_job().is_some_and(|job| job.status != JobStatus::Cancelling) && self.needs_final_commit();
+        if self.rollout.phase == RolloutPhase::Checkpoint && (has_ended || may_end) && !self.is_interrupted() {
+            self.roll_back(reason)
+        } else {
+            self.failed(reason)
+        }
+    }
+
     fn conclude(&self, outcome: RevisionOutcome) -> Deployment {
-        revise(Deployment { rollout: None, ..self.deployment.clone() }, |revision| revision.outcome = outcome)
+        revise(Deployment { rollout: None, ..self.deployment.clone() }, |revision| {
+            revision.outcome = outcome;
+            // The previous version still has its sinks.
+            revision.uncommitted_output.take_if(|_| outcome != RevisionOutcome::Deployed);
+        })
     }
 
     fn failed(&self, reason: &str) -> Deployment {
@@ -393,15 +496,21 @@ impl Decision<'_> {
     }
 
     fn verified(&self) -> Deployment {
-        let discontinued = self.deployment.restore.as_ref().filter(|_| !self.continues_state());
+        let has_uncommitted = self.deployment.history.last().is_some_and(|last| last.uncommitted_output.is_some());
+        let discontinued = self.deployment.restore.as_ref().filter(|_| !self.continues_state() || has_uncommitted);
         let superseded = discontinued.and_then(|restore| restore.job).or(self.deployment.superseded);
-        Deployment { has_run: true, restore: None, superseded, ..self.deployed() }
+        Deployment { has_run: true, restore: self.unreplaced_state(), superseded, ..self.deployed() }
     }
 
-    /// Whether the new version starts from the latest state.
+    /// The state that the new job has started from, if the job has finished without a checkpoint because that state had no input left.
+    fn unreplaced_state(&self) -> Option<RestorePoint> {
+        let job =
+            self.observed.job.as_ref().filter(|job| job.status == JobStatus::Finished && job.checkpoint.is_none());
+        restore_point(self.deployment, job, &self.rollout.target).filter(|_| job.is_some())
+    }
+
     fn continues_state(&self) -> bool {
-        let target = &self.rollout.target;
-        target.savepoint.is_none() && target.spec.upgrade_mode != UpgradeMode::Stateless
+        continues_state(&self.rollout.target)
     }
 
     fn has_target_committed(&self) -> bool {

@@ -6,7 +6,8 @@ use perennial_types::deployment::DeploymentAction::{Rescale, Start, Suspend, Unc
 use perennial_types::deployment::RevisionOutcome::{Deployed, Failed, InProgress, RolledBack};
 use perennial_types::deployment::UpgradeMode::{LastState, Savepoint, Stateless};
 use perennial_types::deployment::{DeploymentSpec, DeploymentState, RevisionOutcome, UpgradeMode};
-use perennial_types::{ArtifactDigest, PlanRequest};
+use perennial_types::layout::{StateLayout, TRANSACTIONS};
+use perennial_types::{ArtifactDigest, OperatorInfo, PlanRequest};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 
@@ -24,6 +25,22 @@ fn spec(artifact: u8, parallelism: u32, mode: UpgradeMode) -> DeploymentSpec {
     spec
 }
 
+/// A version whose only operator is a sink with transactions.
+fn writing(sink: &str, mut spec: DeploymentSpec) -> DeploymentSpec {
+    let states = vec![StateLayout::opaque(TRANSACTIONS)];
+    spec.graph.vertices[0].operators = vec![OperatorInfo { states, ..OperatorInfo::new(sink, sink) }];
+    spec
+}
+
+/// The random tests give some artifacts one of two such sinks.
+fn random_spec(artifact: u8, parallelism: u32, mode: UpgradeMode) -> DeploymentSpec {
+    match artifact {
+        1 | 2 => writing("files", spec(artifact, parallelism, mode)),
+        4 => writing("topic", spec(artifact, parallelism, mode)),
+        _ => spec(artifact, parallelism, mode),
+    }
+}
+
 fn suspended(mut spec: DeploymentSpec) -> DeploymentSpec {
     spec.state = DeploymentState::Suspended;
     spec
@@ -31,8 +48,12 @@ fn suspended(mut spec: DeploymentSpec) -> DeploymentSpec {
 
 /// Artifact 1 runs at parallelism 2, and has completed `chk-1`.
 fn running() -> World {
+    running_with(&spec(1, 2, LastState))
+}
+
+fn running_with(spec: &DeploymentSpec) -> World {
     let mut world = World::default();
-    assert_eq!(world.apply(&spec(1, 2, LastState)), Some(Start));
+    assert_eq!(world.apply(spec), Some(Start));
     world.play(&[Runs, Checkpoints]);
     assert_eq!(result(&world), (Deployed, "1 from nothing".to_owned()));
     world.submitted.clear();
@@ -187,6 +208,110 @@ fn a_job_is_suspended_only_after_a_final_checkpoint() {
 }
 
 #[test]
+fn a_sink_that_no_successor_restores_commits_before_its_job_ends() {
+    let files = || writing("files", spec(1, 2, LastState));
+    let (other, stateless) = (writing("topic", spec(2, 2, LastState)), writing("files", spec(2, 2, Stateless)));
+    // The last column says whether the revision warns of uncommitted output.
+    let rows: [(_, &[Event], _, _, _); 15] = [
+        (
+            writing("files", spec(2, 2, LastState)),
+            &[Prepared, RequestCompletes, Ends],
+            InProgress,
+            "2 from chk-1",
+            false,
+        ),
+        (other.clone(), &[Prepared, RequestCompletes], InProgress, "", false),
+        (other.clone(), &[Prepared, RequestCompletes, Ends], InProgress, "2 from chk-2", false),
+        (other.clone(), &[Prepared, RequestCompletes, Fails, Ends], InProgress, "2 from chk-2", false),
+        (other.clone(), &[Prepared, RequestCompletes, Seconds(300), Ends], RolledBack, "1 from chk-2", false),
+        (other.clone(), &[Prepared, RequestCompletes, FailsForGood], RolledBack, "1 from chk-2", false),
+        (other.clone(), &[Fails, Prepared, Seconds(300), Ends], RolledBack, "1 from chk-1", false),
+        (other.clone(), &[Prepared, RequestFails], Failed, "", false),
+        (other, &[Prepared, Cancelled, Ends], Failed, "", false),
+        (stateless.clone(), &[Prepared, RequestCompletes, Ends], InProgress, "2 from nothing", false),
+        (stateless, &[Fails, Prepared, Ends], InProgress, "2 from nothing", true),
+        (suspended(files()), &[RequestCompletes], InProgress, "", false),
+        (suspended(files()), &[Cancelled, Seconds(300), Ends], Deployed, "", true),
+        (suspended(files()), &[RequestCompletes, Ends], Deployed, "", false),
+        (suspended(files()), &[RequestCompletes, Seconds(300), Ends], RolledBack, "1 from chk-2", false),
+    ];
+    for (spec, events, outcome, submitted, warns) in rows {
+        let mut world = running_with(&files());
+        world.apply(&spec);
+        world.play(events);
+        assert_eq!(result(&world), (outcome, submitted.to_owned()), "{events:?}");
+        assert_eq!(world.deployment.history.last().unwrap().uncommitted_output.is_some(), warns, "{events:?}");
+    }
+}
+
+#[test]
+fn a_job_that_has_committed_is_restarted_if_the_change_ends_there() {
+    for end in [World::abort, |world: &mut World| world.fail_step(false)] {
+        let mut world = running_with(&writing("files", spec(1, 2, LastState)));
+        world.apply(&spec(2, 2, LastState));
+        world.play(&[Prepared, RequestCompletes]);
+        world.happen(Ends);
+        end(&mut world);
+        world.play(&[]);
+        assert_eq!(result(&world), (RolledBack, "1 from chk-2".to_owned()));
+    }
+}
+
+#[test]
+fn the_checkpoint_of_a_removed_sink_that_could_not_commit_is_retained() {
+    let mut world = running_with(&writing("files", spec(1, 2, LastState)));
+    let old = world.deployment.job;
+    world.play(&[Cancelled, Ends]);
+    world.apply(&spec(2, 2, LastState));
+    world.settle();
+    let warning = world.deployment.history.last().unwrap().uncommitted_output.clone().unwrap();
+    assert!(warning.contains("`files`") && warning.contains("chk-1"), "{warning}");
+    assert_eq!(world.deployment.superseded, old);
+}
+
+#[test]
+fn a_deletion_waits_for_the_sinks_but_always_ends() {
+    let rows: [(&[Event], _); 5] = [
+        (&[RequestCompletes, Seconds(29), Ends], true),
+        (&[RequestCompletes, Fails, Ends], true),
+        (&[RequestCompletes, Seconds(30), Ends], false),
+        (&[RequestFails, Ends], false),
+        (&[Fails, Ends], false),
+    ];
+    for (events, commits) in rows {
+        let mut world = running_with(&writing("files", spec(1, 2, LastState)));
+        world.deployment.is_deleting = true;
+        world.play(events);
+        assert_eq!((world.decide(), world.job.unwrap().has_final_commit), (Step::Remove, commits), "{events:?}");
+    }
+}
+
+#[test]
+fn a_finished_job_keeps_its_state_across_changes() {
+    let mut world = running();
+    world.play(&[Finishes]);
+    for artifact in [2, 3] {
+        world.submitted.clear();
+        world.apply(&spec(artifact, 2, LastState));
+        world.play(&[Finishes]);
+        assert_eq!(result(&world), (Deployed, format!("{artifact} from chk-1")));
+    }
+}
+
+#[test]
+fn a_stopped_job_does_not_return_to_an_earlier_rescale() {
+    let mut world = running();
+    world.job.as_mut().unwrap().parallelism[0].1 = 7;
+    world.apply(&spec(2, 2, LastState));
+    world.settle();
+    world.job.as_mut().unwrap().parallelism[0].1 = 3;
+    world.play(&[Stopped]);
+    world.apply(&spec(2, 2, LastState));
+    world.settle();
+    assert_eq!(world.job.unwrap().parallelism[0].1, 2);
+}
+
+#[test]
 fn a_rollback_outlasts_a_storage_outage() {
     let mut world = running();
     world.apply(&spec(2, 2, LastState));
@@ -337,7 +462,7 @@ fn no_sequence_of_user_actions_loses_state_or_restarts_a_stopped_job() {
     let check = |rounds: Vec<(i32, u8, u32, UpgradeMode, Event)>| {
         let mut world = World::default();
         for (action, artifact, parallelism, mode, event) in rounds {
-            let spec = spec(artifact, parallelism, mode);
+            let spec = random_spec(artifact, parallelism, mode);
             let earlier = earlier_version(&world.deployment, None).map(|version| version.spec.clone());
             match (action, earlier) {
                 (0..=2, _) => _ = world.apply(&spec),
@@ -379,7 +504,7 @@ fn every_change_is_applied_once_or_undone_whenever_leaders_are_lost() {
     let check = |rounds: Vec<(u8, u32, UpgradeMode, bool, Event, i32)>| {
         let mut world = World::default();
         for (artifact, parallelism, mode, suspends, event, fate) in rounds {
-            let spec = spec(artifact, parallelism, mode);
+            let spec = random_spec(artifact, parallelism, mode);
             world.apply(&if suspends { suspended(spec) } else { spec });
             let step = world.decide();
             world.happen(event);

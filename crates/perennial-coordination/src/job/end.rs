@@ -53,6 +53,17 @@ impl Job {
         }
     }
 
+    /// Whether all its tasks have finished, so that its sinks have committed everything.
+    pub fn has_finished(&self) -> bool {
+        self.regions.all_finished()
+    }
+
+    /// All tasks have finished. A job that a deployment has ended counts as cancelled: its input has not ended, and it leaves no savepoint.
+    pub(super) fn finish(&mut self, out: &mut Vec<Effect>) {
+        let is_cancelled = self.checkpoints.completed().is_some_and(|newest| newest.is_final_checkpoint());
+        self.record_end(if is_cancelled { Outcome::Canceled } else { Outcome::Finished }, out);
+    }
+
     /// Has the job's one end recorded.
     pub(super) fn record_end(&mut self, outcome: Outcome, out: &mut Vec<Effect>) {
         let failure = match &outcome {

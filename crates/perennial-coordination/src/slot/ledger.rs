@@ -56,6 +56,14 @@ struct Holding {
     allocation: AllocationId,
 }
 
+/// Frees the slots of a job, or passes them to the next holder.
+fn release_in(slots: &mut BTreeMap<SlotIndex, Holding>, job: JobId, next: Option<JobId>) {
+    match next {
+        Some(next) => slots.values_mut().filter(|holding| holding.job == job).for_each(|holding| holding.job = next),
+        None => slots.retain(|_, holding| holding.job != job),
+    }
+}
+
 /// What decides the turn of a waiting job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Priority {
@@ -83,6 +91,8 @@ pub struct Ledger {
     packs: bool,
     /// Jobs that hold transferred slots, which their next grant hands out.
     successors: BTreeSet<JobId>,
+    /// For a job that is being stopped, the job that gets the slots which it gives back.
+    next_holders: BTreeMap<JobId, JobId>,
 }
 
 impl Ledger {
@@ -225,7 +235,7 @@ impl Ledger {
     /// A job gives back what it holds on one TaskManager.
     pub fn release_on(&mut self, job: JobId, taskmanager: &TaskManagerId) {
         if let Some(slots) = self.holdings.get_mut(taskmanager) {
-            slots.retain(|_, holding| holding.job != job);
+            release_in(slots, job, self.next_holders.get(&job).copied());
             if slots.is_empty() {
                 self.holdings.remove(taskmanager);
             }
@@ -237,8 +247,10 @@ impl Ledger {
         self.successors.remove(&job);
         self.priorities.remove(&job);
         self.waiting.retain(|(waiting, _)| *waiting != job);
+        self.next_holders.retain(|_, next| *next != job);
+        let next = self.next_holders.remove(&job);
         self.holdings.retain(|_, slots| {
-            slots.retain(|_, holding| holding.job != job);
+            release_in(slots, job, next);
             !slots.is_empty()
         });
     }
@@ -250,6 +262,14 @@ impl Ledger {
         holdings.filter(|holding| holding.job == job).for_each(|holding| holding.job = successor);
         self.request(successor, 0);
         self.successors.insert(successor);
+        self.next_holders.remove(&job);
+        self.next_holders.values_mut().filter(|next| **next == job).for_each(|next| *next = successor);
+    }
+
+    /// Reserves the slots that a job gives back when it ends. A [`transfer`](Self::transfer) has to follow before the successor asks
+    /// for slots.
+    pub fn transfer_on_release(&mut self, job: JobId, successor: JobId) {
+        self.next_holders.insert(job, successor);
     }
 
     /// Takes `need` slots or none, transferred ones first. Transferred slots that are left over become free.

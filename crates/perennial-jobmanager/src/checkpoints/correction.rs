@@ -150,7 +150,7 @@ mod tests {
         let (checkpoint, kind) = (CheckpointId(number), SnapshotKind::Checkpoint);
         let (vertices, counts) = (Vec::new(), Default::default());
         let metadata = CheckpointMetadata { job: JOB, checkpoint, kind, at_ms, vertices, counts, output: None };
-        store(&Places::default(), format!("{path}/chk-{number}"), metadata, 5).unwrap();
+        store(&Places::default(), format!("{path}/chk-{number}"), metadata, SnapshotKind::Checkpoint, 5).unwrap();
     }
 
     /// Checkpoint 3 is of a job that had the id before, 7 was never finished.
@@ -206,7 +206,7 @@ mod tests {
         let places = Places::default();
         let older = read_metadata(&places, &format!("{path}/chk-1")).unwrap().metadata;
         let newest = CheckpointMetadata { checkpoint: CheckpointId(2), vertices: vec![vertex], ..older };
-        store(&places, format!("{path}/chk-2"), newest, 5).unwrap();
+        store(&places, format!("{path}/chk-2"), newest, SnapshotKind::Checkpoint, 5).unwrap();
         let none = CheckpointId(0);
         let look = Look {
             job: JOB,

@@ -68,9 +68,12 @@ impl InCluster {
 
     /// Whether a checkpoint has ended its job. Its sinks have committed everything then.
     fn has_finished_job(&self, completed: &CompletedCheckpoint) -> io::Result<bool> {
-        let Some(job) = Home::job_at(&completed.location).filter(|_| completed.kind.ends_job()) else {
-            return Ok(false);
-        };
+        let Some(job) = Home::job_at(&completed.location) else { return Ok(false) };
+        if !completed.kind.ends_job() {
+            return Ok(
+                super::final_checkpoint::committed(&self.state, job).map_err(io::Error::other)? == Some(completed.id)
+            );
+        }
         let head = self.state.job_head(job).map_err(io::Error::other)?;
         Ok(head.is_some_and(|head| head.status == JobStatus::Finished))
     }

@@ -10,7 +10,7 @@ use tracing::warn;
 
 use super::log_writer::Entries;
 use super::{JobMaster, crash_points};
-use crate::checkpoints;
+use crate::checkpoints::{self, final_checkpoint};
 
 /// Placements in one entry: with the longest names of TaskManagers they take less than the log accepts.
 const PLACEMENTS_MAX: usize = 20_000;
@@ -41,11 +41,21 @@ impl JobMaster {
         }
     }
 
-    /// The savepoint that a job was stopped with, when it is about to be recorded that the job has finished.
+    /// The snapshot that a job was stopped with, when it is about to be recorded that all its tasks have finished.
     fn stopped_with(&self, intent: &Intent) -> Option<String> {
-        let has_finished = matches!(intent, Intent::End { status: JobStatus::Finished, .. });
+        let has_finished = matches!(intent, Intent::End { .. }) && self.job.has_finished();
         let newest = self.job.checkpoints().completed().filter(|newest| has_finished && newest.kind.ends_job());
         newest.map(|newest| newest.location.clone())
+    }
+
+    /// Whether the job ends with output that only a restore can commit, while the deployment that would pin it is being deleted.
+    fn leaves_uncommitted_output(&self) -> bool {
+        let (state, job) = (self.meta.state(), self.about.job);
+        let is_deleted =
+            state.deployments().is_ok_and(|all| all.iter().any(|it| it.is_deleting && it.job == Some(job)));
+        is_deleted
+            && !self.job.has_finished()
+            && final_checkpoint::pending_sinks(&state, job).is_ok_and(|it| !it.is_empty())
     }
 
     /// Splits off the commands that precede the intent's last entry.
@@ -92,13 +102,14 @@ impl JobMaster {
             }
             Intent::FinishExecutions { attempts } => Command::FinishExecutions { job, attempts },
             Intent::End { status, failure } => {
-                let retain_checkpoints = self.about.checkpointing.externalized.keeps(status);
+                let retain_checkpoints =
+                    self.about.checkpointing.externalized.keeps(status) || self.leaves_uncommitted_output();
                 Command::EndJob { job, status, at_ms: self.ended_ms.unwrap_or(at_ms), failure, retain_checkpoints }
             }
             Intent::ReserveCheckpoint(Snapshot { checkpoint, kind, request, location }) => Command::ReserveCheckpoint {
                 job,
                 checkpoint,
-                kind,
+                kind: final_checkpoint::stored_kind(kind, location.as_deref()),
                 directory: location.unwrap_or_else(|| checkpoints::directory(&self.claim.directory, job)),
                 request,
                 deleted: std::mem::take(&mut self.deleted),

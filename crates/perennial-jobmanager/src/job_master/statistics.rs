@@ -68,7 +68,7 @@ impl Statistics {
         (self.totals.completed, self.totals.failed, self.totals.restored) = (completed, failed, restored);
         self.completed(CheckpointStats {
             checkpoint: metadata.checkpoint,
-            savepoint: kind.is_savepoint(),
+            savepoint: kind.is_savepoint() && !newest.is_final_checkpoint(),
             progress: CheckpointProgress::Completed,
             trigger_ms: *started_ms,
             end_ms: Some(metadata.at_ms),

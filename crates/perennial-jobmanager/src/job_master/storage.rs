@@ -292,8 +292,14 @@ impl JobMaster {
         }
     }
 
-    /// Makes the metadata of a checkpoint durable, once the files that the cluster keeps of it are durable.
-    pub(super) fn write_metadata(&mut self, metadata: CheckpointMetadata, location: String, started_ms: u64) {
+    /// Makes the metadata of a checkpoint durable, once the files that the cluster keeps of it are durable. `kind` is what it is to the job.
+    pub(super) fn write_metadata(
+        &mut self,
+        metadata: CheckpointMetadata,
+        kind: SnapshotKind,
+        location: String,
+        started_ms: u64,
+    ) {
         let (checkpoint, places) = (metadata.checkpoint, self.about.places.clone());
         let blobs = self.about.blobs.clone();
         let previous = self.job.checkpoints().completed().filter(|it| Home::of(&it.location) == Home::Cluster).cloned();
@@ -304,7 +310,7 @@ impl JobMaster {
             perennial_rpc::blob::persist(|_| true, || blobs.secure(&files, &inherited))
                 .await
                 .map_err(std::io::Error::other)?;
-            let store = move || checkpoints::store(&places, location, metadata, started_ms);
+            let store = move || checkpoints::store(&places, location, metadata, kind, started_ms);
             perennial_base::spawn_blocking(store).await.map_err(std::io::Error::other)?
         });
         self.tell_when_written(checkpoint, writing);

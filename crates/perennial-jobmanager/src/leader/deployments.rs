@@ -3,6 +3,7 @@
 mod catalog;
 mod observe;
 mod reconciler;
+mod secrets;
 mod standby;
 mod successor;
 
@@ -114,7 +115,8 @@ impl Leader {
             )));
         };
         // What the version was once allowed to drop or repeat does not apply to the state of today.
-        let mut spec = earlier.spec.clone();
+        let catalog = self.meta.state().catalog().map_err(unreadable)?;
+        let mut spec = secrets::updated(&earlier.spec, &catalog).unwrap_or_else(|| earlier.spec.clone());
         spec.state = DeploymentState::Running;
         spec.allow_non_restored_state = roll_back.allow_non_restored_state;
         if self.checkpoint_interval(&spec).is_some() {
@@ -295,7 +297,16 @@ impl Leader {
         let mut plan = DeploymentPlan::new(action, target.revision);
         let check =
             if job.is_some_and(JobState::is_live) && from_savepoint.is_none() { Check::Preview } else { Check::Final };
-        if !is_rescale && let Some((location, fit)) = self.check_fit(&known, &target, check).await? {
+        let fit = if is_rescale { Ok(None) } else { self.check_fit(&known, &target, check).await };
+        let fit = fit.map_err(|error| match error {
+            FitError::CannotStart(CannotStart::Fit { source, .. }) if spec.table.is_some() => {
+                DeploymentError::CannotRestore {
+                    reason: format!("`{name}` cannot keep its state: {}", source.for_table()),
+                }
+            }
+            error => error.into(),
+        });
+        if let Some((location, fit)) = fit? {
             plan.checked_against = Some(location);
             plan.operators = fit.operators.into_iter().map(operator_plan).collect();
             plan.differences = fit.differences;

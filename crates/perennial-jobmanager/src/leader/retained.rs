@@ -73,6 +73,10 @@ impl Leader {
                 if state.is_as_restored(job)? { &mut scan.awaiting_takeover } else { &mut scan.running }.insert(job);
             }
             let restored = state.checkpoint_head(job)?.and_then(|head| head.restored).map(|from| from.checkpoint);
+            let has_ended = record.status.is_globally_terminal();
+            let pending =
+                if has_ended { checkpoints::final_checkpoint::pending_sinks(&state, job)? } else { Vec::new() };
+            let newest = state.recovery_points(job)?.pop().map(|newest| newest.id);
             for completed in state.checkpoints(job)? {
                 // The log lists what a job was started from as its savepoint, whoever took it.
                 if Some(completed.id) == restored && completed.kind.is_savepoint() {
@@ -81,6 +85,9 @@ impl Leader {
                 let mut snapshot = RetainedSnapshot::new(completed.location, job, completed.at_ms, completed.bytes);
                 snapshot.is_savepoint = completed.kind.is_savepoint();
                 snapshot.job_name = Some(record.graph.name.clone());
+                if Some(completed.id) == newest {
+                    snapshot.uncommitted_sinks = pending.iter().map(|sink| sink.uid.clone()).collect();
+                }
                 if !snapshot.is_savepoint {
                     snapshot.owner = owner.clone();
                 }

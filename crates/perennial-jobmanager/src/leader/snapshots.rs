@@ -18,7 +18,7 @@ use perennial_types::{CheckpointMetadata, Home, JobId, JobStatus, RequestId, Sna
 use super::Leader;
 use super::jobs::{STORAGE_DEADLINE, to_the_end, unexpected, unreadable, unwritten};
 use super::sql_gateway::result_vertex;
-use crate::checkpoints::{self, CannotClaim, open_requests, recovered};
+use crate::checkpoints::{self, CannotClaim, final_checkpoint, open_requests, recovered};
 use crate::masters::Mail;
 
 impl Leader {
@@ -33,17 +33,29 @@ impl Leader {
         let known = self.meta.state().snapshot_requests(job).map_err(unreadable)?;
         // Said again it is the same, whatever its directory would be now.
         if !known.iter().any(|known| known.request.request == take.request) {
-            let request = self.request_of(take).await?;
-            match self.write(Command::RequestSnapshot { job, request, at_ms: unix_ms() }).await?.outcome {
-                Outcome::Done => {}
-                Outcome::UnknownJob(job) => return Err(RequestSnapshotError::UnknownJob { job }),
-                Outcome::AlreadyEnded(job, status) => return Err(RequestSnapshotError::AlreadyEnded { job, status }),
-                Outcome::TooManyRequests(job) => return Err(RequestSnapshotError::TooMany { job }),
-                outcome => return Err(unexpected(&outcome).into()),
-            }
+            return self.log_request(job, self.request_of(take).await?).await;
         }
-        self.tell_requests(job).await.map_err(unreadable)?;
-        Ok(())
+        Ok(self.tell_requests(job).await.map_err(unreadable)?)
+    }
+
+    /// Stops a job with a [final checkpoint](final_checkpoint).
+    pub(super) async fn request_final_checkpoint(
+        self: &Arc<Self>,
+        job: JobId,
+        request: RequestId,
+    ) -> Result<(), RequestSnapshotError> {
+        let this = Arc::clone(self);
+        to_the_end(async move { this.log_request(job, final_checkpoint::request(request)).await }).await
+    }
+
+    async fn log_request(&self, job: JobId, request: SnapshotRequest) -> Result<(), RequestSnapshotError> {
+        match self.write(Command::RequestSnapshot { job, request, at_ms: unix_ms() }).await?.outcome {
+            Outcome::Done => Ok(self.tell_requests(job).await.map_err(unreadable)?),
+            Outcome::UnknownJob(job) => Err(RequestSnapshotError::UnknownJob { job }),
+            Outcome::AlreadyEnded(job, status) => Err(RequestSnapshotError::AlreadyEnded { job, status }),
+            Outcome::TooManyRequests(job) => Err(RequestSnapshotError::TooMany { job }),
+            outcome => Err(unexpected(&outcome).into()),
+        }
     }
 
     async fn request_of(self: &Arc<Self>, take: TakeSnapshot) -> Result<SnapshotRequest, RequestSnapshotError> {

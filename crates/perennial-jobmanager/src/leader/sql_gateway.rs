@@ -117,7 +117,7 @@ impl Leader {
             SessionAction::Status(operation) => return Ok(status(phase(owned?, operation)?)),
             SessionAction::Cancel(operation) => {
                 phase(owned?, operation)?;
-                self.end_operation(id, operation, Ending::Canceled).await?;
+                self.update_operation(id, operation, &Operation::cancel).await?;
                 return Ok(status(phase(self.owned_session(id, &owner)?, operation)?));
             }
             SessionAction::CloseOperation(operation) => {

@@ -87,7 +87,15 @@ fn play_seeds(generate: fn(u64) -> Life, count: u64) {
 async fn a_copy_that_waits_for_the_takeover_lists_the_newer_checkpoints_of_its_original() {
     let actions = [Action::StartCopy, Action::Restore { declares_it_lost: false }];
     let steps = actions.map(|action| Step { action, pause: None }).into();
-    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, uses_catalog: false, steps })).await.unwrap();
+    Box::pin(play(&Life {
+        members: 1,
+        has_external_checkpoints: true,
+        has_transactions: false,
+        uses_catalog: false,
+        steps,
+    }))
+    .await
+    .unwrap();
 }
 
 #[tokio::test]
@@ -102,7 +110,15 @@ async fn a_backup_from_before_the_first_checkpoint_of_a_deployment_gets_its_newe
             step(Action::Deploy(later)),
             step(Action::Restore { declares_it_lost: true }),
         ];
-        Box::pin(play(&Life { members: 1, has_external_checkpoints: true, uses_catalog: false, steps })).await.unwrap();
+        Box::pin(play(&Life {
+            members: 1,
+            has_external_checkpoints: true,
+            has_transactions: false,
+            uses_catalog: false,
+            steps,
+        }))
+        .await
+        .unwrap();
     }
 }
 
@@ -114,7 +130,15 @@ async fn a_job_that_is_cancelled_before_it_resumes_leaves_its_newest_checkpoint_
     let mut steps = Vec::from(actions.map(|action| Step { action, pause: None }));
     let at_once = [Action::Restore { declares_it_lost: false }, Action::Cancel];
     steps.extend(at_once.map(|action| Step { action, pause: Some(Duration::ZERO) }));
-    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, uses_catalog: false, steps })).await.unwrap();
+    Box::pin(play(&Life {
+        members: 1,
+        has_external_checkpoints: true,
+        has_transactions: false,
+        uses_catalog: false,
+        steps,
+    }))
+    .await
+    .unwrap();
 }
 
 #[tokio::test]
@@ -122,7 +146,15 @@ async fn a_job_that_is_cancelled_before_it_resumes_leaves_its_newest_checkpoint_
 async fn an_artifact_survives_the_replacement_of_each_member() {
     let actions = [Action::ReplaceMember; 4].into_iter().chain([Action::BackUp]);
     let steps = actions.map(|action| Step { action, pause: Some(Duration::ZERO) }).collect();
-    Box::pin(play(&Life { members: 3, has_external_checkpoints: true, uses_catalog: false, steps })).await.unwrap();
+    Box::pin(play(&Life {
+        members: 3,
+        has_external_checkpoints: true,
+        has_transactions: false,
+        uses_catalog: false,
+        steps,
+    }))
+    .await
+    .unwrap();
 }
 
 #[tokio::test]
@@ -132,7 +164,15 @@ async fn a_deployment_that_has_state_but_no_job_in_the_backup_waits_for_the_take
     let restore = |declares_it_lost| [Action::StartCopy, upgrade, Action::Restore { declares_it_lost }];
     let actions = restore(true).into_iter().chain(restore(false)).chain([upgrade]);
     let steps = actions.map(|action| Step { action, pause: None }).collect();
-    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, uses_catalog: false, steps })).await.unwrap();
+    Box::pin(play(&Life {
+        members: 1,
+        has_external_checkpoints: true,
+        has_transactions: false,
+        uses_catalog: false,
+        steps,
+    }))
+    .await
+    .unwrap();
 }
 
 /// The outage keeps the new job from completing a checkpoint before the backup.
@@ -146,7 +186,15 @@ async fn a_job_that_cannot_be_recovered_frees_its_slots() {
         step(Action::Deploy(Change::Program(UpgradeMode::Stateless)), Some(150)),
         step(Action::Restore { declares_it_lost: true }, Some(0)),
     ];
-    Box::pin(play(&Life { members: 1, has_external_checkpoints: false, uses_catalog: false, steps })).await.unwrap();
+    Box::pin(play(&Life {
+        members: 1,
+        has_external_checkpoints: false,
+        has_transactions: false,
+        uses_catalog: false,
+        steps,
+    }))
+    .await
+    .unwrap();
 }
 
 #[tokio::test]
@@ -160,5 +208,13 @@ async fn a_restore_finds_the_savepoint_of_a_version_that_was_stopped_before_its_
         step(Action::Stop, None),
         step(Action::Restore { declares_it_lost: true }, None),
     ];
-    Box::pin(play(&Life { members: 1, has_external_checkpoints: true, uses_catalog: false, steps })).await.unwrap();
+    Box::pin(play(&Life {
+        members: 1,
+        has_external_checkpoints: true,
+        has_transactions: false,
+        uses_catalog: false,
+        steps,
+    }))
+    .await
+    .unwrap();
 }

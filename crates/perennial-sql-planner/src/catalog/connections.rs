@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use perennial_types::sql_catalog::Name;
+use perennial_types::sql_catalog::{ConnectionSecret, Name};
 use sqlparser::ast::ObjectName;
 
 use super::{Catalog, Path, name_span};
-use crate::SqlError;
 use crate::parse::table::Declaration;
 use crate::table::TableOption;
+use crate::{SqlError, secrets};
 
 /// The options that say where a connector sends its credentials.
 const ADDRESSES: [&str; 9] = [
@@ -77,6 +77,25 @@ impl Catalog {
     pub(crate) fn connection_of(&self, path: &Path) -> Option<Name> {
         let name = self.visible(path)?.declaration.as_ref()?.connection.as_ref()?;
         Some(self.namespaces.path(name).ok()?.to_connection())
+    }
+
+    /// The secrets of the current statement's job that come from connections. `script` is that job's script.
+    pub(crate) fn connection_secrets(&self, script: &str) -> Vec<ConnectionSecret> {
+        let mut found = Vec::new();
+        for path in self.used.borrow().values() {
+            let statement = self.visible(path).and_then(|it| it.standalone_sql.as_ref());
+            let connection = self.connection_of(path).and_then(|name| self.stored.as_ref()?.entry(&name));
+            let Some((statement, connection)) = statement.zip(connection) else { continue };
+            let Some((before, _)) = script.split_once(statement) else { continue };
+            // A table has the options of its connection before its own.
+            let (first, own) = (secrets::extract(before).1.len(), secrets::extract(statement).1);
+            if own.starts_with(&connection.statement.secrets) {
+                let secret =
+                    |index| ConnectionSecret { position: first + index, connection: connection.name.clone(), index };
+                found.extend((0..connection.statement.secrets.len()).map(secret));
+            }
+        }
+        found
     }
 
     /// The connections of the tables that the current statement reads or writes.

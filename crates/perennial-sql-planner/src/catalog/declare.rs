@@ -3,7 +3,7 @@
 use perennial_sql_expr::{DataType, Expr, ExprKind, Field};
 use sqlparser::ast::Ident;
 
-use super::Catalog;
+use super::{Catalog, Path};
 use crate::parse::query::span;
 use crate::parse::table::{ColumnDeclaration, Content, Declaration, Expression, Feature, Like, Merge, Metadata};
 use crate::table::{Column, ColumnKind, Table, Watermark};
@@ -81,7 +81,8 @@ fn conflict(at: Span, what: &str) -> SqlError {
     SqlError::new(at, format!("the table named in the LIKE clause already has {what}"))
 }
 
-pub(super) fn table(name: &str, at: Span, declaration: &Declaration, catalog: &Catalog) -> Result<Table, SqlError> {
+pub(super) fn table(path: &Path, at: Span, declaration: &Declaration, catalog: &Catalog) -> Result<Table, SqlError> {
+    let (name, database) = (path.name.clone(), path.namespace.database.clone());
     if declaration.columns.is_empty() {
         return Err(
             SqlError::new(at, format!("the table `{name}` has no columns")).hint("list the columns in parentheses")
@@ -94,7 +95,7 @@ pub(super) fn table(name: &str, at: Span, declaration: &Declaration, catalog: &C
     let watermark =
         declaration.watermark.as_ref().map(|(name, expr)| watermark(&columns, name, expr, catalog)).transpose()?;
     let options = declaration.options.clone();
-    Ok(Table { name: name.to_owned(), span: at, columns, primary_key, partitioned_by, watermark, options })
+    Ok(Table { name, database, span: at, columns, primary_key, partitioned_by, watermark, options })
 }
 
 fn columns(declaration: &Declaration, catalog: &Catalog) -> Result<Vec<Column>, SqlError> {

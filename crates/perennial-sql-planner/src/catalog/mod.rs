@@ -15,7 +15,7 @@ use namespaces::Namespaces;
 pub(crate) use namespaces::{Namespace, Path, name_span};
 use perennial_types::sql_catalog::{self as stored, Kind, Name};
 use saved::Statement;
-pub(crate) use saved::{Saved, in_cluster};
+pub(crate) use saved::{Saved, in_cluster, path_of};
 use sqlparser::ast::{self, Ident, ObjectName};
 
 use crate::logical::Relation;
@@ -122,8 +122,12 @@ impl Catalog {
             let message = format!("the definition of `{}` is no longer valid: {reason}", path.name);
             return Err(SqlError::new(name_span(name), message).hint("drop it and create it again"));
         }
+        let in_cluster = Name::Relation(path.namespace.database.clone(), path.name.clone());
         let hint = match self.stored_name(&path) {
             Some(_) => "declare the table with CREATE TABLE",
+            None if self.stored.as_ref().is_some_and(|stored| stored.entry(&in_cluster).is_some()) => {
+                "the catalog `cluster` has a table of this name; run USE CATALOG cluster first"
+            }
             None => {
                 "declare the table with CREATE TABLE; tables last only as long as the session, unless they are \
                  created in the persistent catalog `cluster`"
@@ -134,6 +138,14 @@ impl Catalog {
                 .hint(hint)
                 .suggest(&path.name, self.entries(&path.namespace).map(|(name, _)| name))
         })
+    }
+
+    /// The permanent table at a path.
+    pub(crate) fn table(&self, path: &Path) -> Option<&Arc<Table>> {
+        match &self.definitions.get(&(path.clone(), false))?.entry {
+            Entry::Table(table) => Some(table),
+            Entry::View(_) => None,
+        }
     }
 
     /// Finds a table or view, and records that the current statement uses it.
@@ -213,7 +225,7 @@ impl Catalog {
         mut declaration: Declaration,
         like: Option<Like>,
     ) -> Result<(), SqlError> {
-        let Path { namespace, name } = self.namespaces.path(&target.name)?;
+        let path = self.namespaces.path(&target.name)?;
         if let Some(like) = like {
             let base = self.definition(&like.base)?;
             base.check_kind(Object::Table, &like.base)?;
@@ -221,7 +233,8 @@ impl Catalog {
         }
         let complete = self.with_connection(&mut declaration)?;
         let complete = self.with_iceberg_options(target, complete.as_ref().unwrap_or(&declaration))?.or(complete);
-        let table = declare::table(&name, name_span(&target.name), complete.as_ref().unwrap_or(&declaration), self)?;
+        let table = declare::table(&path, name_span(&target.name), complete.as_ref().unwrap_or(&declaration), self)?;
+        let Path { namespace, name } = path;
         let kind = if target.is_temporary { "TEMPORARY TABLE" } else { "TABLE" };
         let prefix = if namespace == Namespace::default() { String::new() } else { namespace.to_sql() + "." };
         let sql =

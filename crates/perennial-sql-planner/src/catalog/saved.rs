@@ -29,6 +29,12 @@ pub(crate) fn in_cluster(database: &str) -> Namespace {
     Namespace { catalog: CATALOG.to_owned(), database: database.to_owned() }
 }
 
+/// The path of a connection, table or view of the cluster's catalog.
+pub(crate) fn path_of(name: &Name) -> Option<Path> {
+    let (Name::Connection(database, name) | Name::Relation(database, name)) = name else { return None };
+    Some(Path { namespace: in_cluster(database), name: name.clone() })
+}
+
 impl Catalog {
     pub(crate) fn save(&self) -> Saved {
         let mut definitions = Vec::from_iter(&self.definitions);

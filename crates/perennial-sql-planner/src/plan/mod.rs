@@ -59,7 +59,7 @@ pub(crate) fn plan(outputs: Vec<Output>, settings: &Settings, connectors: &dyn C
         usage::narrow_sources(&mut steps);
         steps
     });
-    Ok(Plan { first_version: (first != steps).then_some(first), steps, settings: settings.clone() })
+    Ok(Plan { version: 2, first_version: (first != steps).then_some(first), steps, settings: settings.clone() })
 }
 
 fn operators(

@@ -1,7 +1,8 @@
 //! What the author of a query should know before the job runs.
 
-use perennial_sql_expr::DataType;
+use perennial_sql_expr::{DataType, Expr, ExprKind};
 
+use crate::calls::JoinKind;
 use crate::physical::{Join, JoinStrategy, Operator, Plan, Source, Step, Time, Usage};
 use crate::session::options::REPEATED_CHANGES;
 use crate::table::Changes;
@@ -41,6 +42,7 @@ impl Plan {
         warnings.extend(self.steps.iter().filter_map(|step| self.idleness_warning(step)));
         warnings.extend(self.steps.iter().filter_map(|step| self.repeats_warning(step)));
         warnings.extend(self.expiry_warning());
+        warnings.extend(self.division_warning());
         warnings.extend(self.steps.iter().flat_map(precision_warnings));
         warnings
     }
@@ -76,6 +78,37 @@ impl Plan {
         ))
     }
 
+    /// An outer join emits a row with nulls until its match arrives, so a count of matches may be 0 for a moment.
+    fn division_warning(&self) -> Option<String> {
+        let mut outer_joins: Vec<Option<&String>> = Vec::new();
+        for step in &self.steps {
+            let inherited = step.inputs.iter().find_map(|input| *outer_joins.get(*input)?);
+            if let (Some(uid), Operator::Calc(calc)) = (inherited, &step.operator)
+                && step
+                    .inputs
+                    .iter()
+                    .filter_map(|input| self.steps.get(*input))
+                    .any(|it| matches!(it.operator, Operator::Aggregate(_)))
+                && calc.projection.iter().chain(&calc.filter).any(divides_by_column)
+            {
+                return Some(format!(
+                    "the join `{uid}` emits a row before its match arrives, so a division by an aggregate of its result \
+                     can fail on a temporary 0: write NULLIF(divisor, 0)"
+                ));
+            }
+            let is_outer = matches!(
+                &step.operator,
+                Operator::Join(Join {
+                    kind: JoinKind::Left | JoinKind::Right | JoinKind::Full,
+                    strategy: JoinStrategy::Regular,
+                    ..
+                })
+            );
+            outer_joins.push(is_outer.then_some(&step.uid).or(inherited));
+        }
+        None
+    }
+
     fn expiry_warning(&self) -> Option<String> {
         let expires = |step: &&Step| match step.operator {
             Operator::Normalize(_) => expiry(&self.steps, step) == Expiry::IgnoresDeletions,
@@ -107,6 +140,20 @@ impl Plan {
                 table.name
             )
         })
+    }
+}
+
+/// Whether an expression always divides by a column. Only exact numbers fail on a 0.
+fn divides_by_column(expr: &Expr) -> bool {
+    match &expr.kind {
+        ExprKind::Call("CASE" | "IF", _) => false,
+        ExprKind::Call("/" | "%" | "MOD", operands)
+            if !matches!(expr.ty, DataType::Float | DataType::Double)
+                && operands.last().and_then(Expr::as_column).is_some() =>
+        {
+            true
+        }
+        _ => expr.operands().iter().any(divides_by_column),
     }
 }
 

@@ -87,6 +87,8 @@ pub enum Action {
     Explain(Job),
     /// Print the options of the connector with this name.
     DescribeConnector(String, Span),
+    /// List these materialized tables with the status of their jobs.
+    ShowMaterializedTables(Vec<sql_catalog::Name>),
     /// List the jobs of the cluster.
     ShowJobs,
     /// End a job of the cluster.
@@ -118,6 +120,8 @@ pub struct Session {
     sources: Sources,
     /// Whether the cluster's catalog was loaded for the next statement.
     is_up_to_date: bool,
+    /// About the last statement.
+    warnings: Vec<String>,
 }
 
 impl Session {
@@ -161,8 +165,14 @@ impl Session {
         self.sources.render(error)
     }
 
-    /// Carries out a statement as far as that needs no I/O but [`Connectors::columns`]. After an error, the session is unchanged.
+    /// What the last statement does to the tables of the cluster's catalog, if its action succeeds.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Carries out a statement as far as that needs no I/O but that of `connectors`. After an error, the session is unchanged.
     pub fn execute(&mut self, statement: &Statement, connectors: &(dyn Connectors + Sync)) -> Result<Action, SqlError> {
+        self.warnings.clear();
         let result = with_large_stack(Box::new(|| self.apply(statement, connectors)));
         self.is_up_to_date = false;
         if self.catalog.namespaces.lacks_cluster.take() {
@@ -201,7 +211,9 @@ impl Session {
             Command::Drop { object: Object::Function, target, .. } => catalog.drop_function(&target)?,
             Command::CreateTable(target, declaration, like) => catalog.create_table(&target, *declaration, like)?,
             Command::CreateTableAs(target, declaration, query, text) => {
-                return self.create_and_insert(&target, *declaration, query, &text, connectors).map(Action::Insert);
+                let job = self.create_and_insert(&target, *declaration, query, &text, connectors)?;
+                self.warnings = self.shared_output_warnings(&job.plan);
+                return Ok(Action::Insert(job));
             }
             Command::CreateView(target, columns, query, _) => {
                 catalog.create_view(&target, &columns, &query, tidy(&statement.text))?
@@ -221,7 +233,7 @@ impl Session {
                 return Ok(self.options.reset(&key, &self.initial).map_or(Action::Done, Action::Warn));
             }
             Command::Reset(None) => self.options = self.initial.clone(),
-            Command::Show(listing, filter) => return self.show(listing, filter).map(Action::Rows),
+            Command::Show(listing, filter) => return self.show(listing, filter),
             Command::ShowCreate(object, name) => {
                 let definition = catalog.definition(&name)?;
                 return definition.check_kind(object, &name).map(|()| Action::Text(secrets::redact(&definition.sql)));
@@ -241,6 +253,7 @@ impl Session {
                     .and_then(|()| self.job(&pipeline, &text, statement.span, connectors));
                 // The next statement sees the columns that an Iceberg table has then.
                 self.catalog.drop_since(created);
+                self.warnings = job.iter().flat_map(|job| self.shared_output_warnings(&job.plan)).collect();
                 return job.map(action);
             }
             Command::Help => return Ok(Action::Text(HELP.to_owned())),

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_sql_expr::{DataType, Evaluator, Expr, ExprKind, Field, Row, Value, Zone, functions};
-use perennial_types::sql_catalog::Kind;
+use perennial_types::sql_catalog::{Kind, Name};
 use sqlparser::ast::ObjectName;
 
-use super::Session;
+use super::{Action, Session};
 use crate::catalog::{Definition, Entry};
 use crate::parse::statement::{Filter, Listing};
 use crate::table::ColumnKind;
@@ -64,7 +64,7 @@ impl Session {
         functions::all().iter().map(|function| function.name).chain(bind::AGGREGATES.iter().map(|(name, _)| *name))
     }
 
-    pub(super) fn show(&self, listing: Listing, filter: Option<Filter>) -> Result<Rows, SqlError> {
+    pub(super) fn show(&self, listing: Listing, filter: Option<Filter>) -> Result<Action, SqlError> {
         let namespaces = &self.catalog.namespaces;
         let current = &namespaces.current;
         let database = |name: Option<ObjectName>| name.map_or(Ok(current.clone()), |name| namespaces.database(&name));
@@ -82,7 +82,11 @@ impl Session {
                 Rows::names("table name", valid.chain(self.catalog.invalid_names(&parent)))
             }
             Listing::MaterializedTables(name) => {
-                Rows::names("materialized table name", self.stored_names(&database(name)?, Kind::MaterializedTable))
+                let parent = database(name)?;
+                let mut names = Rows::names("", self.stored_names(&parent, Kind::MaterializedTable));
+                filter.map_or(Ok(()), |filter| names.retain(&filter))?;
+                let name = |row: &Row| Some(Name::Relation(parent.database.clone(), row.get(0).as_str()?.to_owned()));
+                return Ok(Action::ShowMaterializedTables(names.rows.iter().filter_map(name).collect()));
             }
             Listing::Connections(name) => {
                 Rows::names("connection name", self.stored_names(&database(name)?, Kind::Connection))
@@ -107,7 +111,7 @@ impl Session {
             ),
         };
         filter.map_or(Ok(()), |filter| rows.retain(&filter))?;
-        Ok(rows)
+        Ok(Action::Rows(rows))
     }
 }
 

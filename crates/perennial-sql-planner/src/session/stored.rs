@@ -1,25 +1,24 @@
 //! Statements about the cluster's catalog. They are planned on a copy, and the session sees their effect when it next loads the catalog.
 
+mod dependents;
+mod materialized;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use perennial_types::config::options::{CHECKPOINTING_INTERVAL, PIPELINE_NAME};
-use perennial_types::deployment::is_valid_name;
-use perennial_types::sql_catalog::{self as stored, Change, DEFAULT_DATABASE, Kind, Name, Text};
+use perennial_types::sql_catalog::{self as stored, Change, DEFAULT_DATABASE, Kind, MASK, Name, Text};
 use sqlparser::ast::ObjectName;
 
 use super::{Action, Session, with_large_stack};
-use crate::catalog::{Catalog, Entry, Namespace, Path, Saved, in_cluster, name_span};
+use crate::catalog::{Catalog, Entry, Namespace, Path, Saved, name_span, path_of};
 use crate::parse::statement::{Command, Object, Target, parse};
 use crate::parse::stored::{Alteration, Materialized};
 use crate::parse::table::Declaration;
 use crate::physical::{Operator, Plan, Source};
-use crate::table::{Connectors, TableOption};
+use crate::table::{Connectors, Table};
 use crate::{Span, SqlError, secrets};
-
-const ROLLOVER_INTERVAL: &str = "sink.rolling-policy.rollover-interval";
 
 /// The entry that a statement is about.
 pub(super) struct Subject {
@@ -29,6 +28,8 @@ pub(super) struct Subject {
     path: Path,
     at: Span,
     existing: Option<stored::Entry>,
+    /// The table that the existing entry declares.
+    table: Option<Arc<Table>>,
     /// The version of the catalog.
     version: u64,
 }
@@ -125,15 +126,10 @@ impl Session {
         }
     }
 
-    pub(super) fn stored_names(&self, parent: &Namespace, kind: Kind) -> Vec<&String> {
+    pub(super) fn stored_names(&self, parent: &Namespace, kind: Kind) -> Vec<String> {
         let entries = self.catalog.stored.iter().flat_map(|stored| &stored.entries).filter(|entry| entry.kind == kind);
-        let names = entries.filter_map(|entry| match &entry.name {
-            Name::Connection(database, name) | Name::Relation(database, name) => {
-                (in_cluster(database) == *parent).then_some(name)
-            }
-            Name::Database(_) => None,
-        });
-        names.collect()
+        let paths = entries.filter_map(|entry| path_of(&entry.name));
+        paths.filter(|path| path.namespace == *parent).map(|path| path.name).collect()
     }
 
     /// The entry of the cluster's catalog that a statement creates, changes, drops or shows.
@@ -180,7 +176,8 @@ impl Session {
         };
         let stored = self.catalog.stored.as_ref()?;
         let existing = stored.entry(&name).cloned();
-        Some(Subject { name, kind, path, at: name_span(written), existing, version: stored.version })
+        let table = self.catalog.table(&path).cloned();
+        Some(Subject { name, kind, path, at: name_span(written), existing, table, version: stored.version })
     }
 
     pub(super) fn apply_to_stored(
@@ -205,6 +202,10 @@ impl Session {
         }
         let action = self.plan_change(subject, command, connectors);
         (self.catalog, self.options) = before;
+        if let Ok(Action::ChangeCatalog(_, Change::Put(entry)) | Action::Materialize(_, entry, _)) = &action {
+            check_secrets(subject, entry)?;
+            self.warn_of_dependents(entry);
+        }
         action
     }
 
@@ -217,9 +218,17 @@ impl Session {
         let name = subject.path.to_name();
         let statement = match command {
             Command::CreateDatabase(_) => format!("CREATE DATABASE {}", subject.path.namespace.to_sql()),
-            Command::CreateConnection(_, declaration) => connection_statement(subject, &declaration)?,
+            Command::CreateConnection(_, declaration) => {
+                self.connection_statement(subject, &declaration, connectors)?
+            }
             Command::CreateTable(target, declaration, like) => {
                 self.catalog.create_table(&target, *declaration, like)?;
+                // Hints may still complete or correct the options.
+                if let Some(Err(error)) = self.catalog.table(&subject.path).map(|table| connectors.check_keys(table)) {
+                    let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+                    self.warnings
+                        .push(format!("`{}` cannot be used as it is declared: {}{hint}", subject.name, error.message));
+                }
                 self.catalog.definition(&name)?.sql.clone()
             }
             Command::CreateView(target, columns, query, text) => {
@@ -241,7 +250,7 @@ impl Session {
         Ok(subject.change(Change::Put(self.entry(subject, &statement)?)))
     }
 
-    fn drop_stored(&self, subject: &Subject, target: &Target, cascade: bool) -> Result<Action, SqlError> {
+    fn drop_stored(&mut self, subject: &Subject, target: &Target, cascade: bool) -> Result<Action, SqlError> {
         match subject.existing() {
             Err(error) if subject.existing.is_none() => return target.fail(error).map(|()| Action::Done),
             checked => _ = checked?,
@@ -262,6 +271,7 @@ impl Session {
             let remark = if cascade { "; CASCADE has no effect in the catalog `cluster`" } else { "" };
             return Err(error.hint(format!("drop `{}` first{remark}", user.name)));
         }
+        self.warnings.extend(materialized::leftovers(subject));
         Ok(subject.change(Change::Drop(subject.name.clone())))
     }
 
@@ -306,42 +316,24 @@ impl Session {
                     .hint("replace the definition with CREATE OR ALTER"));
             }
         };
-        Ok(subject.change(Change::Put(self.entry(subject, &connection_statement(subject, &connection)?)?)))
+        let statement = self.connection_statement(subject, &connection, connectors)?;
+        Ok(subject.change(Change::Put(self.entry(subject, &statement)?)))
     }
 
-    fn materialize(
+    fn connection_statement(
         &mut self,
         subject: &Subject,
-        mut table: Materialized,
+        connection: &Declaration,
         connectors: &dyn Connectors,
-    ) -> Result<Action, SqlError> {
-        let (deployment, path) = (subject.name.to_string(), &subject.path);
-        if !is_valid_name(&deployment) || path.name.contains('.') {
-            return Err(subject
-                .error(format!(
-                    "`{deployment}` is not a valid name for the deployment (the managed job) that updates \
-                    the materialized table"
-                ))
-                .hint("use up to 63 ASCII letters, digits, `_` and `-`, and start with a letter or digit"));
+    ) -> Result<String, SqlError> {
+        if connection.options.is_empty() {
+            return Err(subject.error("a connection needs at least one option"));
         }
-        let complete =
-            self.catalog.with_connection(&mut table.declaration)?.unwrap_or_else(|| table.declaration.clone());
-        let statement = format!("CREATE OR ALTER MATERIALIZED TABLE {} {}", path.to_name(), table.to_sql());
-        let options = &mut self.options.0;
-        options.extend(table.freshness.map(|seconds| (CHECKPOINTING_INTERVAL.key.to_owned(), format!("{seconds} s"))));
-        // A text file is visible only once it is rolled over, by default after half an hour.
-        if complete.option("connector") == Some("filesystem") && complete.option(ROLLOVER_INTERVAL).is_none() {
-            let interval = options.get(CHECKPOINTING_INTERVAL.key).map_or("1 min", String::as_str);
-            table.declaration.options.push(TableOption::implied(ROLLOVER_INTERVAL, interval));
+        for option in connection.options.iter().filter(|option| !connectors.knows_option(&option.key)) {
+            self.warnings
+                .push(format!("no connector has the option `{}`, so no table can use `{}`", option.key, subject.name));
         }
-        options.entry(PIPELINE_NAME.key.to_owned()).or_insert(deployment);
-        let target = Target { name: path.to_name(), is_temporary: false, is_conditional: false, replaces: false };
-        let job = self.create_and_insert(&target, table.declaration, table.query, &table.text, connectors)?;
-        let mut entry = self.entry(subject, &statement)?;
-        entry.slots = slots(&job.plan);
-        entry.table = Some(split(&self.catalog.definition(&target.name)?.sql));
-        entry.options.extend(self.options.of_plan().map(|(key, value)| (key.to_owned(), value.to_owned())));
-        Ok(Action::Materialize(subject.version, entry, job))
+        Ok(format!("CREATE CONNECTION {} {}", subject.path.to_name(), connection.to_sql()))
     }
 
     /// The entry for what the current statement has just defined.
@@ -361,6 +353,8 @@ impl Session {
             table: None,
             options: BTreeMap::new(),
             slots: BTreeSet::new(),
+            inputs: Vec::new(),
+            connection_secrets: Vec::new(),
         });
         for path in catalog.named().iter().filter(|path| **path != subject.path) {
             let read = catalog.stored_entry(path).ok_or_else(|| {
@@ -386,9 +380,13 @@ impl Session {
     }
 }
 
-fn connection_statement(subject: &Subject, connection: &Declaration) -> Result<String, SqlError> {
-    if connection.options.is_empty() {
-        return Err(subject.error("a connection needs at least one option"));
+/// Refuses the output of `SHOW CREATE`, which would replace a password with its mask.
+fn check_secrets(subject: &Subject, entry: &stored::Entry) -> Result<(), SqlError> {
+    let is_masked = |entry: &stored::Entry| entry.statement.secrets.iter().any(|secret| secret.contains(MASK));
+    // A viewer's copy of the catalog has only masks.
+    if is_masked(entry) && subject.existing.as_ref().is_some_and(|existing| !is_masked(existing)) {
+        let error = subject.error(format!("`{MASK}` would replace a password of `{}`", subject.name));
+        return Err(error.hint("SHOW CREATE masks passwords; write the real one"));
     }
-    Ok(format!("CREATE CONNECTION {} {}", subject.path.to_name(), connection.to_sql()))
+    Ok(())
 }

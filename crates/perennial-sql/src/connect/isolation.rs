@@ -155,6 +155,7 @@ mod tests {
     fn table(options: &[(&str, &str)]) -> Table {
         let mut table = Table {
             name: "t".to_owned(),
+            database: String::new(),
             span: Span::default(),
             columns: Vec::new(),
             primary_key: Vec::new(),

@@ -9,7 +9,9 @@ pub(super) mod values;
 use std::time::Duration;
 
 use perennial::{DataStream, Record};
-use perennial_connectors::{DeliveryGuarantee, PostgresSink, PostgresSinks, is_postgres_table_name};
+use perennial_connectors::{
+    DeliveryGuarantee, PostgresSink, PostgresSinks, is_postgres_table_name, postgres_table_has_rows,
+};
 use perennial_sql_expr::{DataType, Row, Zone};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, Table};
@@ -149,6 +151,14 @@ impl Database {
     /// A table, or in PostgreSQL anything else that can follow `FROM`.
     pub(super) fn for_reading(table: &Table, zone: &Zone) -> Result<Self, SqlError> {
         Self::with_columns(table, zone, &|_| true)
+    }
+
+    /// False if the server does not tell.
+    pub(super) fn has_rows(&self) -> bool {
+        match &self.server {
+            Server::Postgres(address) => postgres_table_has_rows(address, &self.table).unwrap_or(false),
+            Server::MySql(table) => table.has_rows(),
+        }
     }
 
     fn with_columns(table: &Table, zone: &Zone, is_used: &dyn Fn(usize) -> bool) -> Result<Self, SqlError> {

@@ -16,6 +16,7 @@ mod nulled;
 mod partition;
 mod postgres_cdc;
 mod print;
+mod probe;
 mod registry;
 mod warnings;
 mod watermark;
@@ -30,8 +31,8 @@ use perennial_sql_planner::table::{Changes, ColumnKind, Table};
 use perennial_sql_planner::updates::{needs_transactions, splits_updates};
 
 pub(crate) use elasticsearch::is_index;
-pub(crate) use registry::shows_every_change;
 pub use registry::{CONNECTORS, ConnectorSpec, Offline, Registry};
+pub(crate) use registry::{option_spec, shows_every_change};
 pub use warnings::{interval_warnings, warnings};
 
 use crate::formats::NulledFields;

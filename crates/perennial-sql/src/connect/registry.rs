@@ -8,7 +8,10 @@ use perennial_sql_planner::table::{Changes, ColumnKind, Connectors, Table};
 
 use super::watermark::WatermarkOptions;
 use super::{SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, Target};
-use super::{datagen, elasticsearch, filesystem, iceberg, jdbc, kafka, mysql_cdc, parallelism, postgres_cdc, print};
+use super::{
+    datagen, elasticsearch, filesystem, iceberg, jdbc, kafka, mysql_cdc, parallelism, postgres_cdc, print, probe,
+};
+use crate::formats::FORMATS;
 use crate::options::{OptionSpec, Options};
 
 type CheckSource = fn(&Scan<'_>) -> Result<TableSource, SqlError>;
@@ -115,6 +118,22 @@ impl ConnectorSpec {
     }
 }
 
+/// The key of an option without the prefix of its format, and the option's declaration.
+pub(crate) fn option_spec<'a>(table: &Table, key: &'a str) -> (&'a str, Option<&'static OptionSpec>) {
+    if let Some((own, spec)) = format_option(key) {
+        return (own, Some(spec));
+    }
+    let connector = CONNECTORS.iter().find(|connector| Some(connector.name) == table.value("connector"));
+    (key, connector.and_then(|connector| connector.options().find(|option| option.matches(key))))
+}
+
+fn format_option(key: &str) -> Option<(&str, &'static OptionSpec)> {
+    let unprefixed = ["key.", "value."].iter().find_map(|prefix| key.strip_prefix(prefix)).unwrap_or(key);
+    let (name, own) = unprefixed.split_once('.')?;
+    let format = FORMATS.iter().find(|format| format.name == name)?;
+    Some((own, format.options.iter().find(|option| option.matches(own))?))
+}
+
 pub(super) fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let table = scan.table;
     let connector = ConnectorSpec::of(table)?;
@@ -182,6 +201,24 @@ impl Connectors for Registry {
     fn columns(&self, table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
         ConnectorSpec::of(table)?;
         iceberg::columns(table)
+    }
+
+    fn check_keys(&self, table: &Table) -> Result<(), SqlError> {
+        ConnectorSpec::of(table).map(drop)
+    }
+
+    fn knows_option(&self, key: &str) -> bool {
+        let is_of_column = key.starts_with("fields.");
+        let mut options = CONNECTORS.iter().flat_map(ConnectorSpec::options);
+        key == "connector" || is_of_column || format_option(key).is_some() || options.any(|option| option.matches(key))
+    }
+
+    fn has_rows(&self, table: &Table) -> bool {
+        probe::has_rows(table)
+    }
+
+    fn transaction_obstacle(&self, table: &Table) -> Option<String> {
+        probe::transaction_obstacle(table)
     }
 }
 

@@ -23,7 +23,7 @@ fn table(declaration: &str, types: &[T]) -> Table {
     );
     let column = |Field { name, ty }| Column { name, ty, not_null: false, kind: ColumnKind::Physical, span };
     let columns = fields(types).into_iter().map(column).collect();
-    Table { name: "t".into(), span, columns, primary_key: vec![], partitioned_by: vec![], watermark: None, options }
+    Table { name: "t".into(), span, columns, options, ..Table::default() }
 }
 
 fn fields(types: &[T]) -> Vec<Field> {

@@ -2,16 +2,23 @@
 
 use std::io::{self, Write};
 
-use perennial_sql_expr::{DataType, Field, Row, RowKind, Zone};
+use perennial_sql_expr::{DataType, Field, Row, RowKind, SortField, Zone};
 use serde_json::{Value, json};
 
 use crate::print::json::{self, Times};
 use crate::print::plain_text;
 
-/// The array `columns` of a result.
-pub fn columns(fields: &[Field]) -> String {
-    let column = |field: &Field| json!({ "name": field.name, "logicalType": logical_type(&field.ty), "comment": null });
-    Value::from_iter(fields.iter().map(column)).to_string()
+/// The array `columns` of a result. Changes arrive unsorted, so the comment of a column gives its place in the `ORDER BY`.
+pub fn columns(fields: &[Field], order: &[SortField]) -> String {
+    let column = |(index, field): (usize, &Field)| {
+        let comment = order.iter().zip(1..).find(|(by, _)| by.column == index).map(|(by, rank)| {
+            let (direction, nulls) =
+                (if by.descending { "DESC" } else { "ASC" }, if by.nulls_first { "FIRST" } else { "LAST" });
+            format!("sort key {rank}: {direction} NULLS {nulls}")
+        });
+        json!({ "name": field.name, "logicalType": logical_type(&field.ty), "comment": comment })
+    };
+    Value::from_iter(fields.iter().enumerate().map(column)).to_string()
 }
 
 fn logical_type(ty: &DataType) -> Value {

@@ -134,7 +134,7 @@ impl Script {
 
 fn require_bounded(step: &Step, settings: &Settings) -> Result<(), SqlError> {
     let Operator::Source(Source { table, .. }) = &step.operator else { return Ok(()) };
-    if is_bounded(&Plan { steps: vec![step.clone()], first_version: None, settings: settings.clone() }) {
+    if is_bounded(&Plan { steps: vec![step.clone()], version: 1, first_version: None, settings: settings.clone() }) {
         return Ok(());
     }
     let hint = match table.option("connector").map(|option| option.value.as_str()) {
@@ -155,7 +155,8 @@ fn scan(
     receive: &mut dyn FnMut(&Row),
 ) -> Result<(), String> {
     let collect = Step { operator: Operator::Collect, inputs: vec![0], uid: "result".to_owned(), ..source.clone() };
-    let plan = Plan { steps: vec![source.clone(), collect], first_version: None, settings: settings.clone() };
+    let plan =
+        Plan { steps: vec![source.clone(), collect], version: 1, first_version: None, settings: settings.clone() };
     let job = Job {
         plan,
         name: "chaos".to_owned(),

@@ -108,10 +108,22 @@ fn signature(state: &StateLayout) -> BTreeSet<&str> {
     names
 }
 
+/// The version alone makes no other plan.
+fn without_planner_version(mut graph: JobGraph) -> JobGraph {
+    for operator in graph.vertices.iter_mut().flat_map(|vertex| &mut vertex.operators) {
+        let Some(mut definition) = operator.definition() else { continue };
+        definition.planner_version = None;
+        let new = definition.to_state();
+        operator.states.iter_mut().filter(|state| state.name == new.name).for_each(|state| state.clone_from(&new));
+    }
+    graph
+}
+
 fn current_lines() -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     let both_plans = |(name, script): (String, String)| {
-        let [first, second] = [Some("--planner=1"), None].map(|planner| plan(&name, &script, planner));
+        let [first, second] =
+            [Some("--planner=1"), None].map(|planner| without_planner_version(plan(&name, &script, planner)));
         let second = (second != first).then(|| (format!("{name}, planner 2"), second));
         [(name, first)].into_iter().chain(second)
     };

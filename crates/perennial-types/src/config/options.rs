@@ -346,7 +346,7 @@ options! {
         "Restarts in a row that failed tasks may cause on a cluster; one more failure fails the job. A checkpoint \
          in which a source has advanced, 1 s or more after a restart, resets the count. Lost processes and machines do not \
          count. The default is 5 for a bounded SQL job without a checkpoint interval and without `restart-strategy` \
-         options; other jobs have no limit.";
+         options; deployments and other jobs have no limit.";
     RESTART_FIXED_DELAY_ATTEMPTS: u32 = "restart-strategy.fixed-delay.attempts", "1",
         "Restarts allowed with `fixed-delay`; the next failure fails the job.";
     RESTART_FIXED_DELAY_DELAY: Duration = "restart-strategy.fixed-delay.delay", "1 s",
@@ -391,6 +391,8 @@ options! {
          as its session.";
     SQL_GATEWAY_QUERY_SLOT_TIMEOUT: Duration = "sql-gateway.query.slot-timeout", "15 s",
         "A `SELECT` of the SQL gateway fails if it gets no slots within this time.";
+    SQL_GATEWAY_PLANNER_MEMORY_MAX: ByteSize = "sql-gateway.planner.memory.max", "384 mb",
+        "The SQL gateway refuses a statement whose planning takes more memory. The leader plans two at a time.";
     SQL_GATEWAY_QUERIES_MAX: u32 = "sql-gateway.query.max-num", "16",
         "Maximum number of SQL gateway `SELECT` statements that run in the cluster at a time. Further ones are \
          refused.";

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{StateLayout, time_zone};
+use super::{StateLayout, TRANSACTIONS, time_zone};
 use crate::OperatorInfo;
 
 /// The name of the state that carries a definition. A new wording of definitions needs a new name: only equal names are compared.
@@ -31,6 +31,30 @@ pub struct Definition {
     /// which must stay equal to those of release 0.1.4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub truncates_parsed_times: Option<bool>,
+    /// The version of the SQL planner that has given it. Release 0.1.4 does not record this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub planner_version: Option<u32>,
+    /// The table that it reads or writes. Release 0.1.4 does not record this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table: Option<TableDeclaration>,
+}
+
+/// What decides the rows of a table, beyond the options in [`Definition::parts`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct TableDeclaration {
+    /// With its database.
+    pub name: String,
+    /// Its servers, without credentials.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub address: String,
+    /// The options that affect its rows, unless they have their defaults.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, String>,
+    /// For each column or field that a source reads, what its type does to a value.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub types: BTreeMap<String, String>,
 }
 
 impl Definition {
@@ -53,6 +77,11 @@ impl Definition {
 }
 
 impl OperatorInfo {
+    /// Whether it is a sink whose output becomes visible only when a checkpoint is complete.
+    pub fn has_transactions(&self) -> bool {
+        self.states.iter().any(|state| state.name == TRANSACTIONS && state.key.is_none())
+    }
+
     /// Its encoded definition. Equal texts are equal definitions.
     pub fn definition_text(&self) -> Option<&str> {
         self.states.iter().find(|state| state.name == STATE).map(|state| state.types.1.as_str())

@@ -50,6 +50,20 @@ addEventListener("DOMContentLoaded", () => {
     return found;
   };
 
+  // Compares rows by the query's ORDER BY, which the gateway gives in the comments of the columns.
+  const comparator = (columns) => {
+    const keys = columns.flatMap(({ comment, logicalType }, index) => {
+      const [, rank, direction, nulls] = /^sort key (\d+): (ASC|DESC) NULLS (FIRST|LAST)$/.exec(comment ?? "") ?? [];
+      const value = /^(\w*INT|INTEGER|DECIMAL|FLOAT|DOUBLE)$/.test(logicalType.type) ? Number : String;
+      return rank ? [{ rank, index, value, sign: direction === "ASC" ? 1 : -1, ofNull: nulls === "FIRST" ? -1 : 1 }] : [];
+    }).sort((one, other) => one.rank - other.rank);
+    return (one, other) => keys.reduce((order, { index, value, sign, ofNull }) => {
+      const a = one.fields[index], b = other.fields[index];
+      if (order || a === null || b === null) return order || ofNull * ((a === null) - (b === null));
+      return sign * ((value(a) > value(b)) - (value(a) < value(b)));
+    }, 0);
+  };
+
   // The latest rows of a changelog. An update keeps the place of its row.
   const table = ({ results: { columns }, jobID, isQueryResult }) => {
     const body = element("tbody"), count = element("span", "muted");
@@ -60,6 +74,7 @@ addEventListener("DOMContentLoaded", () => {
     $("results").append(element("div", "card", heading, frame));
     const cell = (value) => value === null ? element("td", "muted", "NULL")
       : element("td", "", isQueryResult && value.length > CELL ? value.slice(0, CELL) + "…" : value);
+    const compare = comparator(columns);
     let rows = [], total = 0, gap = -1;
     return (changes) => {
       for (const { kind, fields } of changes) {
@@ -70,7 +85,7 @@ addEventListener("DOMContentLoaded", () => {
         if (gap >= 0) rows.splice(gap, 1);
       }
       rows = rows.slice(-ROWS);
-      if (changes.length) body.replaceChildren(...rows.map((row) => row.node ??= element("tr", "", ...row.fields.map(cell))));
+      if (changes.length) body.replaceChildren(...[...rows].sort(compare).map((row) => row.node ??= element("tr", "", ...row.fields.map(cell))));
       if (isQueryResult) count.textContent = `${words.rows}: ${total}` + (total > rows.length ? ` (${words.shown}: ${rows.length})` : "");
     };
   };

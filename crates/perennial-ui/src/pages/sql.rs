@@ -1,11 +1,13 @@
 //! The SQL editor, with the cluster's catalog. `assets/sql.js` runs its statements through the SQL gateway.
 
 use maud::{Markup, html};
+use perennial_client::tables::{Observed, TableStatus};
 use perennial_types::config::options;
 use perennial_types::sql_catalog::{CATALOG, Entry, Kind, Name};
 
 use crate::context::Context;
-use crate::{Page, Section, assets, link};
+use crate::parts::{self, Tone};
+use crate::{Page, Section, assets, link, units};
 
 /// Their names, and scripts that need nothing but one free slot.
 const EXAMPLES: [(&str, &str, &str); 3] = [
@@ -62,6 +64,15 @@ fn editor(context: &Context<'_>) -> Markup {
 
 async fn catalog(context: &Context<'_>) -> Markup {
     let catalog = context.catalog().await;
+    let has_tables = catalog.iter().flat_map(|catalog| &catalog.entries).any(|it| it.kind == Kind::MaterializedTable);
+    let (deployments, jobs, activity) = if has_tables {
+        let jobs = context.jobs().await.map(|known| known.value).unwrap_or_default();
+        (context.deployments().await.unwrap_or_default(), jobs, context.activity().await)
+    } else {
+        Default::default()
+    };
+    let observed =
+        Observed { deployments: &deployments, jobs: &jobs, activity: &activity, now_ms: perennial_base::unix_ms() };
     html! { div.card {
         h2 { (context.text("Catalog", "目錄")) " " code { (CATALOG) } }
         @match &catalog {
@@ -71,19 +82,28 @@ async fn catalog(context: &Context<'_>) -> Markup {
                     script with ", "此目錄目前是空的。若要將表存放於此，請在指令稿開頭加上 "))
                 code { "USE CATALOG cluster;" }
             },
-            Ok(catalog) => ul.plain { @for it in &catalog.entries { (entry(context, it)) } },
+            Ok(catalog) => ul.plain { @for it in &catalog.entries {
+                (entry(context, it, (it.kind == Kind::MaterializedTable).then(|| observed.status(catalog, it))))
+            } },
         }
     } }
 }
 
-fn entry(context: &Context<'_>, Entry { name, kind, columns, .. }: &Entry) -> Markup {
+fn entry(context: &Context<'_>, Entry { name, kind, columns, .. }: &Entry, status: Option<TableStatus>) -> Markup {
     let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
     let title = html! { (name) " " span.muted { (kind.keyword().to_lowercase()) } };
     html! { li data-key={ (kind.keyword()) (name) } {
         @if let Name::Relation(database, table) = name {
             @let path = format!("{CATALOG}.{}.{}", quoted(database), quoted(table));
             details data-database=(database) data-table=(table) {
-                summary { (title) }
+                summary {
+                    (title)
+                    @if let Some(status) = &status {
+                        " " span.muted { (status.status) }
+                        @if !status.outdated_inputs.is_empty() { " " (parts::badge(Tone::Warn, context.text("outdated", "已過時"))) }
+                    }
+                }
+                @if let Some(status) = &status { (table_status(context, status)) }
                 dl.facts.mono { @for (column, ty) in columns { dt { (column) } dd { (ty) } } }
                 div.row.buttons {
                     button data-script={ "SELECT * FROM " (path) " LIMIT 100;" } { (context.text("Query", "查詢")) }
@@ -95,4 +115,15 @@ fn entry(context: &Context<'_>, Entry { name, kind, columns, .. }: &Entry) -> Ma
             }
         } @else { (title) }
     } }
+}
+
+fn table_status(context: &Context<'_>, status: &TableStatus) -> Markup {
+    let list = |names: &[String]| (!names.is_empty()).then(|| names.join(", "));
+    let facts = [
+        (context.text("Freshness", "新鮮度"), status.freshness.map(|age| units::duration(age.as_secs() * 1000))),
+        (context.text("Last error", "最近的錯誤"), status.last_error.clone()),
+        (context.text("Readers", "讀取者"), list(&status.readers)),
+        (context.text("Changed inputs", "已變更的輸入"), list(&status.outdated_inputs)),
+    ];
+    html! { @for (label, value) in facts { @if let Some(value) = value { p.muted { (label) ": " (value) } } } }
 }

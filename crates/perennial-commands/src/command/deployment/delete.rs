@@ -35,7 +35,9 @@ pub(super) async fn keeping_state(client: &Client, name: &str, timeout: Duration
     // The deletion has succeeded, even if the list is unavailable.
     let listed = client.retained_snapshots().await;
     let listed = listed.inspect_err(|error| eprintln!("warning: cannot list the retained checkpoints: {error}"));
-    let kept = checkpoints_of(&jobs, listed.unwrap_or_default().unwrap_or_default().snapshots);
+    let snapshots = listed.unwrap_or_default().unwrap_or_default().snapshots;
+    uncommitted_output(&jobs, &snapshots).iter().for_each(|warning| eprintln!("warning: {warning}"));
+    let kept = checkpoints_of(&jobs, snapshots);
     kept.iter().try_for_each(|location| output::line(format_args!("Kept checkpoint {location}")))?;
     if !kept.is_empty() {
         eprintln!("hint: {DISPOSE_HINT}");
@@ -52,6 +54,10 @@ pub(super) async fn with_state(client: &Client, name: &str, timeout: Duration) -
     let jobs = remove(client, name, timeout).await?;
     let retained = client.retained_snapshots().await?.ok_or_else(unsupported)?;
     let mut problems = retained.problems;
+    for snapshot in retained.snapshots.iter().filter(|it| jobs.contains(&it.job) && !it.uncommitted_sinks.is_empty()) {
+        let sinks = snapshot.uncommitted_sinks.join("`, `");
+        eprintln!("warning: output that `{sinks}` has not committed is deleted with {}", snapshot.location);
+    }
     for location in checkpoints_of(&jobs, retained.snapshots) {
         match client.dispose_savepoint(location.clone()).await {
             Ok(()) | Err(DisposeSavepointError::Missing { .. }) => {
@@ -100,8 +106,16 @@ async fn remove(client: &Client, name: &str, timeout: Duration) -> Result<BTreeS
     Ok(jobs)
 }
 
-/// Only the history names the jobs that an older release has replaced.
-fn jobs_of(status: DeploymentStatus) -> impl Iterator<Item = JobId> {
+/// A warning for each checkpoint of these jobs whose output may not be committed.
+pub fn uncommitted_output(jobs: &BTreeSet<JobId>, snapshots: &[RetainedSnapshot]) -> Vec<String> {
+    let pending = snapshots.iter().filter(|it| jobs.contains(&it.job) && !it.uncommitted_sinks.is_empty());
+    pending
+        .map(|it| perennial_coordination::deployment::uncommitted_output(&it.uncommitted_sinks, &it.location))
+        .collect()
+}
+
+/// All jobs of a deployment. Only the history names those that an older release has replaced.
+pub fn jobs_of(status: DeploymentStatus) -> impl Iterator<Item = JobId> {
     status.history.into_iter().filter_map(|revision| revision.job).chain(status.earlier_jobs).chain(status.job)
 }
 

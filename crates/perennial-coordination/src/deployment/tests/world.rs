@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use perennial_types::deployment::record::{Deployment, Rollout};
 use perennial_types::deployment::{DeploymentAction, DeploymentSpec, Revision, RolloutPhase, UpgradeMode};
-use perennial_types::{ArtifactDigest, ClusterId, JobId, JobStatus, RequestId};
+use perennial_types::{ArtifactDigest, ClusterId, JobId, JobStatus, OperatorInfo, RequestId};
 
 use crate::deployment::reconcile::PREVIOUS_MAX;
 use crate::deployment::{
-    JobState, Observed, RequestState, Step, abort, action, begin, reconcile, step_failed, version,
+    JobState, Observed, RequestState, Step, abort, action, begin, deletion_request, reconcile, step_failed, version,
 };
 
 /// What happens between the leader's steps.
@@ -17,6 +17,8 @@ pub(super) enum Event {
     Runs,
     Checkpoints,
     Fails,
+    /// The restart strategy gives up.
+    FailsForGood,
     LosesMachine,
     Finishes,
     /// A user stops the job with a savepoint.
@@ -25,7 +27,7 @@ pub(super) enum Event {
     Cancelled,
     /// A rescale has changed the graph.
     Reshaped,
-    /// A cancellation takes effect.
+    /// A cancellation takes effect, or the sinks commit a final checkpoint.
     Ends,
     RequestCompletes,
     RequestFails,
@@ -43,6 +45,13 @@ pub(super) struct World {
     /// The last checkpoint that sinks have committed, with its job.
     committed: Option<(String, JobId)>,
     request: Option<(RequestId, RequestState)>,
+    /// The job that the request stops, and since when.
+    stopping: Option<(JobId, u64)>,
+    /// The job that has completed a final checkpoint.
+    stopped: Option<JobId>,
+    /// The sinks with transactions of the latest job, and the uncommitted ones of the latest state.
+    sinks: Vec<OperatorInfo>,
+    uncommitted: Vec<OperatorInfo>,
     prepared: Option<JobId>,
     /// Whether a user has stopped the job since the last accepted change.
     pub(super) is_stopped_by_user: bool,
@@ -100,21 +109,31 @@ impl World {
             (Event::Seconds(seconds), ..) => self.now_ms += seconds * 1000,
             (Event::LeaderLost, ..) => self.prepared = None,
             (Event::Prepared, ..) => self.prepared = self.deployment.rollout.as_ref().map(|rollout| rollout.next_job),
-            (Event::RequestCompletes, Some((_, state @ RequestState::Pending)), _) => {
+            (Event::RequestCompletes, Some((_, state @ RequestState::Pending)), job) => {
                 *state = RequestState::Completed(Some("snapshot".to_owned()));
+                if let Some(id) = job.map(|job| job.id).filter(|id| self.stopping.is_some_and(|(job, _)| job == *id)) {
+                    self.happen(Event::Checkpoints);
+                    self.stopped = Some(id);
+                }
             }
             (Event::RequestFails, Some((_, state @ RequestState::Pending)), _) => {
                 *state = RequestState::Failed("disk full".to_owned());
             }
             (Event::Reshaped, Some((_, state @ RequestState::Pending)), _) => *state = RequestState::Reshaped,
             // Also while the job is being cancelled, as in the log.
-            (Event::Checkpoints, _, Some(job)) => {
+            (Event::Checkpoints, _, Some(job)) if self.stopped != Some(job.id) => {
+                self.uncommitted.clone_from(&self.sinks);
                 self.checkpoints += 1;
                 job.checkpoint = Some(format!("chk-{}", self.checkpoints));
                 self.committed = job.checkpoint.clone().zip(Some(job.id));
             }
             (Event::Ends, _, Some(job)) if job.status == JobStatus::Cancelling => job.status = JobStatus::Canceled,
             (_, _, Some(job)) if job.status == JobStatus::Cancelling => {}
+            (Event::Ends, _, Some(job)) if self.stopped == Some(job.id) => {
+                (job.status, job.has_final_commit) = (JobStatus::Canceled, true);
+                self.uncommitted.clear();
+            }
+            (Event::FailsForGood, _, Some(job)) => job.status = JobStatus::Failed,
             (Event::Runs, _, Some(job)) => job.status = JobStatus::Running,
             (Event::Cancelled, _, Some(job)) => job.status = JobStatus::Cancelling,
             (Event::Stopped, _, Some(job)) => {
@@ -123,6 +142,7 @@ impl World {
                 (job.status, job.is_stopped) = (JobStatus::Finished, true);
                 self.committed = job.checkpoint.clone().zip(Some(job.id));
                 self.is_stopped_by_user = true;
+                self.uncommitted.clear();
             }
             (Event::Finishes, _, Some(job)) => job.status = JobStatus::Finished,
             (Event::Fails | Event::LosesMachine, _, Some(job)) => {
@@ -141,10 +161,14 @@ impl World {
         let rollout = self.deployment.rollout.as_ref();
         let awaited =
             rollout.map(|it| if it.phase == RolloutPhase::Checkpoint { it.checkpoint_request } else { it.request });
+        let awaited = if self.deployment.is_deleting { self.deployment.job.map(deletion_request) } else { awaited };
         let request = self.request.clone().filter(|(id, _)| Some(*id) == awaited);
+        let is_live = self.job.as_ref().is_some_and(JobState::is_live);
         Observed {
             now_ms: self.now_ms,
             job: self.job.clone(),
+            pending_sinks: if is_live { self.sinks.clone() } else { self.uncommitted.clone() },
+            requested_ms: self.stopping.filter(|_| request.is_some()).map(|(_, since_ms)| since_ms),
             request: request.map_or(RequestState::Absent, |(_, state)| state),
             is_prepared: rollout.is_some_and(|rollout| Some(rollout.next_job) == self.prepared),
             fresh_job,
@@ -167,7 +191,8 @@ impl World {
     pub(super) fn perform(&mut self, step: Step) {
         match step {
             Step::Idle | Step::Wait | Step::Prepare(_) | Step::Remove => {}
-            Step::Snapshot(_, id, _) | Step::Rescale(_, id, _) => {
+            Step::Snapshot(_, id, _) | Step::Rescale(_, id, _) | Step::Stop { request: id, .. } => {
+                self.stopping = if let Step::Stop { job, .. } = step { Some((job, self.now_ms)) } else { None };
                 let before = self.request.replace((id, RequestState::Pending));
                 assert!(before.is_none_or(|(before, _)| before != id), "requested twice");
             }
@@ -187,12 +212,22 @@ impl World {
                 } else if let Some((committed, _)) = &self.committed {
                     assert_eq!(restore.as_ref(), (!is_stateless).then_some(committed));
                 }
+                let operators = version.spec.graph.vertices.iter().flat_map(|vertex| &vertex.operators);
+                self.sinks = operators.filter(|operator| operator.has_transactions()).cloned().collect();
+                let is_latest = restore.as_ref() == self.committed.as_ref().map(|(location, _)| location);
+                let is_restored = |sink| is_latest && self.sinks.contains(sink);
+                let is_reported = next.history.last().is_some_and(|last| last.uncommitted_output.is_some());
+                assert!(
+                    self.uncommitted.iter().all(is_restored) || is_reported,
+                    "uncommitted output is dropped silently"
+                );
                 self.submitted.push((version.spec.artifact, restore));
                 self.deployment = *next;
                 self.job = Some(JobState {
                     id,
                     status: JobStatus::Initializing,
                     is_stopped: false,
+                    has_final_commit: false,
                     running_since_ms: None,
                     parallelism: version.parallelism,
                     checkpoint: None,

@@ -131,7 +131,14 @@ fn checkpoint(directory: &Path, number: u64, shared: &[&str]) {
         counts: Default::default(),
         output: None,
     };
-    store(&Places::default(), directory.join(format!("chk-{number}")).display().to_string(), metadata, 5).unwrap();
+    store(
+        &Places::default(),
+        directory.join(format!("chk-{number}")).display().to_string(),
+        metadata,
+        SnapshotKind::Checkpoint,
+        5,
+    )
+    .unwrap();
 }
 
 /// What a job has claimed goes whole, and leaves the checkpoints beside it whole.

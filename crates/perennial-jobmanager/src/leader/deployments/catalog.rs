@@ -6,14 +6,14 @@ use perennial_base::boxed;
 use perennial_meta::{CatalogWrite, Command, Outcome, ReadError, SQL};
 use perennial_rpc::dispatcher::sql::{CatalogChange, CatalogOutcome};
 use perennial_rpc::dispatcher::{ApplyDeployment, DeploymentError, ErrorCode, RequestError};
-use perennial_types::config::options::{PIPELINE_SQL_CONNECTIONS, STATE_RECOVERY_IGNORE_UNCLAIMED};
+use perennial_types::config::options::PIPELINE_SQL_CONNECTIONS;
 use perennial_types::config::shown;
 use perennial_types::deployment::record::Deployment;
-use perennial_types::deployment::{DeploymentPlan, DeploymentSpec};
+use perennial_types::deployment::{DeploymentPlan, DeploymentSpec, DeploymentState};
 use perennial_types::sql_catalog::{Catalog, Change, Entry, Kind, Name};
 use perennial_types::{JobId, RequestId};
 
-use super::{Leader, refused, to_the_end, unexpected, unreadable, unwritten};
+use super::{Leader, refused, secrets, to_the_end, unexpected, unreadable, unwritten};
 use crate::leader::sql_defaults;
 
 /// Every statement is planned against the whole catalog.
@@ -98,7 +98,7 @@ impl Leader {
             Change::Put(entry) if catalog.entry(&entry.name) == Some(&*entry) => return Ok((done, None)),
             Change::Put(entry) => {
                 check_entry(catalog, &entry)?;
-                let jobs = self.jobs_with_connection(&entry.name).map_err(unreadable)?;
+                let jobs = self.jobs_with_connection(catalog, &entry).map_err(unreadable)?;
                 return Ok((CatalogOutcome::Done(jobs), Some(CatalogWrite::Put(entry))));
             }
             Change::Drop(name) => {
@@ -130,6 +130,9 @@ impl Leader {
                 let known =
                     deployment(&name)?.ok_or_else(|| refused(format!("`{name}` is not a materialized table")))?;
                 let mut spec = known.current.ok_or(DeploymentError::Busy { name: known.name })?.spec;
+                if state == DeploymentState::Running {
+                    spec = secrets::updated(&spec, catalog).unwrap_or(spec);
+                }
                 spec.state = state;
                 (name, spec)
             }
@@ -144,14 +147,22 @@ impl Leader {
         Ok((CatalogOutcome::Rollout(apply.name, plan), next.map(CatalogWrite::Deployment)))
     }
 
-    fn jobs_with_connection(&self, connection: &Name) -> Result<Vec<(JobId, String)>, ReadError> {
-        let Name::Connection(..) = connection else { return Ok(Vec::new()) };
-        let state = self.meta.state();
-        let mut jobs = Vec::new();
-        for head in state.job_heads()?.into_iter().filter(|head| !head.status.is_globally_terminal()) {
+    /// The jobs that keep the earlier options of a connection: running ones, and those of tables that may be resumed.
+    fn jobs_with_connection(&self, catalog: &Catalog, connection: &Entry) -> Result<Vec<(JobId, String)>, ReadError> {
+        if connection.kind != Kind::Connection || catalog.entry(&connection.name).is_none() {
+            return Ok(Vec::new());
+        }
+        let (state, mut jobs) = (self.meta.state(), Vec::new());
+        let deployments = state.deployments()?;
+        for head in state.job_heads()? {
+            let table =
+                deployments.iter().find(|known| known.job == Some(head.job)).and_then(|known| known.tables()[0]);
+            if table.map_or(head.status.is_globally_terminal(), |table| secrets::follows(table, connection)) {
+                continue;
+            }
             let used = state.job(head.job)?.and_then(|mut job| job.plan.config.remove(PIPELINE_SQL_CONNECTIONS.key));
             let used: Vec<String> = used.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default();
-            jobs.extend(used.contains(&connection.to_string()).then_some((head.job, head.name)));
+            jobs.extend(used.contains(&connection.name.to_string()).then_some((head.job, head.name)));
         }
         Ok(jobs)
     }
@@ -222,14 +233,7 @@ fn request_error(error: DeploymentError) -> RequestError {
             ErrorCode::Other,
             format!("the SQL catalog and gateway need all JobManagers to be upgraded: {reason}"),
         ),
-        DeploymentError::CannotRestore { reason } => {
-            let key = STATE_RECOVERY_IGNORE_UNCLAIMED.key;
-            let hint = format!(
-                "nothing was changed; in SQL, SET '{key}' = 'true' has the effect of --allowNonRestoredState until \
-                 you RESET that option"
-            );
-            RequestError::refused(ErrorCode::Other, format!("{reason}\nhint: {hint}"))
-        }
+        DeploymentError::CannotRestore { reason } => RequestError::refused(ErrorCode::Other, reason),
         error => RequestError::refused(ErrorCode::Other, error),
     }
 }
@@ -241,9 +245,21 @@ mod tests {
     use super::*;
 
     fn entry(number: usize, bytes: usize) -> Entry {
-        let (context, dependencies, columns, table, options, slots) = Default::default();
+        let (context, dependencies, columns, table, options, slots, inputs, connection_secrets) = Default::default();
         let (name, statement) = (Name::Database(number.to_string()), Text { sql: "x".repeat(bytes), secrets: vec![] });
-        Entry { name, kind: Kind::Database, statement, context, dependencies, columns, table, options, slots }
+        Entry {
+            name,
+            kind: Kind::Database,
+            statement,
+            context,
+            dependencies,
+            columns,
+            table,
+            options,
+            slots,
+            inputs,
+            connection_secrets,
+        }
     }
 
     #[test]

@@ -1,26 +1,56 @@
 //! Reads the inputs of a deployment's decisions from the log.
 
 use perennial_base::unix_ms;
-use perennial_coordination::deployment::{JobState, Observed, RequestState};
+use perennial_coordination::deployment::{JobState, Observed, RequestState, deletion_request, latest_state};
 use perennial_meta::{ReadError, SnapshotOutcome, StateReader};
 use perennial_types::deployment::RolloutPhase;
 use perennial_types::deployment::record::Deployment;
-use perennial_types::{ExceptionKind, JobId, JobStatus, RequestId, RescaleStep, SnapshotKind};
+use perennial_types::{ExceptionKind, JobId, JobStatus, OperatorInfo, RequestId, RescaleStep, SnapshotKind};
+
+use crate::checkpoints::final_checkpoint;
 
 /// Characters of a failure that a revision keeps. The whole history is rewritten with each step.
 const FAILURE_CHARS_MAX: usize = 1000;
 
 pub(super) fn all(state: &StateReader, deployment: &Deployment, is_prepared: bool) -> Result<Observed, ReadError> {
-    let request = match deployment.job.zip(deployment.rollout.as_ref()) {
-        Some((job, rollout)) => match rollout.phase {
-            RolloutPhase::Rescaling => rescale(state, job, rollout.request)?,
+    let (request, requested_ms) = match (deployment.job, &deployment.rollout) {
+        (Some(job), _) if deployment.is_deleting => snapshot(state, job, deletion_request(job))?,
+        (Some(job), Some(rollout)) => match rollout.phase {
+            RolloutPhase::Rescaling => (rescale(state, job, rollout.request)?, None),
             RolloutPhase::Savepoint => snapshot(state, job, rollout.request)?,
             RolloutPhase::Checkpoint => snapshot(state, job, rollout.checkpoint_request)?,
-            _ => RequestState::Absent,
+            _ => (RequestState::Absent, None),
         },
-        None => RequestState::Absent,
+        _ => (RequestState::Absent, None),
     };
-    Ok(Observed { now_ms: unix_ms(), job: job(state, deployment)?, request, is_prepared, fresh_job: JobId::random() })
+    let job = job(state, deployment)?;
+    let pending_sinks = pending_sinks(state, deployment, job.as_ref())?;
+    Ok(Observed {
+        now_ms: unix_ms(),
+        job,
+        pending_sinks,
+        request,
+        requested_ms,
+        is_prepared,
+        fresh_job: JobId::random(),
+    })
+}
+
+/// The sinks of the live job, or else of the job that has taken the latest state.
+pub(super) fn pending_sinks(
+    state: &StateReader,
+    deployment: &Deployment,
+    job: Option<&JobState>,
+) -> Result<Vec<OperatorInfo>, ReadError> {
+    match job {
+        // If it has ended since it was read, it must not look like a live job without sinks, which would be cancelled.
+        Some(job) if job.is_live() => final_checkpoint::transactional_sinks(state, job.id),
+        Some(job) if job.status == JobStatus::Finished => Ok(Vec::new()),
+        _ => match latest_state(deployment, job).and_then(|latest| latest.job) {
+            Some(owner) => final_checkpoint::pending_sinks(state, owner),
+            None => Ok(Vec::new()),
+        },
+    }
 }
 
 pub(super) fn job(state: &StateReader, deployment: &Deployment) -> Result<Option<JobState>, ReadError> {
@@ -39,6 +69,7 @@ pub(super) fn job(state: &StateReader, deployment: &Deployment) -> Result<Option
         status: record.status,
         running_since_ms: entered.filter(|(status, _)| *status == JobStatus::Running).map(|(_, at_ms)| *at_ms),
         is_stopped: checkpoint.as_ref().is_some_and(|last| last.kind == SnapshotKind::Suspend { drain: false }),
+        has_final_commit: record.status == JobStatus::Canceled && final_checkpoint::committed(state, id)?.is_some(),
         parallelism: record.graph.parallelism(),
         checkpoint: checkpoint.map(|checkpoint| checkpoint.location),
         failure: failure.map(|text| text.chars().take(FAILURE_CHARS_MAX).collect()),
@@ -52,13 +83,16 @@ pub(in crate::leader) fn unverified_jobs(state: &StateReader) -> Result<Vec<JobI
     Ok(changing.filter_map(|deployment| deployment.history.last()?.job).collect())
 }
 
-fn snapshot(state: &StateReader, job: JobId, request: RequestId) -> Result<RequestState, ReadError> {
+/// The state of a request, and its time.
+fn snapshot(state: &StateReader, job: JobId, request: RequestId) -> Result<(RequestState, Option<u64>), ReadError> {
     let known = state.snapshot_requests(job)?.into_iter().find(|known| known.request.request == request);
-    Ok(known.map_or(RequestState::Absent, |known| match known.outcome {
+    let at_ms = known.as_ref().map(|known| known.at_ms);
+    let state = known.map_or(RequestState::Absent, |known| match known.outcome {
         None => RequestState::Pending,
         Some(SnapshotOutcome::Completed { location, .. }) => RequestState::Completed(Some(location)),
         Some(SnapshotOutcome::Failed { reason }) => RequestState::Failed(reason),
-    }))
+    });
+    Ok((state, at_ms))
 }
 
 fn rescale(state: &StateReader, job: JobId, request: RequestId) -> Result<RequestState, ReadError> {

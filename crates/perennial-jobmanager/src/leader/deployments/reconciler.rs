@@ -94,7 +94,9 @@ pub(in crate::leader) async fn supervise(leader: Arc<Leader>) -> Result<(), Infa
         for deployment in all.unwrap_or_default() {
             let is_idle =
                 || observe::all(&state, &deployment, false).is_ok_and(|it| reconcile(&deployment, &it) == Step::Idle);
-            if running.values().all(|name| *name != deployment.name) && !is_idle() {
+            if running.values().all(|name| *name != deployment.name)
+                && (!is_idle() || leader.needs_new_secrets(&deployment))
+            {
                 let name = deployment.name;
                 let reconciler =
                     Reconciler { leader: Arc::clone(&leader), name: name.clone(), standbys: BTreeMap::new() };
@@ -170,6 +172,10 @@ impl Reconciler {
         }
         let step = reconcile(&deployment, &observed);
         let is_idle = step == Step::Idle;
+        if matches!(step, Step::Idle | Step::Wait) && self.leader.needs_new_secrets(&deployment) {
+            self.leader.restart_with_new_secrets(&deployment).await?;
+            return Ok(false);
+        }
         let performed = timeout(STEP_TIMEOUT, Box::pin(self.perform(&deployment, step))).await;
         if let Err(error) = performed.unwrap_or(Err(StepError::TimedOut)) {
             let next = step_failed(&deployment, &observed, &error.to_string(), error.is_transient()).ok_or(error)?;
@@ -203,6 +209,21 @@ impl Reconciler {
             Step::Snapshot(job, request, kind) => {
                 leader.request_snapshot(TakeSnapshot { job, request, kind, directory: None }).await?;
             }
+            Step::Stop { job, request, successor } => {
+                if let Some(successor) = successor {
+                    // The standby frees the slots if the successor is never submitted.
+                    self.standbys.entry(successor).or_default();
+                    leader.resources.transfer_on_release(job, successor).await;
+                }
+                match leader.request_final_checkpoint(job, request).await {
+                    // No timeout ends a deletion before its request is recorded.
+                    Err(RequestSnapshotError::TooMany { .. }) if deployment.is_deleting => {
+                        self.cancel(job, None).await?
+                    }
+                    Err(RequestSnapshotError::AlreadyEnded { .. }) => {}
+                    requested => requested?,
+                }
+            }
             Step::Rescale(job, request, wanted) => {
                 leader.rescale(job, request, Parallelism::Vertices(wanted.into_iter().collect())).await?;
             }
@@ -221,6 +242,12 @@ impl Reconciler {
             }
             Step::Cancel { job, successor } => self.cancel(job, successor).await?,
             Step::Submit { next, version, restore } => {
+                // A job that has ended by itself may not have given back all its slots yet.
+                if let Some((old, new)) =
+                    deployment.job.zip(next.job).filter(|(_, new)| self.standbys.contains_key(new))
+                {
+                    leader.resources.transfer(old, new).await;
+                }
                 let submit = leader.submission_entry(submission(&version, next.job, restore));
                 let (submit, ()) = tokio::join!(submit, leader.record_successor(deployment, &next, &version));
                 if matches!(submit, Err(SubmitJobError::CannotRestore { .. })) {
@@ -301,14 +328,19 @@ impl Reconciler {
         self.leader.resources.transfer(job, successor).await;
     }
 
-    /// Whether replaced jobs retain their checkpoints: if no job continues their state, if their options say so, or if another job
-    /// or deployment has started from one.
+    /// Whether replaced jobs retain their checkpoints: if no job continues their state or commits their output, if their options say
+    /// so, or if another job or deployment has started from one.
     fn retains_checkpoints(&self, deployment: &Deployment, replaced: &[JobId]) -> Result<bool, ReadError> {
         if replaced.is_empty() {
             return Ok(false);
         }
         let needed = self.leader.needed_locations(Some(&self.name))?;
         let mut retains = retains_state(deployment, replaced, self.leader.settings.prunes_deployment_checkpoints);
+        if deployment.is_deleting {
+            let state = self.leader.meta.state();
+            let job = observe::job(&state, deployment)?;
+            retains |= !observe::pending_sinks(&state, deployment, job.as_ref())?.is_empty();
+        }
         for job in replaced {
             let directory = format!("/{job}/chk-");
             retains |= needed.iter().any(|needed| needed.contains(&directory));

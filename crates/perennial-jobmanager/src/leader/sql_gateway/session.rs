@@ -86,6 +86,13 @@ impl Operation {
         }
     }
 
+    /// Ends it, unless the catalog has accepted its change: that continues, and the operation reports its outcome.
+    pub(super) fn cancel(&mut self) {
+        if !matches!(self.phase, Phase::Waiting(Wait::Change(..))) {
+            self.enter(Phase::Ended(Ending::Canceled));
+        }
+    }
+
     pub(super) fn close(&mut self) {
         self.enter(Phase::Ended(Ending::Canceled));
         self.is_closed = true;
@@ -154,7 +161,7 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
-    use perennial_rpc::dispatcher::sql::Output;
+    use perennial_rpc::dispatcher::sql::{CatalogOutcome, Output};
 
     use super::*;
 
@@ -195,6 +202,15 @@ mod tests {
         session.change(id(0), &|operation| operation.may_have_job = false);
         session.trim();
         assert_eq!(session.operations, []);
+    }
+
+    #[test]
+    fn an_accepted_change_of_the_catalog_outlasts_a_cancellation() {
+        let (mut session, change) = (session(2), Wait::Change(CatalogOutcome::Done(Vec::new()), Vec::new()));
+        session.record_start(id(0), &SessionState::default(), &Started::Waiting(change.clone()));
+        session.operations.iter_mut().for_each(Operation::cancel);
+        let phases = Vec::from_iter(session.operations.into_iter().map(|operation| operation.phase));
+        assert_eq!(phases, [Phase::Waiting(change), Phase::Ended(Ending::Canceled)]);
     }
 
     #[test]

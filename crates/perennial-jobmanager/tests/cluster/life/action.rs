@@ -72,6 +72,7 @@ pub(super) struct Step {
 pub(super) struct Life {
     pub(super) members: usize,
     pub(super) has_external_checkpoints: bool,
+    pub(super) has_transactions: bool,
     /// Whether the deployment is a materialized table, which the catalog's requests change and drop.
     pub(super) uses_catalog: bool,
     pub(super) steps: Vec<Step>,
@@ -91,6 +92,7 @@ impl Life {
         Self {
             members: if random.random_bool(0.3) { 3 } else { 1 },
             has_external_checkpoints: random.random(),
+            has_transactions: random.random(),
             uses_catalog: false,
             steps,
         }

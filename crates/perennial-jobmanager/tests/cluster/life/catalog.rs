@@ -24,9 +24,21 @@ pub(super) fn name(name: &str) -> Name {
 }
 
 fn entry(name: Name, kind: Kind, sql: String) -> Box<Entry> {
-    let (context, dependencies, columns, table, options, slots) = Default::default();
+    let (context, dependencies, columns, table, options, slots, inputs, connection_secrets) = Default::default();
     let statement = Text { sql, secrets: vec!["secret".to_owned()] };
-    Box::new(Entry { name, kind, statement, context, dependencies, columns, table, options, slots })
+    Box::new(Entry {
+        name,
+        kind,
+        statement,
+        context,
+        dependencies,
+        columns,
+        table,
+        options,
+        slots,
+        inputs,
+        connection_secrets,
+    })
 }
 
 /// The definition has the job's arguments as its text.

@@ -83,7 +83,7 @@ impl Operator {
             copy: None,
             lost: Vec::new(),
             clusters_started: 1,
-            version: Version::first(),
+            version: Version::first(life.has_transactions),
             deletions: 0,
             tables: life.uses_catalog.then(Tables::default),
             backup: None,
@@ -215,6 +215,8 @@ impl Operator {
             (Action::Delete, _) => {
                 if self.tables.is_some() {
                     self.note(catalog::send(&self.cluster, sql_catalog::Change::Drop(catalog::name(NAME))).await);
+                    // A table whose sink could not commit leaves its checkpoint.
+                    self.desired.deletions += usize::from(self.version.has_transactions);
                 } else {
                     self.note(self.cluster.dispatcher().delete_deployment(NAME.to_owned()).await);
                     self.desired.deletions += 1;

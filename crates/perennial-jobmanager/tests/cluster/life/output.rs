@@ -42,6 +42,8 @@ pub(super) struct Commit {
 pub(super) struct Model {
     programs: BTreeMap<Writer, Program>,
     snapshots: BTreeMap<(Writer, CheckpointId), (u64, SnapshotKind)>,
+    /// The stops that are stored as checkpoints.
+    final_checkpoints: BTreeSet<(Writer, CheckpointId)>,
     /// By [`Program::output`].
     pub(super) commits: BTreeMap<u32, Commit>,
     pub(super) running: BTreeSet<Task>,
@@ -93,7 +95,11 @@ impl Model {
         let Some(&(state, kind)) = self.snapshots.get(&(writer, checkpoint)) else { return false };
         let commit = self.commits.entry(self.programs.get(&writer).unwrap().output).or_default();
         if state > commit.state {
-            *commit = Commit { state, by: Some(writer), is_stop: kind.ends_job() };
+            *commit = Commit {
+                state,
+                by: Some(writer),
+                is_stop: kind.ends_job() && !self.final_checkpoints.contains(&(writer, checkpoint)),
+            };
         }
         kind.ends_job()
     }
@@ -147,6 +153,7 @@ impl Tasks for TasksOn {
                 let key = (writer, trigger.checkpoint);
                 if model.snapshots.range(key..).next().is_none_or(|((next, _), _)| *next != writer) {
                     model.snapshots.insert(key, (state, trigger.kind));
+                    model.final_checkpoints.extend(trigger.directory.contains("/chk-").then_some(key));
                 }
             }
             Action::NotifyCheckpoint(notify) => {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use perennial_types::deployment::{DeploymentSpec, DeploymentState, UpgradeMode};
+use perennial_types::layout::{StateLayout, TRANSACTIONS};
 use perennial_types::{ArtifactDigest, OperatorInfo, PlanRequest};
 use serde::{Deserialize, Serialize};
 
@@ -38,11 +39,19 @@ pub(super) struct Version {
     pub(super) parallelism: u32,
     pub(super) has_autoscaler: bool,
     is_suspended: bool,
+    /// Whether its sink declares transactions, so that a deployment stops the job instead of cancelling it.
+    pub(super) has_transactions: bool,
 }
 
 impl Version {
-    pub(super) fn first() -> Self {
-        Self { program: Program::default(), parallelism: 1, has_autoscaler: false, is_suspended: false }
+    pub(super) fn first(has_transactions: bool) -> Self {
+        Self {
+            program: Program::default(),
+            parallelism: 1,
+            has_autoscaler: false,
+            is_suspended: false,
+            has_transactions,
+        }
     }
 
     pub(super) fn apply(&mut self, change: Change) {
@@ -62,7 +71,9 @@ impl Version {
     pub(super) fn spec(&self, artifact: ArtifactDigest, timeout: Duration) -> DeploymentSpec {
         let mut job = job(artifact, self.parallelism);
         job.graph.vertices.truncate(1);
-        job.graph.vertices.iter_mut().for_each(|vertex| vertex.operators = vec![OperatorInfo::new(NAME, NAME)]);
+        let states = Vec::from_iter(self.has_transactions.then(|| StateLayout::opaque(TRANSACTIONS)));
+        let sink = OperatorInfo { states, ..OperatorInfo::new(NAME, NAME) };
+        job.graph.vertices.iter_mut().for_each(|vertex| vertex.operators = vec![sink.clone()]);
         job.plan.args = vec![serde_json::to_string(&self.program).unwrap()];
         let options = [
             ("parallelism.default", self.parallelism.to_string()),

@@ -37,12 +37,16 @@ pub struct RetainedSnapshot {
     pub bytes: u64,
     /// Who deletes it.
     pub owner: SnapshotOwner,
+    /// Of the last checkpoint of a job that has ended without a final commit: the uids of the sinks whose output may be incomplete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub uncommitted_sinks: Vec<String>,
 }
 
 impl RetainedSnapshot {
     /// A checkpoint that belongs to the user.
     pub fn new(location: String, job: JobId, at_ms: u64, bytes: u64) -> Self {
-        Self { location, is_savepoint: false, job, job_name: None, at_ms, bytes, owner: SnapshotOwner::User }
+        let (owner, uncommitted_sinks) = (SnapshotOwner::User, Vec::new());
+        Self { location, is_savepoint: false, job, job_name: None, at_ms, bytes, owner, uncommitted_sinks }
     }
 }
 

@@ -1,5 +1,6 @@
 use super::*;
 use crate::session::tests::AnyConnector;
+use crate::table::Changes;
 
 const SHOP: &str = "USE CATALOG cluster;
 CREATE CONNECTION shop WITH ('url' = 'db://a', 'password' = 'hunter2');
@@ -29,6 +30,9 @@ fn run(session: &mut Session, catalog: &mut stored::Catalog, script: &str) -> St
             Err(error) => return session.render(&error),
             Ok(Action::Text(text)) => text,
             Ok(Action::Rows(rows)) => Vec::from_iter(rows.rows.iter().filter_map(|row| row.get(0).as_str())).join(","),
+            Ok(Action::ShowMaterializedTables(names)) => {
+                Vec::from_iter(names.iter().map(ToString::to_string)).join(",")
+            }
             Ok(Action::Query(job) | Action::Insert(job) | Action::Materialize(_, _, job)) => {
                 let mut alone = Session::new();
                 for statement in alone.load("job", &job.script).unwrap() {
@@ -150,4 +154,140 @@ fn only_its_materialized_table_advances_a_replication_slot() {
             "{script}: {shown}"
         );
     }
+}
+
+/// Kafka's brokers allow transactions unless the topic is `denied`, and only the output `used` has rows.
+struct Stores;
+
+impl Connectors for Stores {
+    fn source(&self, table: &Table) -> Result<Changes, SqlError> {
+        AnyConnector.source(table)
+    }
+
+    fn sink(&self, table: &Table) -> Result<Changes, SqlError> {
+        AnyConnector.sink(table)
+    }
+
+    fn lookup(&self, table: &Table) -> Result<(), SqlError> {
+        AnyConnector.lookup(table)
+    }
+
+    fn knows_option(&self, key: &str) -> bool {
+        key != "urll"
+    }
+
+    fn has_rows(&self, table: &Table) -> bool {
+        table.value("topic") == Some("used")
+    }
+
+    fn transaction_obstacle(&self, table: &Table) -> Option<String> {
+        (table.value("topic") == Some("denied")).then(|| "not authorized".to_owned())
+    }
+}
+
+/// Runs a script on the catalog of [`SHOP`]. Returns the warnings of its last statement, and the catalog.
+fn warnings(script: &str) -> (String, stored::Catalog) {
+    let (mut session, mut catalog) = (Session::new(), shop());
+    let script = format!("USE CATALOG cluster; {script}");
+    for statement in session.load("q.sql", &script).unwrap() {
+        session.load_catalog(catalog.clone()).unwrap();
+        match session.execute(&statement, &Stores).map_err(|error| session.render(&error)).unwrap() {
+            Action::ChangeCatalog(_, Change::Put(entry)) | Action::Materialize(_, entry, _) => {
+                catalog.set(&entry.name.clone(), Some(*entry));
+            }
+            _ => {}
+        }
+    }
+    (session.warnings().join("\n"), catalog)
+}
+
+fn in_topic(name: &str, topic: &str, query: &str) -> String {
+    format!("CREATE OR ALTER MATERIALIZED TABLE {name} WITH ('connector' = 'kafka', 'topic' = '{topic}') AS {query}")
+}
+
+fn relation(name: &str) -> Name {
+    Name::Relation(DEFAULT_DATABASE.to_owned(), name.to_owned())
+}
+
+#[test]
+fn a_statement_names_each_table_that_it_makes_differ_from_its_query() {
+    let (first, reader) = (in_topic("a", "a", "SELECT total FROM orders"), in_topic("b", "b", "SELECT total FROM a"));
+    let clicks = "CREATE TABLE clicks (n INT) WITH ('connector' = 'kafka', 'properties.group.id' = 'all')";
+    let orders = |columns| {
+        format!("CREATE OR ALTER TABLE orders ({columns}) USING CONNECTION shop WITH ('table-name' = 'orders')")
+    };
+    for (script, expected) in [
+        (format!("{first}; {reader}"), ""),
+        (format!("{first}; {reader}; {}", in_topic("a", "a", "SELECT total FROM big")), ""),
+        (
+            format!("{first}; {reader}; {}", in_topic("a", "a", "SELECT total AS gross FROM orders")),
+            "`b` is not valid with the new `a`",
+        ),
+        (
+            format!("{first}; {reader}; {}", in_topic("a", "moved", "SELECT total FROM orders")),
+            "`b` reads `a`; its job keeps",
+        ),
+        (orders("customer INT, total INT"), ""),
+        (orders("customer INT"), "the view `big` is not valid"),
+        (orders("customer INT, total DOUBLE"), "`revenue` gets the columns (customer INT, total DOUBLE)"),
+        ("CREATE OR ALTER VIEW big AS SELECT * FROM orders".to_owned(), "`revenue` reads `big`"),
+        (format!("{first}; {}", in_topic("b", "a", "SELECT 1 AS total")), "`a` writes the topic a"),
+        (format!("{first}; CREATE TABLE t LIKE a; INSERT INTO t VALUES (1)"), "`a` writes the topic a"),
+        (in_topic("a", "used", "SELECT 1 AS n"), "has rows already"),
+        (format!("{0}; {0}", in_topic("a", "used", "SELECT 1 AS n")), ""),
+        (
+            in_topic("a", "denied", "SELECT 1 AS n"),
+            "`a` is written at-least-once instead of exactly-once: not authorized",
+        ),
+        (format!("{}; {reader}", in_topic("a", "denied", "SELECT 1 AS total")), "duplicate rows, which `b` then reads"),
+        (format!("SET 'execution.checkpointing.interval' = '1 h'; {first}"), "too rare"),
+        (format!("{clicks}; {}", in_topic("a", "a", "SELECT n FROM clicks")), "consumer group `all`"),
+        (format!("{first}; DROP MATERIALIZED TABLE a"), "stay in the topic a"),
+        ("ALTER CONNECTION shop SET ('password' = 'new')".to_owned(), ""),
+        ("CREATE CONNECTION c WITH ('urll' = 'a')".to_owned(), "no connector has the option `urll`"),
+    ] {
+        let (found, _) = warnings(&script);
+        assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{script}: {found}");
+    }
+}
+
+#[test]
+fn only_a_new_table_gets_the_safe_options_of_kafka() {
+    let declared = |catalog: &stored::Catalog| catalog.entry(&relation("a")).unwrap().table.clone().unwrap().sql;
+    let statement = in_topic("a", "a", "SELECT total FROM orders");
+    let (_, mut catalog) = warnings(&format!("{statement}; {statement}"));
+    assert!(["exactly-once", "read_committed", "earliest-offset"].iter().all(|it| declared(&catalog).contains(it)));
+    // As release 0.1.4 has stored it.
+    let mut old = catalog.entry(&relation("a")).unwrap().clone();
+    old.table =
+        Some(split("CREATE TABLE cluster.default_database.a (total INT) WITH ('connector' = 'kafka', 'topic' = 'a')"));
+    catalog.set(&relation("a"), Some(old));
+    run(&mut Session::new(), &mut catalog, &format!("USE CATALOG cluster; {statement}"));
+    assert!(!declared(&catalog).contains("exactly-once"), "{}", declared(&catalog));
+}
+
+#[test]
+fn a_table_knows_its_changed_inputs_and_the_secrets_of_its_connections() {
+    let changed = |script| {
+        let (_, catalog) = warnings(script);
+        Vec::from_iter(catalog.changed_inputs(catalog.entry(&relation("revenue")).unwrap()).cloned())
+    };
+    assert_eq!(changed("ALTER CONNECTION shop SET ('password' = 'new')"), []);
+    assert_eq!(changed("CREATE OR ALTER VIEW big AS SELECT * FROM orders"), [relation("big")]);
+
+    let (_, catalog) = warnings(
+        "CREATE TABLE own (customer INT) WITH ('password' = 'hunter2');
+         CREATE MATERIALIZED TABLE t USING CONNECTION shop AS SELECT total FROM own JOIN orders USING (customer)",
+    );
+    let secrets = &catalog.entry(&relation("t")).unwrap().connection_secrets;
+    // In the job's script, `own` lies between `orders` and `t`.
+    assert_eq!(Vec::from_iter(secrets.iter().map(|it| (it.position, it.index))), [(0, 0), (2, 0)]);
+}
+
+#[test]
+fn the_output_of_show_create_does_not_overwrite_a_password() {
+    let (mut session, mut catalog) = (Session::new(), shop());
+    let shown = run(&mut session, &mut catalog, "USE CATALOG cluster; SHOW CREATE CONNECTION shop");
+    let refusal = run(&mut session, &mut catalog, &shown.replace("CREATE", "CREATE OR ALTER"));
+    assert!(refusal.contains("would replace a password of `shop`"), "{refusal}");
 }

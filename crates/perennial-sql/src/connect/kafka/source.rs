@@ -114,7 +114,7 @@ impl<'a> Offsets<'a> {
             Mode::Group if table.option("properties.group.id").is_some() => OffsetsInitializer::committed_offsets(),
             Mode::Group => {
                 let error = options.error("mode", "is `group-offsets`, which needs `properties.group.id`");
-                return Err(error.hint(format!("set 'properties.group.id', or set '{prefix}mode' = '{open}'")));
+                return Err(error.hint(format!("set '{prefix}mode' = '{open}', or set 'properties.group.id'")));
             }
             Mode::Timestamp => {
                 let millis = options.parse("timestamp-millis", "milliseconds since 1970", non_negative)?;

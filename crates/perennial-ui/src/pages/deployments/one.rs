@@ -89,6 +89,7 @@ fn revisions(context: &Context<'_>, deployment: &DeploymentStatus) -> Markup {
             td.place {
                 (words::outcome(context, revision.outcome))
                 @if let Some(reason) = revision.reason.as_deref().and_then(|reason| reason.lines().next()) { div.muted { (reason) } }
+                @if let Some(warning) = &revision.uncommitted_output { div.muted { (warning) } }
                 @if let Some(savepoint) = &revision.savepoint { div.muted { "Savepoint: " code { (savepoint) } } }
             }
             td.num { @if can_roll_back(revision) { (roll_back(context, deployment, revision.number)) } }

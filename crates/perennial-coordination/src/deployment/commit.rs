@@ -1,0 +1,69 @@
+//! Which sinks have to commit their output before a deployment's job ends, and how a deletion ends that job.
+
+use std::time::Duration;
+
+use perennial_types::deployment::record::Version;
+use perennial_types::deployment::{DeploymentState, UpgradeMode};
+use perennial_types::layout::Definition;
+use perennial_types::{JobId, JobStatus, OperatorInfo, RequestId};
+
+use super::{JobState, Observed, RequestState, Step};
+
+/// How long a deletion waits for the sinks. It is below the default of `client.timeout`, so that the command succeeds either way.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Whether a version starts from the latest state.
+pub(super) fn continues_state(version: &Version) -> bool {
+    version.savepoint.is_none() && version.spec.upgrade_mode != UpgradeMode::Stateless
+}
+
+/// The uids of those `sinks` whose transactions `target` does not restore and commit at once.
+pub(super) fn unrestored_sinks<'a>(sinks: &'a [OperatorInfo], target: &Version) -> Vec<&'a str> {
+    let is_restored = |old: &OperatorInfo| successor(old, target).is_some_and(|new| has_same_output(old, new));
+    sinks.iter().filter(|sink| !is_restored(sink)).map(|sink| sink.uid.as_str()).collect()
+}
+
+/// The sink of `target` that gets the transactions of `sink` at once.
+pub(super) fn successor<'a>(sink: &OperatorInfo, target: &'a Version) -> Option<&'a OperatorInfo> {
+    let restores = target.spec.state == DeploymentState::Running && continues_state(target);
+    let mut operators = target.spec.graph.vertices.iter().flat_map(|vertex| &vertex.operators);
+    operators.find(|new| restores && new.id == sink.id && new.has_transactions())
+}
+
+/// A SQL sink keeps its uid when its table gets another path, topic or server.
+fn has_same_output(old: &OperatorInfo, new: &OperatorInfo) -> bool {
+    let Some((old, new)) = old.definition().zip(new.definition()) else { return true };
+    let options =
+        |it: &Definition| Vec::from_iter(it.parts.clone().into_iter().filter(|(name, _)| name.starts_with("option ")));
+    options(&old) == options(&new) && (old.table.is_none() || old.table == new.table)
+}
+
+/// The warning about a checkpoint whose output these sinks may not have committed.
+pub fn uncommitted_output(sinks: &[impl AsRef<str>], checkpoint: &str) -> String {
+    let sinks = Vec::from_iter(sinks.iter().map(|uid| format!("`{}`", uid.as_ref()))).join(", ");
+    format!(
+        "the job has ended without a final commit, so output of {sinks} may be missing. The checkpoint {checkpoint} \
+         is retained: to commit that output, start the old job or query from it, and end it with `perennial stop`"
+    )
+}
+
+/// The id of the request with which a deletion stops a job. A deletion has no rollout that could store one.
+pub fn deletion_request(job: JobId) -> RequestId {
+    RequestId::from_bytes(*job.as_bytes())
+}
+
+/// The next step for the live job of a deployment that is being deleted.
+pub(super) fn end_deleted_job(job: &JobState, observed: &Observed) -> Step {
+    let is_running = job.status == JobStatus::Running;
+    let waited = observed.requested_ms.map(|since| Duration::from_millis(observed.now_ms.abs_diff(since)));
+    let can_wait = waited.is_none_or(|waited| waited < DELETION_TIMEOUT);
+    match observed.request {
+        RequestState::Absent if is_running && !observed.pending_sinks.is_empty() => {
+            Step::Stop { job: job.id, request: deletion_request(job.id), successor: None }
+        }
+        RequestState::Pending if is_running && can_wait => Step::Wait,
+        // The job restarts until its sinks have committed.
+        RequestState::Completed(_) if can_wait => Step::Wait,
+        _ => Step::Cancel { job: job.id, successor: None },
+    }
+}

@@ -1,0 +1,100 @@
+//! Checks a change of the cluster's catalog against the entries that read the changed one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use perennial_sql_expr::Field;
+use perennial_types::sql_catalog::{self as stored, Kind, Name};
+
+use super::Session;
+use crate::catalog::{Catalog, Entry, Saved, in_cluster, path_of};
+use crate::parse::statement::{Command, parse};
+use crate::script::Sources;
+use crate::{bind, secrets};
+
+/// The entries of a catalog by name.
+pub(super) struct Index<'a>(BTreeMap<&'a Name, &'a stored::Entry>);
+
+impl<'a> Index<'a> {
+    pub(super) fn new(catalog: Option<&'a stored::Catalog>) -> Self {
+        Self(catalog.into_iter().flat_map(|it| &it.entries).map(|entry| (&entry.name, entry)).collect())
+    }
+
+    /// The connections, tables and views that an entry is planned with. Readers of a materialized table do not get its query.
+    pub(super) fn inputs(&self, entry: &stored::Entry) -> Vec<&'a stored::Entry> {
+        let mut unread = Vec::from_iter(&entry.dependencies);
+        let (mut seen, mut inputs) = (BTreeSet::new(), Vec::new());
+        while let Some(name) = unread.pop() {
+            let Some(&input) = self.0.get(name).filter(|it| it.kind != Kind::Database && seen.insert(name)) else {
+                continue;
+            };
+            let is_read = |name: &&Name| input.kind != Kind::MaterializedTable || matches!(name, Name::Connection(..));
+            unread.extend(input.dependencies.iter().filter(is_read));
+            inputs.push(input);
+        }
+        inputs
+    }
+}
+
+impl Session {
+    /// Names each entry that a new definition breaks, changes or leaves outdated. None is a reason to refuse: they can be changed next.
+    pub(super) fn warn_of_dependents(&mut self, changed: &stored::Entry) {
+        let Some(before) = self.catalog.stored.as_ref() else { return };
+        if before.entry(&changed.name).is_none_or(|old| old.fingerprint() == changed.fingerprint()) {
+            return;
+        }
+        let index = Index::new(Some(before));
+        let reads_it = |entry: &&stored::Entry| index.inputs(entry).iter().any(|input| input.name == changed.name);
+        let dependents = Vec::from_iter(before.entries.iter().filter(reads_it));
+        if dependents.is_empty() {
+            return;
+        }
+        let mut after = before.clone();
+        after.set(&changed.name, Some(changed.clone()));
+        let sources = &mut self.sources;
+        let mut catalogs = [before.clone(), after].map(|stored| Catalog::restore(Saved::default(), stored, sources));
+        for dependent in dependents {
+            let [old, new] = catalogs.each_mut().map(|catalog| columns(catalog, dependent, sources));
+            self.warnings.extend(warning(dependent, changed, &old, &new));
+        }
+    }
+}
+
+/// The columns of an entry, or why it is not valid.
+type Columns = Result<Vec<Field>, String>;
+
+/// The columns that an entry has in a catalog. Those of a materialized table are what its query gives.
+fn columns(catalog: &mut Catalog, entry: &stored::Entry, sources: &mut Sources) -> Columns {
+    let Some(path) = path_of(&entry.name) else { return Ok(Vec::new()) };
+    let mut bind = || {
+        if entry.kind == Kind::MaterializedTable {
+            let sql = secrets::insert(&entry.statement.sql, &entry.statement.secrets)?;
+            if let Command::CreateMaterialized(_, table) = parse(&sources.definition(&path.name, &sql))? {
+                catalog.namespaces.current = in_cluster(&entry.context);
+                return Ok(bind::query(&table.query, catalog)?.columns);
+            }
+        }
+        catalog.definition(&path.to_name()).map(|definition| match &definition.entry {
+            Entry::Table(table) => table.fields(),
+            Entry::View(view) => view.columns.clone(),
+        })
+    };
+    bind().map_err(|error| error.message)
+}
+
+fn warning(dependent: &stored::Entry, changed: &stored::Entry, old: &Columns, new: &Columns) -> Option<String> {
+    let (name, input, kind) = (&dependent.name, &changed.name, dependent.kind.keyword().to_lowercase());
+    let list = |columns: &[Field]| Vec::from_iter(columns.iter().map(|it| format!("{} {}", it.name, it.ty))).join(", ");
+    let is_materialized = dependent.kind == Kind::MaterializedTable;
+    let effect = match (old, new) {
+        (Ok(_), Err(reason)) => format!("is not valid with the new `{input}`: {reason}"),
+        (Ok(old), Ok(new)) if old != new => {
+            format!("gets the columns ({}) instead of ({}) from the new `{input}`", list(new), list(old))
+        }
+        // The leader names the jobs that keep the options of a connection.
+        _ if is_materialized && changed.kind != Kind::Connection => format!("reads `{input}`"),
+        _ => return None,
+    };
+    let outdated = "; its job keeps the old definition, and its rows may differ from its query until you change it with \
+        CREATE OR ALTER MATERIALIZED TABLE";
+    Some(format!("the {kind} `{name}` {effect}{}", if is_materialized { outdated } else { "" }))
+}

@@ -1,0 +1,182 @@
+//! Plans a materialized table: the options that keep it equal to its query, and a warning wherever it may differ.
+
+use std::time::Duration;
+
+use perennial_types::config::ConfigValue;
+use perennial_types::config::options::{CHECKPOINTING_INTERVAL, PIPELINE_NAME, STATE_RECOVERY_PATH};
+use perennial_types::deployment::is_valid_name;
+use perennial_types::sql_catalog::{self as stored, Kind};
+
+use super::dependents::Index;
+use super::{Action, Session, Subject, slots, split};
+use crate::SqlError;
+use crate::catalog::path_of;
+use crate::parse::statement::Target;
+use crate::parse::stored::Materialized;
+use crate::physical::{Operator, Plan, Source};
+use crate::table::{Connectors, Table, TableOption};
+
+const ROLLOVER_INTERVAL: &str = "sink.rolling-policy.rollover-interval";
+const GUARANTEE: (&str, &str) = ("sink.delivery-guarantee", "exactly-once");
+const ISOLATION: (&str, &str) = ("properties.isolation.level", "read_committed");
+const STARTUP: (&str, &str) = ("scan.startup.mode", "earliest-offset");
+
+/// A third of the default timeout of Kafka's transactions, each of which lasts for one checkpoint interval and any downtime.
+const TRANSACTION_INTERVAL_MAX: Duration = Duration::from_secs(300);
+
+impl Session {
+    pub(super) fn materialize(
+        &mut self,
+        subject: &Subject,
+        mut table: Materialized,
+        connectors: &dyn Connectors,
+    ) -> Result<Action, SqlError> {
+        let (deployment, path) = (subject.name.to_string(), &subject.path);
+        if !is_valid_name(&deployment) || path.name.contains('.') {
+            return Err(subject
+                .error(format!(
+                    "`{deployment}` is not a valid name for the deployment (the managed job) that updates \
+                    the materialized table"
+                ))
+                .hint("use up to 63 ASCII letters, digits, `_` and `-`, and start with a letter or digit"));
+        }
+        let complete =
+            self.catalog.with_connection(&mut table.declaration)?.unwrap_or_else(|| table.declaration.clone());
+        let statement = format!("CREATE OR ALTER MATERIALIZED TABLE {} {}", path.to_name(), table.to_sql());
+        let options = &mut self.options.0;
+        options.extend(table.freshness.map(|seconds| (CHECKPOINTING_INTERVAL.key.to_owned(), format!("{seconds} s"))));
+        options.entry(PIPELINE_NAME.key.to_owned()).or_insert(deployment);
+        let declared = Table { name: path.name.clone(), options: complete.options, ..Table::default() };
+        table.declaration.options.extend(self.implied_options(subject, &declared, connectors));
+        let target = Target { name: path.to_name(), is_temporary: false, is_conditional: false, replaces: false };
+        let job = self.create_and_insert(&target, table.declaration, table.query, &table.text, connectors)?;
+        let mut entry = self.entry(subject, &statement)?;
+        entry.slots = slots(&job.plan);
+        entry.table = Some(split(&self.catalog.definition(&target.name)?.sql));
+        entry.options.extend(self.options.of_plan().map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let inputs = Index::new(self.catalog.stored.as_ref()).inputs(&entry);
+        entry.inputs = inputs.iter().map(|input| (input.name.clone(), input.fingerprint())).collect();
+        entry.connection_secrets = self.catalog.connection_secrets(&job.script);
+        let mut warnings = self.duplicate_warnings(subject, &inputs);
+        let is_new = subject.existing.is_none() && !self.options.0.contains_key(STATE_RECOVERY_PATH.key);
+        warnings
+            .extend(job.plan.steps.iter().filter(|_| is_new).filter_map(|step| group_warning(subject, &step.operator)));
+        warnings.extend(self.shared_output_warnings(&job.plan));
+        let sink = self.catalog.table(path).filter(|_| is_new);
+        if let Some(output) = sink.filter(|sink| connectors.has_rows(sink)).and_then(|sink| sink.output()) {
+            warnings.push(format!(
+                "{output} has rows already. They stay, so `{}` differs from its query unless the query overwrites \
+                 them; to start clean, drop the table, empty that output, and create the table again",
+                subject.name
+            ));
+        }
+        self.warnings.extend(warnings);
+        Ok(Action::Materialize(subject.version, entry, job))
+    }
+
+    /// The options that a table gets unless it has them.
+    fn implied_options(&mut self, subject: &Subject, table: &Table, connectors: &dyn Connectors) -> Vec<TableOption> {
+        let interval = self.options.0.get(CHECKPOINTING_INTERVAL.key).cloned();
+        let mut implied = match table.value("connector") {
+            // A text file is visible only once it is rolled over, by default after half an hour.
+            Some("filesystem") => vec![(ROLLOVER_INTERVAL, interval.as_deref().unwrap_or("1 min"))],
+            Some("kafka") => vec![GUARANTEE, ISOLATION, STARTUP],
+            Some("upsert-kafka") => vec![GUARANTEE, ISOLATION],
+            _ => Vec::new(),
+        };
+        implied.retain(|(key, _)| table.option(key).is_none() && (*key != GUARANTEE.0 || !has_guarantee(table)));
+        if let Some(existing) = &subject.table {
+            // Its job and its readers run with what it got when it was created.
+            implied.retain(|(key, value)| *key == ROLLOVER_INTERVAL || existing.value(key) == Some(value));
+        } else if implied.contains(&GUARANTEE) {
+            let is_rare = interval.as_deref().and_then(Duration::parse).is_some_and(|it| it > TRANSACTION_INTERVAL_MAX);
+            let too_rare = is_rare.then(|| "its checkpoints are too rare for Kafka's transaction timeout".to_owned());
+            if let Some(obstacle) = too_rare.or_else(|| connectors.transaction_obstacle(table)) {
+                implied.retain(|option| *option != GUARANTEE);
+                self.warnings
+                    .push(format!("`{}` is written at-least-once instead of exactly-once: {obstacle}", subject.name));
+            }
+        }
+        implied.into_iter().map(|(key, value)| TableOption::implied(key, value)).collect()
+    }
+
+    /// Names the table itself and those that it reads, if a restart gives them duplicate rows.
+    fn duplicate_warnings(&self, subject: &Subject, inputs: &[&stored::Entry]) -> Vec<String> {
+        let read = inputs.iter().filter(|input| input.kind == Kind::MaterializedTable).map(|input| &input.name);
+        let warning = |name: &stored::Name| {
+            let table = self.catalog.table(&path_of(name)?).filter(|table| may_get_duplicates(table))?;
+            let reader =
+                if *name == subject.name { String::new() } else { format!(", which `{}` then reads", subject.name) };
+            let remedy = if table.address().starts_with("jdbc:m") {
+                "a PRIMARY KEY"
+            } else {
+                "'sink.delivery-guarantee' = 'exactly-once'"
+            };
+            Some(format!(
+                "`{name}` is written at-least-once and has no key, so a restart adds duplicate rows{reader}; give it {remedy}"
+            ))
+        };
+        // A user who has chosen the guarantee of the table itself knows it.
+        let own =
+            Some(&subject.name).filter(|_| self.catalog.table(&subject.path).is_some_and(|it| !has_guarantee(it)));
+        own.into_iter().chain(read).filter_map(warning).collect()
+    }
+
+    /// Names the materialized tables that a plan's sinks write to.
+    pub(in crate::session) fn shared_output_warnings(&self, plan: &Plan) -> Vec<String> {
+        let written = Vec::from_iter(plan.steps.iter().filter_map(|step| match &step.operator {
+            Operator::Sink(table) => table.output(),
+            _ => None,
+        }));
+        let entries = self.catalog.stored.iter().flat_map(|stored| &stored.entries);
+        let warning = |entry: &stored::Entry| {
+            let output = self.catalog.table(&path_of(&entry.name)?)?.output().filter(|it| written.contains(it))?;
+            Some(format!("the materialized table `{}` writes {output} too, and will differ from its query", entry.name))
+        };
+        entries.filter(|entry| entry.kind == Kind::MaterializedTable).filter_map(warning).collect()
+    }
+}
+
+fn guarantee(table: &Table) -> Option<&str> {
+    table.value(GUARANTEE.0).or(table.value("sink.semantic"))
+}
+
+fn has_guarantee(table: &Table) -> bool {
+    guarantee(table).is_some()
+}
+
+fn may_get_duplicates(table: &Table) -> bool {
+    matches!(table.value("connector"), Some("kafka" | "jdbc"))
+        && table.primary_key.is_empty()
+        && guarantee(table).is_none_or(|chosen| !chosen.eq_ignore_ascii_case(GUARANTEE.1))
+}
+
+/// A consumer group's offsets belong to whichever job has committed last.
+fn group_warning(subject: &Subject, operator: &Operator) -> Option<String> {
+    let Operator::Source(Source { table, .. }) = operator else { return None };
+    let group = table.value("properties.group.id").filter(|_| table.value("connector") == Some("kafka"))?;
+    table.value(STARTUP.0).is_none_or(|mode| mode.eq_ignore_ascii_case("group-offsets")).then(|| {
+        format!(
+            "`{}` starts reading `{}` at the offsets of the consumer group `{group}`, and misses the rows before them; to \
+             read all rows, give `{1}` '{}' = '{}'",
+            subject.name, table.name, STARTUP.0, STARTUP.1
+        )
+    })
+}
+
+/// What remains of a materialized table that is dropped.
+pub(super) fn leftovers(subject: &Subject) -> Vec<String> {
+    let Some(entry) = subject.existing.as_ref().filter(|entry| entry.kind == Kind::MaterializedTable) else {
+        return Vec::new();
+    };
+    let output = subject.table.as_ref().and_then(|table| table.output());
+    let rows = output
+        .map(|output| format!("the rows of `{}` stay in {output}; a new table there would add to them", entry.name));
+    let slots = entry.slots.iter().filter_map(|slot| slot.rsplit_once('/')).map(|(server, slot)| {
+        format!(
+            "the replication slot {slot} stays at {server}, and retains the database's log; remove it with SELECT \
+             pg_drop_replication_slot('{slot}')"
+        )
+    });
+    rows.into_iter().chain(slots).collect()
+}

@@ -1,0 +1,55 @@
+//! Asks the store of a new materialized table about its output. The planner may not reach what TaskManagers reach, so no answer is an error.
+
+use std::path::Path;
+use std::sync::mpsc::sync_channel;
+use std::thread;
+use std::time::Duration;
+
+use perennial_sql_expr::Zone;
+use perennial_sql_planner::table::Table;
+use perennial_types::local_path;
+
+use super::jdbc::Database;
+use super::kafka;
+
+/// Both questions together stay below the default of `jobmanager.plan-timeout`.
+const ROWS_TIMEOUT: Duration = Duration::from_secs(2);
+const TRANSACTIONS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Levels of partition directories that are searched.
+const DEPTH_MAX: usize = 8;
+
+/// A probe that takes too long is left to end at its client's own timeout.
+fn within<T: Send + 'static>(timeout: Duration, table: &Table, ask: fn(&Table, Duration) -> T) -> Option<T> {
+    let ((answer, answered), table) = (sync_channel(1), table.clone());
+    thread::Builder::new().name("sql-probe".to_owned()).spawn(move || _ = answer.send(ask(&table, timeout))).ok()?;
+    answered.recv_timeout(timeout).ok()
+}
+
+pub(super) fn has_rows(table: &Table) -> bool {
+    let ask = |table: &Table, timeout| match table.value("connector") {
+        Some("filesystem") => table
+            .value("path")
+            .and_then(|path| local_path(path).ok())
+            .is_some_and(|path| has_files(path.as_ref(), DEPTH_MAX)),
+        Some("jdbc") => Database::of(table, &Zone::default()).is_ok_and(|database| database.has_rows()),
+        Some("kafka" | "upsert-kafka") => kafka::probe::has_records(table, timeout).unwrap_or(false),
+        _ => false,
+    };
+    within(ROWS_TIMEOUT, table, ask).unwrap_or(false)
+}
+
+pub(super) fn transaction_obstacle(table: &Table) -> Option<String> {
+    let ask = |table: &Table, timeout| {
+        kafka::probe::check_transactions(table, timeout).err().map(|error| perennial_types::error_chain(&*error))
+    };
+    within(TRANSACTIONS_TIMEOUT, table, ask)
+        .unwrap_or_else(|| Some("no broker has started a transaction in time".to_owned()))
+}
+
+/// Whether a directory has a file that a source would read.
+fn has_files(directory: &Path, depth: usize) -> bool {
+    let entries = directory.read_dir().into_iter().flatten().flatten();
+    let mut visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with(['.', '_']));
+    visible.any(|entry| entry.path().is_file() || depth > 0 && has_files(&entry.path(), depth - 1))
+}
