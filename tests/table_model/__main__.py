@@ -1,0 +1,45 @@
+"""The model test of materialized tables: a table equals its query, or a statement has said otherwise and named the table.
+
+Each seed builds chains of tables and views over files, Kafka, PostgreSQL and change capture, and changes them at random, between
+restarts and slow or failing commits. After each step, every table that no statement has named is compared with its query in SQLite.
+"""
+
+import argparse
+import contextlib
+import signal
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from history import History, Violation
+from servers import Cluster, Postgres, start_kafka
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary", type=lambda path: Path(path).resolve())
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--seeds", type=int, default=2)
+    parser.add_argument("--steps", type=int, default=12)
+    parser.add_argument("--timeout", type=float, default=90, help="seconds until a table has to equal its query")
+    options = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    failed = 0
+    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as cleanup:
+        home = Path(directory)
+        postgres, broker, cluster = Postgres(cleanup), start_kafka(home / "kafka", cleanup), Cluster(options.binary, home, cleanup)
+        for seed in range(options.seed, options.seed + options.seeds):
+            history, start = History(seed, home, cluster, postgres, broker, options.timeout), time.monotonic()
+            try:
+                history.play(options.steps)
+                print(f"seed {seed}: {history.comparisons} comparisons passed in {time.monotonic() - start:.0f} s", flush=True)
+            except Violation as violation:
+                failed += 1
+                print(*history.log, f"seed {seed} FAILED: {violation}", sep="\n", flush=True)
+            history.clean_up()
+    print(f"{options.seeds - failed} passed, {failed} failed")
+    return 1 if failed else 0
+
+
+sys.exit(main())
