@@ -24,6 +24,8 @@ pub(super) fn changes(old: &Definition, new: &Definition, has_consumer: impl Fn(
     for key in BTreeSet::from_iter(before.options.keys().chain(now.options.keys())) {
         let [from, to] =
             [before, now].map(|it| it.options.get(key).map_or("the default".to_owned(), |it| format!("`{it}`")));
+        // A start position may be meant for the first run only.
+        let severity = if key.starts_with("option 'scan.startup.") { Severity::Warning } else { severity };
         if from != to {
             found.push((format!("changes its {key} from {from} to {to}, {consequence}"), severity));
         }
@@ -78,5 +80,9 @@ mod tests {
             assert_eq!(found.first().map(|(_, severity)| *severity), expected, "{now:?}: {found:?}");
         }
         assert_eq!(changes(&Definition::default(), &definition(true, before), || true), []);
+
+        let mut hinted = definition(true, before);
+        hinted.table.as_mut().unwrap().options.insert("option 'scan.startup.mode'".to_owned(), "timestamp".to_owned());
+        assert_eq!(changes(&hinted, &definition(true, before), || true)[0].1, Warning);
     }
 }

@@ -39,7 +39,8 @@ impl Session {
     /// Names each entry that a new definition breaks, changes or leaves outdated. None is a reason to refuse: they can be changed next.
     pub(super) fn warn_of_dependents(&mut self, changed: &stored::Entry) {
         let Some(before) = self.catalog.stored.as_ref() else { return };
-        if before.entry(&changed.name).is_none_or(|old| old.fingerprint() == changed.fingerprint()) {
+        let is_same = |old: &stored::Entry| old.fingerprint() == changed.fingerprint() && urls(old) == urls(changed);
+        if before.entry(&changed.name).is_none_or(is_same) {
             return;
         }
         let index = Index::new(Some(before));
@@ -57,6 +58,12 @@ impl Session {
             self.warnings.extend(warning(dependent, changed, &old, &new));
         }
     }
+}
+
+/// The URLs with a password, which are secrets as a whole and so not part of the fingerprint.
+fn urls(entry: &stored::Entry) -> Vec<String> {
+    let all = &entry.table.as_ref().unwrap_or(&entry.statement).secrets;
+    all.iter().filter(|secret| secret.contains("://")).map(|url| secrets::shown("url", url)).collect()
 }
 
 /// The columns of an entry, or why it is not valid.

@@ -21,8 +21,8 @@ const GUARANTEE: (&str, &str) = ("sink.delivery-guarantee", "exactly-once");
 const ISOLATION: (&str, &str) = ("properties.isolation.level", "read_committed");
 const STARTUP: (&str, &str) = ("scan.startup.mode", "earliest-offset");
 
-/// A third of the default timeout of Kafka's transactions, each of which lasts for one checkpoint interval and any downtime.
-const TRANSACTION_INTERVAL_MAX: Duration = Duration::from_secs(300);
+/// The sink's default of `transaction.timeout.ms`.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(900);
 
 impl Session {
     pub(super) fn materialize(
@@ -89,7 +89,9 @@ impl Session {
             // Its job and its readers run with what it got when it was created.
             implied.retain(|(key, value)| *key == ROLLOVER_INTERVAL || existing.value(key) == Some(value));
         } else if implied.contains(&GUARANTEE) {
-            let is_rare = interval.as_deref().and_then(Duration::parse).is_some_and(|it| it > TRANSACTION_INTERVAL_MAX);
+            // A transaction lasts for one checkpoint interval and any downtime.
+            let interval = interval.as_deref().and_then(Duration::parse).unwrap_or(Duration::from_secs(60));
+            let is_rare = interval > transaction_timeout(table) / 3;
             let too_rare = is_rare.then(|| "its checkpoints are too rare for Kafka's transaction timeout".to_owned());
             if let Some(obstacle) = too_rare.or_else(|| connectors.transaction_obstacle(table)) {
                 implied.retain(|option| *option != GUARANTEE);
@@ -135,6 +137,11 @@ impl Session {
         };
         entries.filter(|entry| entry.kind == Kind::MaterializedTable).filter_map(warning).collect()
     }
+}
+
+fn transaction_timeout(table: &Table) -> Duration {
+    let millis = table.value("properties.transaction.timeout.ms").and_then(|text| text.trim().parse::<u64>().ok());
+    millis.map_or(TRANSACTION_TIMEOUT, Duration::from_millis)
 }
 
 fn guarantee(table: &Table) -> Option<&str> {

@@ -216,7 +216,12 @@ fn a_statement_names_each_table_that_it_makes_differ_from_its_query() {
     let orders = |columns| {
         format!("CREATE OR ALTER TABLE orders ({columns}) USING CONNECTION shop WITH ('table-name' = 'orders')")
     };
+    let rates = |url: &str| format!("CREATE OR ALTER TABLE rates (n INT) WITH ('url' = 'jdbc:postgresql://{url}')");
+    let of_rates = format!("{}; {}", rates("staging/a?password=x"), in_topic("a", "a", "SELECT n FROM rates"));
     for (script, expected) in [
+        (format!("{of_rates}; {}", rates("staging/a?password=y")), ""),
+        (format!("{of_rates}; {}", rates("production/a?password=x")), "`a` reads `rates`"),
+        (first.replace("'topic'", "'properties.transaction.timeout.ms' = '60000', 'topic'"), "too rare"),
         (format!("{first}; {reader}"), ""),
         (format!("{first}; {reader}; {}", in_topic("a", "a", "SELECT total FROM big")), ""),
         (
