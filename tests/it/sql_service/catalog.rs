@@ -47,8 +47,15 @@ fn the_catalog_survives_a_total_loss_and_shows_no_password() -> Result<()> {
     ensure!(shown.contains("revision 1 of `revenue` is up to date"), "{shown}");
     grows()?;
     shown += &shell(&cluster, "", &format!("ALTER CONNECTION shop SET ('password' = 'hunter22'); {REVENUE}"))?;
+    // The job gets a new password when it needs one, but no other option.
     ensure!(
-        shown.contains("(revenue) keeps the connection's old") && shown.contains("revision 2 of `revenue` is deployed"),
+        !shown.contains("keeps the connection's old") && shown.contains("revision 2 of `revenue` is deployed"),
+        "{shown}"
+    );
+    let change = format!("ALTER CONNECTION shop SET ('connection.max-retry-timeout' = '45 s'); {REVENUE}");
+    shown += &shell(&cluster, "", &change)?;
+    ensure!(
+        shown.contains("(revenue) keeps the connection's old") && shown.contains("revision 3 of `revenue` is deployed"),
         "{shown}"
     );
     fs::write(
