@@ -285,7 +285,7 @@ fn a_table_knows_its_changed_inputs_and_the_secrets_of_its_connections() {
          CREATE MATERIALIZED TABLE t USING CONNECTION shop AS SELECT total FROM own JOIN orders USING (customer)",
     );
     let secrets = &catalog.entry(&relation("t")).unwrap().connection_secrets;
-    // In the job's script, `own` lies between `orders` and `t`.
+    // In the job's script, `own` is declared between `orders` and `t`.
     assert_eq!(Vec::from_iter(secrets.iter().map(|it| (it.position, it.index))), [(0, 0), (2, 0)]);
 }
 
