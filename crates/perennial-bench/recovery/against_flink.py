@@ -4,12 +4,13 @@
 import argparse
 import contextlib
 import tempfile
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from flink_cluster import FlinkCluster, download_jars
-from run import Cluster, Load, subtasks
+from run import TIMEOUT_SECONDS, Cluster, Load, subtasks
 
 # Two run the job, and one is a spare.
 TASKMANAGERS = 3
@@ -30,14 +31,33 @@ TUNED = {
 ENGINES = "perennial", "flink", "flink-tuned"
 
 
+def wait_for_bulk_load(load: Load) -> None:
+    """Adds no input meanwhile: Flink does not read files in order, so new ones could keep the bulk load waiting."""
+    start = last_progress = time.monotonic()
+    total = len(load.pending)
+    while missing := len(load.pending):
+        time.sleep(1)
+        load.read()
+        now = time.monotonic()
+        if len(load.pending) < missing:
+            last_progress = now
+            print(f"  bulk load: {1 - len(load.pending) / total:.0%} committed after {now - start:.0f} s", flush=True)
+        elif now - last_progress > TIMEOUT_SECONDS:
+            raise SystemExit(f"the bulk load has stalled, with {missing} of {total} rows missing from the output")
+
+
 def measure(cluster: Cluster | FlinkCluster, submit: Callable[[], None], leader: Callable[[], str], load: Load, seconds: float) -> None:
     events: dict[str, Callable[[], None]] = {
         "no fault": lambda: None,
         "TaskManager killed": lambda: cluster.kill(cluster.busy_taskmanager()),
         "leader killed": lambda: cluster.kill(leader()),
     }
+    submit()
+    print("  submitted", flush=True)
+    wait_for_bulk_load(load)
     with ThreadPoolExecutor(1) as background:
-        load.longest_pause(background.submit(submit), 2 * seconds)
+        # Warms the engine up.
+        load.longest_pause(background.submit(events["no fault"]), 2 * seconds)
         for name, event in events.items():
             before = subtasks(cluster.get)
             pause = load.longest_pause(background.submit(event), seconds)
@@ -66,6 +86,7 @@ def main() -> None:
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as jars:
         if set(arguments.engines) != {"perennial"}:
+            print("fetching Flink with Maven", flush=True)
             download_jars(Path(jars))
         for engine in arguments.engines:
             print(engine, flush=True)
