@@ -217,12 +217,13 @@ impl<T, S: TwoPhaseSink<T>> TwoPhaseOperator<T, S> {
 
     /// Commits what was prepared for this checkpoint and those before it, oldest first.
     fn commit(&mut self, checkpoint: CheckpointId) -> Result<(), TaskError> {
-        self.undecided.retain(|undecided| *undecided > checkpoint);
         while let Some(first) = self.prepared.first_entry().filter(|first| *first.key() <= checkpoint) {
             for transaction in first.remove() {
                 self.sink.commit(&transaction).map_err(|error| TaskError::user(&self.state.name, error))?;
             }
         }
+        // Only now: after a failed commit, `drop` must not abort the later transactions of this completed checkpoint.
+        self.undecided.retain(|undecided| *undecided > checkpoint);
         Ok(())
     }
 
@@ -344,6 +345,38 @@ mod tests {
         fn commit(&mut self, _transaction: &u64) -> Result<(), UserError> {
             Ok(())
         }
+    }
+
+    #[test]
+    fn a_failed_commit_aborts_no_transaction_of_the_completed_checkpoint() {
+        struct Unavailable(Arc<Mutex<Vec<u64>>>);
+        impl TwoPhaseSink<u64> for Unavailable {
+            type Transaction = u64;
+            fn write(&mut self, _: &mut Vec<u64>) -> Result<(), UserError> {
+                Ok(())
+            }
+            fn prepare(&mut self, checkpoint: CheckpointId, _: bool) -> Result<Option<Prepared<u64>>, UserError> {
+                Ok(Some(Prepared { transaction: checkpoint.0, durable: Box::new(|| Ok(())) }))
+            }
+            fn commit(&mut self, _: &u64) -> Result<(), UserError> {
+                Err("the store is down".into())
+            }
+            fn abort(&mut self, transaction: &u64) {
+                self.0.lock().unwrap().push(*transaction);
+            }
+        }
+        let (aborted, of) = (Arc::default(), StateContext::fresh(OperatorId::of_uid("sink"), "sink"));
+        let mut sink =
+            TwoPhaseOperator::new(of, Unavailable(Arc::clone(&aborted)), &RuntimeContext::for_tests(), Arc::default())
+                .unwrap();
+        for checkpoint in [1, 2].map(CheckpointId) {
+            sink.control(&mut ChainEvent::Snapshot(&mut SnapshotWriter::new(checkpoint, SnapshotKind::Checkpoint)))
+                .unwrap();
+        }
+        sink.control(&mut ChainEvent::Aborted(CheckpointId(1))).unwrap();
+        assert!(sink.control(&mut ChainEvent::Completed(CheckpointId(2))).is_err());
+        drop(sink);
+        assert!(aborted.lock().unwrap().is_empty());
     }
 
     #[test]
