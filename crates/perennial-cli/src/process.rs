@@ -46,6 +46,7 @@ pub(crate) fn run(process: Process, global: &Global) -> Result<Exit, Failure> {
             serve("jobmanager", config, jobmanager::usages(config), pin!(standalone_job::run(options, config)))
         }
         Process::TaskManager { ignored } => {
+            allocator::purge_immediately();
             if !ignored.is_empty() {
                 eprintln!("warning: `{}` is ignored; options are set by -D key=value", ignored.join(" "));
             }

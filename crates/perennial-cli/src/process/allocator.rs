@@ -2,7 +2,7 @@
 
 use std::ffi::c_long;
 
-use libmimalloc_sys::{mi_option_arena_max_object_size, mi_option_set};
+use libmimalloc_sys::{mi_option_arena_max_object_size, mi_option_purge_delay, mi_option_set};
 
 const ARENA_MAX_OBJECT_KIB: c_long = 512;
 
@@ -14,4 +14,14 @@ const ARENA_MAX_OBJECT_KIB: c_long = 512;
 pub(super) fn map_large_blocks() {
     // SAFETY: the function stores a number, and no other thread runs yet.
     unsafe { mi_option_set(mi_option_arena_max_object_size, ARENA_MAX_OBJECT_KIB) };
+}
+
+/// Returns freed pages to the system without a delay.
+///
+/// With mimalloc's default delay, the buffers of checkpoint uploads stayed resident: a TaskManager grew by 2 MB a second under a job
+/// with 2 MB of state.
+#[expect(unsafe_code, reason = "mimalloc's options are a C interface")]
+pub(super) fn purge_immediately() {
+    // SAFETY: the function stores a number, and no other thread runs yet.
+    unsafe { mi_option_set(mi_option_purge_delay, 0) };
 }

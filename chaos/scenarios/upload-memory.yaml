@@ -1,0 +1,17 @@
+about: A TaskManager that uploads many small checkpoint files does not grow
+needs: [processes]
+cluster:
+  jobmanagers: 1
+  taskmanagers: 1
+  slots: 4
+  # State that spills has many small runs.
+  options: {taskmanager.memory.managed.size: 256kb}
+load:
+  rate: 4000
+  keys: 10000
+  parallelism: 4
+  clients: false
+  graph: [idle-input, cold-state, list, timers, session]
+steps:
+  - sleep 60s
+expect: {restarts: 0, memory: 80mb}
