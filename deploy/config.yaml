@@ -396,6 +396,20 @@
 # Takes `true` or `false`.
 # pipeline.operator-chaining.enabled: true
 
+# Whether the job rebuilds a materialized table: its first checkpoint waits until it has read its existing input. The
+# leader sets this option.
+# Takes `true` or `false`.
+# pipeline.sql.backfill: false
+
+# How much longer that checkpoint waits, so that inputs without new rows become idle and windows fire. The job sets this
+# option itself.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# pipeline.sql.backfill-delay: 0 ms
+
+# Whether that job may erase rows of other writers. The leader sets this option for `REBUILD FORCE`.
+# Takes `true` or `false`.
+# pipeline.sql.backfill-forced: false
+
 # Whether all sources of a SQL job end. The job sets this option itself.
 # Takes `true` or `false`.
 # pipeline.sql.bounded: false

@@ -5,6 +5,7 @@ mod client;
 mod functions;
 mod gateway;
 mod materialized;
+mod rebuild;
 
 use anyhow::{Context, Result};
 use perennial_tests::{Cluster, ClusterBuilder};

@@ -16,10 +16,12 @@ mod floats;
 mod lookup;
 mod repeated;
 mod row;
+mod row_count;
 mod session;
 mod sink;
 mod staging;
 mod statement;
+mod swap;
 #[cfg(test)]
 mod tests;
 

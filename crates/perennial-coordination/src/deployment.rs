@@ -22,7 +22,9 @@ use perennial_types::{JobId, JobStatus, VertexParallelism};
 
 pub use commit::{deletion_request, uncommitted_output};
 pub use plan::{action, begin, earlier_version, restore_point, version};
-pub use reconcile::{AbortError, Observed, RequestState, Step, abort, reconcile, step_failed};
+pub use reconcile::{
+    AbortError, Observed, RequestState, Step, abort, first_version, rebuild_progress, reconcile, step_failed,
+};
 
 /// What the log says of a deployment's latest job.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,13 +74,14 @@ pub fn latest_state(deployment: &Deployment, job: Option<&JobState>) -> Option<R
 }
 
 /// Whether the jobs that the next step of a deployment unpins keep their checkpoints, because no job continues their state. With
-/// `prunes`, upgrades retain only the last such state, which stays pinned.
+/// `prunes`, upgrades retain only the last such state, which stays pinned. So do rebuilds, whose rows no longer match that state.
 pub fn retains_state(deployment: &Deployment, unpinned: &[JobId], prunes: bool) -> bool {
     let target = deployment.rollout.as_ref().map(|rollout| &rollout.target);
     if deployment.is_deleting {
         // Dropping a materialized table deletes its state.
         return deployment.current.iter().chain(target).all(|version| version.spec.table.is_none());
     }
+    let prunes = prunes || deployment.rollout.as_ref().is_some_and(|rollout| rollout.rebuild.is_some());
     let is_stateless = target.is_some_and(|target| target.spec.upgrade_mode == UpgradeMode::Stateless);
     !prunes && (is_stateless || deployment.superseded.is_some_and(|job| unpinned.contains(&job)))
 }

@@ -135,6 +135,7 @@ pub(crate) fn apply(view: &impl View, entry: EntryId, command: Command) -> Appli
         Command::RemoveDeployment { name, index } => deployment::remove(view, &name, index),
         Command::EnableRevisions => raise(view, crate::REVISIONS),
         Command::EnableSql => raise(view, crate::SQL),
+        Command::EnableRebuilds => raise(view, crate::REBUILDS),
         Command::ChangeCatalog { version, request, write } => sql::change_catalog(view, entry, version, request, write),
         Command::StoreSqlSession { id, index, json } => sql::store_session(view, entry, id, index, json),
         Command::RetirePredecessor { cluster } => match read::<kv::predecessor::Predecessors>(view, &cluster)? {

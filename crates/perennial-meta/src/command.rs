@@ -24,7 +24,7 @@ pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
 /// Which commands this build reads: one more with each that was added since the first release, whose number is 0. Members tell each other, because
 /// nobody may write a command that another member cannot read.
-pub const COMMANDS_READ: u32 = 6;
+pub const COMMANDS_READ: u32 = 7;
 
 /// Members that read so many commands understand [`Command::CorrectCheckpoints`] and [`Command::MeetPredecessor`].
 pub const CORRECTIONS: u32 = 1;
@@ -46,6 +46,9 @@ pub const REVISIONS: u32 = 5;
 /// Members of this level understand [`Command::EnableSql`], [`Command::ChangeCatalog`], [`Command::StoreSqlSession`], and deployments of
 /// materialized tables.
 pub const SQL: u32 = 6;
+
+/// Members of this level understand [`Command::EnableRebuilds`], [`CatalogWrite::Deployments`], and rollouts that rebuild a table.
+pub const REBUILDS: u32 = 7;
 
 /// One entry of the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -331,6 +334,8 @@ pub enum Command {
         /// The session as JSON; `None` removes it.
         json: Option<String>,
     },
+    /// Raises the level to [`REBUILDS`]. Older members stop at this entry.
+    EnableRebuilds,
 }
 
 /// A change of the SQL catalog.
@@ -342,6 +347,8 @@ pub enum CatalogWrite {
     Delete(#[serde(with = "json")] Name),
     /// Stores the deployment of a materialized table, as [`Command::StoreDeployment`] does.
     Deployment(#[serde(with = "json")] Box<Deployment>),
+    /// Stores the deployments of several materialized tables, or none if one is refused.
+    Deployments(#[serde(with = "json")] Vec<Deployment>),
 }
 
 /// What became of a command. Everything but an error of the store is an outcome, and is the same on every member.
@@ -456,6 +463,7 @@ impl Command {
             Self::EnableRevisions => "EnableRevisions",
             Self::RetirePredecessor { .. } => "RetirePredecessor",
             Self::EnableSql => "EnableSql",
+            Self::EnableRebuilds => "EnableRebuilds",
             Self::ChangeCatalog { .. } => "ChangeCatalog",
             Self::StoreSqlSession { .. } => "StoreSqlSession",
         }

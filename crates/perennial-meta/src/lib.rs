@@ -73,7 +73,7 @@ mod wire;
 
 pub use command::{
     CLUSTER_PLACES, COMMAND_BYTES_MAX, COMMANDS_READ, CORRECTIONS, CatalogWrite, Command, DEPLOYMENTS,
-    DecodeCommandError, Outcome, PACKED_FILES, REVISIONS, SQL,
+    DecodeCommandError, Outcome, PACKED_FILES, REBUILDS, REVISIONS, SQL,
 };
 pub use config::{ConfigError, MetaConfig, Peer, rpc_port};
 pub use error::{OpenError, WriteError};

@@ -73,6 +73,7 @@ pub struct AssignWatermarks<T> {
     idle: bool,
     /// The task has not read its input since the clock was last due.
     input_paused: bool,
+    is_backfill: bool,
     /// Times of the records of a batch, for a generator of the user's.
     times: Vec<i64>,
     /// How far the latest record of a batch is behind the clock, in ms.
@@ -112,6 +113,7 @@ impl<T> AssignWatermarks<T> {
             watermark: i64::MIN,
             idle: false,
             input_paused: false,
+            is_backfill: false,
             times: Vec::new(),
             lag: None,
             alignment: None,
@@ -131,7 +133,10 @@ impl<T> AssignWatermarks<T> {
 
     /// Pauses the source at the head of the chain while it is too far ahead of its group. Flink's watermark alignment.
     pub fn aligned(self, settings: Option<&AlignmentSettings>, builder: &TaskBuilder, operator: OperatorId) -> Self {
-        Self { alignment: settings.map(|settings| Alignment::new(settings, builder, operator)), ..self }
+        let is_backfill = builder.context.is_backfill();
+        // In a backfill, a source that has sent its barrier is blocked until the others have caught up, so none may wait for it.
+        let alignment = settings.filter(|_| !is_backfill).map(|settings| Alignment::new(settings, builder, operator));
+        Self { alignment, is_backfill, ..self }
     }
 
     fn align(&mut self) {
@@ -228,6 +233,12 @@ impl<T: Send> Output<T> for AssignWatermarks<T> {
             }
             ChainEvent::InputPaused => {
                 self.input_paused = true;
+                self.next.control(event)
+            }
+            // The windows that the existing input closes belong to the first checkpoint of a backfill.
+            ChainEvent::Snapshot(writer) if self.is_backfill && !writer.is_finished() => {
+                self.splits.look(Duration::ZERO);
+                self.tell()?;
                 self.next.control(event)
             }
             ChainEvent::Time(now_ms) => {

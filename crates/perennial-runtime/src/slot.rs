@@ -329,8 +329,9 @@ impl SlotThread {
             let vertex_name = builder.context.vertex_name.clone();
             let (meters, clock, out_channels) = (builder.meters(), builder.clock(), builder.out_channels());
             let (room, held, ended) = (Arc::clone(builder.room()), builder.held(), builder.ended());
-            let checkpointing =
+            let mut checkpointing =
                 Checkpointing::new(SnapshotOf::new(&builder.context), mailbox, &input, self.settings.incremental);
+            checkpointing.is_backfilling = builder.context.is_backfill();
             let (pacer, paused) = (Pacer::new(input.channels()), builder.paused());
             let (valve, batch_limit) = (Valve::new(input.channels()), builder.batch_limit());
             let stage = if builder.was_finished() { Stage::Finished } else { Stage::Working };

@@ -1,5 +1,6 @@
 //! The contract of sources.
 
+mod backfill;
 mod head;
 mod legacy;
 mod raw_split;
@@ -52,6 +53,13 @@ pub trait Source<T>: Send {
     /// and its records become late.
     fn backlog(&self) -> Vec<u64> {
         Vec::new()
+    }
+
+    /// Whether `poll` has not yet emitted all input that existed at `open`. The first checkpoint of a backfill waits for that input,
+    /// or for `Finished`.
+    #[doc(hidden)]
+    fn has_initial_input(&self) -> bool {
+        false
     }
 
     /// Pauses these splits and resumes all others, by the numbers given to [`SourceOutput::set_splits`]. `poll` emits no record of a

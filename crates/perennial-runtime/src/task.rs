@@ -189,7 +189,7 @@ impl Task {
             }
             let left = capacity.saturating_sub(usize::try_from(self.pacer.inputs()).unwrap_or(usize::MAX));
             match self.read(left.max(1), &mut now)? {
-                Read::Nothing(until) if !worked && !self.is_unfinished => {
+                Read::Nothing(until) if !worked && !self.is_unfinished && !self.has_trigger_due() => {
                     return Ok(Polled::Idle(self.earliest(until, now)));
                 }
                 Read::Nothing(_) => break,

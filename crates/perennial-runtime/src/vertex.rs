@@ -50,6 +50,13 @@ impl TaskContext {
         self.option(&options::CHECKPOINTING_INTERVAL)?.checkpointing_interval()
     }
 
+    /// Whether the job rebuilds a materialized table, so that its first checkpoint has to contain the results of all existing input.
+    #[doc(hidden)]
+    pub fn is_backfill(&self) -> bool {
+        let option = &options::PIPELINE_SQL_BACKFILL;
+        self.option(option).is_some_and(|config| config.get(option))
+    }
+
     /// Whether the job goes on although its output will miss records or have some twice
     /// (`execution.state-recovery.accept-inexact-output`). A sink fails such a job else, before it writes anything.
     pub fn accepts_inexact_output(&self) -> bool {
@@ -105,6 +112,11 @@ pub trait Head: Send {
 
     /// Whether [`proceed`](Self::proceed) has something left: the end of the inputs is not yet that of the chain.
     fn has_more(&self) -> bool {
+        false
+    }
+
+    /// Whether the source has not yet emitted all input that existed when it was opened.
+    fn has_initial_input(&self) -> bool {
         false
     }
 

@@ -22,6 +22,12 @@ impl Table {
 
     /// What a sink writes to; `None` if it stores nothing. Other spellings of an address give other texts.
     pub fn output(&self) -> Option<String> {
+        let name = self.output_name()?;
+        Some(if self.value("path").is_some() { name } else { format!("{name} at {}", self.address()) })
+    }
+
+    /// The same without its servers.
+    pub(crate) fn output_name(&self) -> Option<String> {
         if let Some(path) = self.value("path") {
             let path = local_path(path).unwrap_or(path).trim_end_matches('/').replacen("s3a:", "s3:", 1);
             return Some(format!("the directory {}", secrets::shown("path", &path)));
@@ -36,6 +42,6 @@ impl Table {
             }
             _ => return None,
         };
-        Some(format!("the {kind} {name} at {}", self.address()))
+        Some(format!("the {kind} {name}"))
     }
 }

@@ -114,6 +114,10 @@ pub struct Settings {
     pub skips_shown_changes: bool,
     /// Whether `TO_TIMESTAMP_LTZ` parses only milliseconds; `None` if no pattern has more digits.
     pub truncates_parsed_times: Option<bool>,
+    /// The materialized table that the plan fills.
+    pub materialized_table: Option<String>,
+    /// The generation of that table, once it has been rebuilt.
+    pub generation: Option<u64>,
 }
 
 /// An operator and its place in the graph.

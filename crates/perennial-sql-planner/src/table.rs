@@ -1,8 +1,16 @@
 //! Tables as `CREATE TABLE` declares them, and what the planner needs to know about their connectors.
 
+use std::time::Duration;
+
 use perennial_sql_expr::{DataType, Expr, Field};
 
 use crate::{Span, SqlError};
+
+/// The Kafka sink's default of `transaction.timeout.ms`.
+pub const KAFKA_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// Separates the declared topic of a rebuilt materialized table from its generation.
+pub const TOPIC_GENERATION: &str = "-generation-";
 
 /// A declared table, with `LIKE` and `OPTIONS` hints applied.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -180,6 +188,16 @@ pub trait Connectors {
     /// Asks the store of a sink whether it has rows. False without an answer.
     fn has_rows(&self, _table: &Table) -> bool {
         false
+    }
+
+    /// Asks the store of a source whether it has deleted its oldest rows. False without an answer.
+    fn has_expired_rows(&self, _table: &Table) -> bool {
+        false
+    }
+
+    /// The generation for a rebuild at this version of the catalog. No earlier rebuild may have had it.
+    fn generation(&self, version: u64) -> u64 {
+        version
     }
 
     /// Asks the brokers of a Kafka table, of which only the options are known, why it cannot be written in transactions.

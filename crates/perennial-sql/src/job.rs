@@ -19,6 +19,8 @@ use crate::{Error, gateway, graph, read_script};
 /// Builds the one `INSERT` or statement set of `--file NAME`, a file that came with the job, or of `--script TEXT`. `--planner 1`
 /// and `--parsed-time-digits 3` give the plans that older savepoints need.
 ///
+/// `--table NAME` names the materialized table that the job fills, and `--generation N` its last rebuild.
+///
 /// With `--result gateway`, the script ends with a `SELECT` of the SQL gateway instead.
 pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error> {
     let (name, text) = script(env, args)?;
@@ -39,11 +41,15 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error>
             return Err(usage("`--parsed-time-digits` takes only the value 3", "remove the flag to parse all digits"));
         }
     };
+    let generation = args.get("generation").map(str::parse).transpose();
+    let generation = generation.map_err(|_| usage("`--generation` takes a number", "remove the flag"))?;
     let built = secrets::insert(&text, &values).and_then(|text| {
         let mut job = only_job(&mut session, name, &text, args.get("result") == Some("gateway"))?;
         if needs_first_version {
             job.plan = job.plan.of_first_version();
         }
+        job.plan.settings.materialized_table = args.get("table").map(str::to_owned);
+        job.plan.settings.generation = generation;
         let test = ChaosTest::of(args);
         for (key, value) in &job.options {
             // A test leaves no checkpoints beside the real ones.
@@ -75,6 +81,12 @@ pub fn request(entry: &str, job: &Job, mut config: BTreeMap<String, String>) -> 
         config.insert(PIPELINE_SQL_SECRETS.key.to_owned(), serde_json::Value::from(values).to_string());
     }
     let mut args = vec!["--script".to_owned(), script];
+    if let Some(table) = &job.plan.settings.materialized_table {
+        args.extend(["--table".to_owned(), table.clone()]);
+    }
+    if let Some(generation) = job.plan.settings.generation {
+        args.extend(["--generation".to_owned(), generation.to_string()]);
+    }
     if job.result_columns().is_some() {
         args.extend(["--result", "gateway"].map(str::to_owned));
         crate::local::remove_recovery_options(&mut config);

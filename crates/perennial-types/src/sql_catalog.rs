@@ -109,6 +109,9 @@ pub struct Entry {
     /// Of a materialized table: the secrets of its job that come from connections.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub connection_secrets: Vec<ConnectionSecret>,
+    /// Of a materialized table: identifies its last rebuild.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u64>,
 }
 
 /// A secret of a job whose value belongs to a connection.
@@ -196,4 +199,11 @@ pub enum Change {
     Materialize(Box<DeploymentSpec>),
     /// Suspends or resumes a materialized table.
     SetState(Name, DeploymentState),
+    /// Computes materialized tables again without state, and replaces their rows.
+    Rebuild {
+        /// The table that the statement names, then its dependents. Each comes after those that it reads.
+        specs: Vec<DeploymentSpec>,
+        /// Whether rows of other writers may be erased.
+        is_forced: bool,
+    },
 }

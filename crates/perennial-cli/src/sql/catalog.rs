@@ -12,7 +12,9 @@ use perennial_rpc::dispatcher::{Ask, DispatcherGateway, ErrorCode, RequestError,
 use perennial_sql_planner::session::Rows;
 use perennial_types::config::ConfigValue;
 use perennial_types::config::options::{STATE_RECOVERY_IGNORE_UNCLAIMED, STATE_RECOVERY_PATH};
-use perennial_types::deployment::{DeploymentAction, DeploymentSpec, RevisionOutcome, StateFit};
+use perennial_types::deployment::{
+    DeploymentAction, DeploymentSpec, DeploymentStatus, Revision, RevisionOutcome, StateFit,
+};
 use perennial_types::sql_catalog::{Catalog, Change, Entry, Kind, Name};
 use perennial_types::{JobId, PlanRequest, format_duration};
 use tokio::time::{Instant, sleep};
@@ -24,12 +26,15 @@ const NOT_KEPT: [&str; 2] = ["pipeline.sql.", "execution.state-recovery."];
 const DROP_TIMEOUT: Duration = Duration::from_secs(45);
 const DROP_INTERVAL: Duration = Duration::from_millis(50);
 
+const PARTIAL_CASCADE: &str = "hint: the tables that were not rebuilt keep the old rows of their inputs, and differ from their \
+    queries until you rebuild them. SHOW CREATE MATERIALIZED TABLE names the new outputs of the others";
+
 pub(super) fn refused(message: impl ToString) -> RequestError {
     RequestError::refused(ErrorCode::Other, message)
 }
 
-/// The change that deploys a materialized table with its planned job.
-pub(super) fn materialize(mut entry: Box<Entry>, prepared: &Prepared) -> Change {
+/// The spec that deploys a materialized table with its planned job.
+pub(super) fn table_spec(mut entry: Box<Entry>, prepared: &Prepared) -> Box<DeploymentSpec> {
     let mut spec =
         DeploymentSpec::new(prepared.artifact.digest(), prepared.request.clone(), prepared.plan.graph.clone());
     let PlanRequest { config, .. } = &mut spec.plan;
@@ -39,7 +44,7 @@ pub(super) fn materialize(mut entry: Box<Entry>, prepared: &Prepared) -> Change 
         config.remove(STATE_RECOVERY_IGNORE_UNCLAIMED.key).and_then(|it| bool::parse(&it)) == Some(true);
     entry.options.extend(config.clone().into_iter().filter(|(key, _)| !NOT_KEPT.iter().any(|it| key.starts_with(it))));
     spec.table = Some(entry);
-    Change::Materialize(Box::new(spec))
+    Box::new(spec)
 }
 
 /// The request to plan a materialized table again, if the leader has refused it because its state needs an older plan.
@@ -62,29 +67,30 @@ pub(super) async fn report(
         }
         _ => return Err(refused("the catalog change was not accepted; try again")),
     };
-    let status = dispatcher.deployments().await?.into_iter().find(|it| it.name == *name && !it.is_deleting);
-    let is_first = status.as_ref().is_some_and(|status| status.revision.is_none());
-    let revision = status.and_then(|status| status.history.into_iter().find(|it| it.number == plan.revision));
-    let revision =
-        revision.ok_or_else(|| refused(format!("the materialized table `{name}` was dropped in the meantime")))?;
-    let (subject, reason) = (format!("revision {} of `{name}`", plan.revision), revision.reason.unwrap_or_default());
-    let state = match (revision.outcome, plan.action) {
-        (RevisionOutcome::InProgress, _) => return Ok(None),
-        (RevisionOutcome::Deployed, DeploymentAction::Unchanged) => "up to date",
-        (RevisionOutcome::Deployed, DeploymentAction::Suspend) => "suspended",
-        (RevisionOutcome::Deployed, _) => "deployed",
-        (RevisionOutcome::RolledBack, _) => return Err(refused(format!("{subject} was rolled back: {reason}"))),
-        _ if is_first => {
-            let hint = format!(
-                "no table was created; correct the statement, or remove the failed attempt with `perennial \
-                 deployment delete {name}`"
-            );
-            return Err(refused(format!("{subject} failed: {reason}\nhint: {hint}")));
+    let deployments = dispatcher.deployments().await?;
+    let status = deployments.iter().find(|it| it.name == *name && !it.is_deleting);
+    let revision = status.and_then(|status| status.history.iter().find(|it| it.number == plan.revision));
+    let (status, revision) = status
+        .zip(revision)
+        .ok_or_else(|| refused(format!("the materialized table `{name}` was dropped in the meantime")))?;
+    // A cascade has a revision with the same request in each of its tables.
+    let others = deployments.iter().filter(|other| other.name != *name && plan.action != DeploymentAction::Unchanged);
+    let others =
+        others.filter_map(|other| Some((other, other.history.iter().find(|it| it.request == revision.request)?)));
+    let revisions = Vec::from_iter([(status, revision)].into_iter().chain(others));
+    if revisions.iter().any(|(_, revision)| revision.outcome == RevisionOutcome::InProgress) {
+        return Ok(None);
+    }
+    let results = Vec::from_iter(revisions.iter().map(|(status, revision)| describe(status, revision, plan.action)));
+    let mut lines = Vec::from_iter(results.iter().map(|(Ok(line) | Err(line))| line.clone()));
+    if results.iter().any(Result::is_err) {
+        if revisions.len() > 1 && revisions.iter().any(|(_, revision)| revision.outcome == RevisionOutcome::Deployed) {
+            lines.push(PARTIAL_CASCADE.to_owned());
         }
-        _ => return Err(refused(format!("{subject} failed: {reason}"))),
-    };
-    let warnings =
-        plan.differences.iter().chain(&revision.uncommitted_output).map(|difference| format!("warning: {difference}"));
+        return Err(refused(lines.join("\n")));
+    }
+    let uncommitted = revisions.iter().flat_map(|(_, revision)| &revision.uncommitted_output);
+    let warnings = plan.differences.iter().chain(uncommitted).map(|difference| format!("warning: {difference}"));
     let dropped = plan.operators.iter().filter(|operator| operator.state == StateFit::Dropped);
     let warnings = warnings.chain(dropped.map(|operator| {
         format!(
@@ -93,7 +99,29 @@ pub(super) async fn report(
             operator.uid
         )
     }));
-    Ok(Some([format!("{subject} is {state}")].into_iter().chain(warnings).collect()))
+    lines.extend(warnings);
+    Ok(Some(lines))
+}
+
+/// The line that reports the success or the failure of a revision that has ended.
+fn describe(status: &DeploymentStatus, revision: &Revision, action: DeploymentAction) -> Result<String, String> {
+    let (name, reason) = (&status.name, revision.reason.as_deref().unwrap_or_default());
+    let subject = format!("revision {} of `{name}`", revision.number);
+    match (revision.outcome, action) {
+        (RevisionOutcome::Deployed, DeploymentAction::Unchanged) => Ok(format!("{subject} is up to date")),
+        (RevisionOutcome::Deployed, DeploymentAction::Suspend) => Ok(format!("{subject} is suspended")),
+        (RevisionOutcome::Deployed, _) if reason.is_empty() => Ok(format!("{subject} is deployed")),
+        (RevisionOutcome::Deployed, _) => Err(format!(
+            "{subject} is deployed, but its rebuilt rows may not be committed: {reason}\nhint: fix the cause, \
+             and then RESUME the table or rebuild it again"
+        )),
+        (RevisionOutcome::RolledBack, _) => Err(format!("{subject} was rolled back: {reason}")),
+        _ if status.revision.is_none() => Err(format!(
+            "{subject} failed: {reason}\nhint: no table was created; correct the statement, or remove the failed attempt \
+             with `perennial deployment delete {name}`"
+        )),
+        _ => Err(format!("{subject} failed: {reason}")),
+    }
 }
 
 /// A materialized table that is about to be dropped.

@@ -1,5 +1,6 @@
 //! The statements that need a cluster.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -17,7 +18,7 @@ use perennial_types::sql_catalog::{Catalog, Change, Entry, Name};
 use perennial_types::{Configuration, PlanRequest, RequestId, RestoreSettings};
 use tokio::time::{Instant, sleep};
 
-use super::catalog::{Dropping, materialize, older_plan, report, table_rows};
+use super::catalog::{Dropping, older_plan, report, table_rows, table_spec};
 use super::runner::print_rows;
 use super::warnings;
 
@@ -31,11 +32,14 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(900);
 pub(super) enum Planned<'a> {
     Change(Change),
     Materialize(Box<Entry>, &'a Job),
+    Rebuild { tables: &'a [(Box<Entry>, Job)], is_forced: bool },
 }
 
 pub(super) struct Cluster<'a> {
     session: &'a Session,
     global: &'a Global,
+    /// The job options of the command line and the configuration. A planned job has those of the session.
+    job_options: BTreeMap<String, String>,
     /// With what the session has set.
     config: Configuration,
     format: Format,
@@ -48,12 +52,13 @@ impl<'a> Cluster<'a> {
         mut config: Configuration,
         format: Format,
     ) -> anyhow::Result<Self> {
+        let job_options = sql::job_options(global, &config);
         super::set_job_options(&mut config, &session.options().of_job())?;
-        Ok(Self { session, global, config, format })
+        Ok(Self { session, global, job_options, config, format })
     }
 
     fn request(&self, job: &Job) -> Result<PlanRequest, Failure> {
-        perennial_sql::job::request(sql::JOB, job, sql::job_options(self.global, &self.config))
+        perennial_sql::job::request(sql::JOB, job, self.job_options.clone())
             .map_err(|error| Failure::new(Exit::Failed, Error::rendered(self.session, &error)))
     }
 
@@ -97,11 +102,11 @@ impl<'a> Cluster<'a> {
 
     async fn plan_table(&self, entry: Box<Entry>, request: PlanRequest) -> Result<(Change, Prepared), Failure> {
         let prepared = sql::prepare(request, &self.config).await?;
-        let mut change = materialize(entry, &prepared);
-        if let (Change::Materialize(spec), Some(restore)) = (&mut change, self.restore()?) {
+        let mut spec = table_spec(entry, &prepared);
+        if let Some(restore) = self.restore()? {
             (spec.initial_savepoint, spec.allow_non_restored_state) = (Some(restore.path), restore.allow_non_restored);
         }
-        Ok((change, prepared))
+        Ok((Change::Materialize(spec), prepared))
     }
 
     /// Applies a change and waits for its rollout. Returns false if the statement has to be planned again.
@@ -117,13 +122,29 @@ impl<'a> Cluster<'a> {
                 let (change, prepared) = self.plan_table(entry.clone(), self.request(job)?).await?;
                 (change, Some((entry, prepared)))
             }
+            Planned::Rebuild { tables, is_forced } => {
+                let (mut specs, mut last) = (Vec::new(), None::<(Box<Entry>, Prepared)>);
+                for (entry, job) in tables {
+                    let prepared = match &last {
+                        // The executable is hashed only once.
+                        Some((_, last)) => {
+                            last.with_request(self.request(job)?, self.config.get(&options::JOBMANAGER_PLAN_TIMEOUT))
+                                .await?
+                        }
+                        None => sql::prepare(self.request(job)?, &self.config).await?,
+                    };
+                    specs.push(*table_spec(entry.clone(), &prepared));
+                    last = Some((entry.clone(), prepared));
+                }
+                (Change::Rebuild { specs, is_forced }, last)
+            }
         };
         let dropping = Dropping::of(client, &change).await.map_err(failure)?;
         let mut change = CatalogChange { request: RequestId::random(), version, change };
         let (mut busy_since, mut is_uploaded) = (None, false);
         let outcome = loop {
             let response = client.request(request::ChangeCatalog(change.clone())).await;
-            if let Some((entry, prepared)) = &mut table
+            if let (Change::Materialize(_), Some((entry, prepared))) = (&change.change, &mut table)
                 && let Some(older) = older_plan(prepared, &response)
             {
                 (change.change, *prepared) = self.plan_table(entry.clone(), older).await?;
@@ -186,7 +207,7 @@ fn failure(error: RequestError) -> Failure {
         RequestError::Unavailable(error) => error.into(),
         RequestError::Refused { code: ErrorCode::Unsupported, message } => Failure::new(
             Exit::Refused,
-            anyhow!("all JobManagers must be upgraded before the catalog `cluster` can be used: {message}"),
+            anyhow!("all JobManagers must be upgraded before this statement can use the catalog `cluster`: {message}"),
         ),
         error => Failure::new(Exit::Refused, error),
     }

@@ -25,7 +25,7 @@ use tokio::process::Command;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::catalog::{Dropping, materialize, older_plan, refused, report, table_rows};
+use super::catalog::{Dropping, older_plan, refused, report, table_rows, table_spec};
 use super::cluster::job_rows;
 use super::planner::{Effect, Input, Planned, ROLE, output};
 
@@ -117,13 +117,24 @@ impl Runner {
                 wait_for_rollout(dispatcher, &entry.name).await?;
                 loop {
                     let prepared = self.prepare(request).await?;
-                    let change = change(materialize(entry.clone(), &prepared));
+                    let change = change(Change::Materialize(table_spec(entry.clone(), &prepared)));
                     let response = self.change(dispatcher, &task, change, Some(&prepared)).await;
                     match older_plan(&prepared, &response) {
                         Some(older) => request = older,
                         None => break Started::Waiting(Wait::Change(response?, warnings)),
                     }
                 }
+            }
+            Effect::Rebuild { tables, is_forced, warnings } => {
+                let (mut specs, mut last) = (Vec::new(), None);
+                for (entry, request) in tables {
+                    wait_for_rollout(dispatcher, &entry.name).await?;
+                    let prepared = self.prepare(request).await?;
+                    specs.push(*table_spec(entry, &prepared));
+                    last = Some(prepared);
+                }
+                let change = change(Change::Rebuild { specs, is_forced });
+                Started::Waiting(Wait::Change(self.change(dispatcher, &task, change, last.as_deref()).await?, warnings))
             }
             Effect::CancelJob(job) => {
                 dispatcher.cancel_job(find(job)?, id).await.map_err(request_error)?;

@@ -52,6 +52,7 @@ pub(super) enum Effect {
     Insert { request: PlanRequest, waits: bool },
     Change { change: Change, warnings: Vec<String> },
     Materialize { entry: Box<Entry>, request: PlanRequest, warnings: Vec<String> },
+    Rebuild { tables: Vec<(Box<Entry>, PlanRequest)>, is_forced: bool, warnings: Vec<String> },
     CancelJob(String),
     StopJob { job: String, drain: bool, directory: Option<String> },
 }
@@ -159,6 +160,14 @@ fn effect(action: Action, session: &Session) -> Result<Effect, SqlError> {
         Action::Materialize(_, entry, job) => {
             Effect::Materialize { entry: entry.clone(), request: request(job)?, warnings: warnings(&action, session) }
         }
+        Action::Rebuild { tables, is_forced, .. } => Effect::Rebuild {
+            tables: tables
+                .iter()
+                .map(|(entry, job)| Ok((entry.clone(), request(job)?)))
+                .collect::<Result<_, SqlError>>()?,
+            is_forced: *is_forced,
+            warnings: warnings(&action, session),
+        },
         Action::StopJob { job, savepoint: false, .. } => Effect::CancelJob(job.clone()),
         Action::StopJob { job, drain, .. } => {
             let directory = session.options().of_job().remove(SAVEPOINT_DIR.key);
@@ -187,13 +196,18 @@ fn explain(
     for statement in statements {
         session.load_catalog(catalog.clone())?;
         let action = session.execute(statement, connectors)?;
-        if let Action::Query(job) | Action::Insert(job) | Action::Explain(job) | Action::Materialize(.., job) = &action
-        {
-            plans.push(explained(job, &action, session));
+        if let Some((last, others)) = action.jobs().split_last() {
+            plans.extend(others.iter().map(|job| job.plan.explain()));
+            plans.push(explained(last, &action, session));
         }
         match action {
             Action::Materialize(_, entry, _) | Action::ChangeCatalog(_, Change::Put(entry)) => {
                 catalog.set(&entry.name.clone(), Some(*entry));
+            }
+            Action::Rebuild { tables, .. } => {
+                for (entry, _) in tables {
+                    catalog.set(&entry.name.clone(), Some(*entry));
+                }
             }
             Action::ChangeCatalog(_, Change::Drop(name)) => catalog.set(&name, None),
             _ => {}

@@ -140,7 +140,7 @@ impl<'a> Runner<'a> {
                 interruptible(signals, Box::pin(cluster.check_savepoint(&job))).await
             }
             Action::LoadCatalog => Box::pin(self.use_catalog(None)).await,
-            Action::ChangeCatalog(..) | Action::Materialize(..) if self.arguments.local => {
+            Action::ChangeCatalog(..) | Action::Materialize(..) | Action::Rebuild { .. } if self.arguments.local => {
                 let error = anyhow::anyhow!("with --local, the catalog `cluster` can be read but not changed");
                 Err(Failure::new(Exit::Usage, error).hint("run the statement without --local"))
             }
@@ -149,6 +149,9 @@ impl<'a> Runner<'a> {
             }
             Action::Materialize(version, entry, job) => {
                 Box::pin(self.use_catalog(Some((version, Planned::Materialize(entry, &job))))).await
+            }
+            Action::Rebuild { version, tables, is_forced } => {
+                Box::pin(self.use_catalog(Some((version, Planned::Rebuild { tables: &tables, is_forced })))).await
             }
             Action::ShowMaterializedTables(names) => {
                 interruptible(signals, Box::pin(cluster.show_tables(&names))).await

@@ -3,7 +3,7 @@
 use perennial_commands::sql::warning_lines;
 use perennial_sql::{interval_warnings, is_bounded, warnings};
 use perennial_sql_planner::physical::{Operator, Source};
-use perennial_sql_planner::{Action, Session};
+use perennial_sql_planner::{Action, Job, Session};
 use perennial_types::Configuration;
 use perennial_types::config::options;
 
@@ -17,10 +17,11 @@ pub(super) fn of_catalog(session: &Session) -> Vec<String> {
 
 /// `config` has the options that the job does not set itself.
 pub(super) fn of(action: &Action, config: &Configuration) -> Vec<String> {
-    let (Action::Query(job) | Action::Insert(job) | Action::Explain(job) | Action::Materialize(.., job)) = action
-    else {
-        return Vec::new();
-    };
+    action.jobs().into_iter().flat_map(|job| of_job(job, config)).collect()
+}
+
+fn of_job(job: &Job, config: &Configuration) -> Vec<String> {
+    let is_materialized = job.plan.settings.materialized_table.is_some();
     let mut config = config.clone();
     // Submission reports an invalid value.
     _ = super::set_job_options(&mut config, &job.options);
@@ -30,11 +31,11 @@ pub(super) fn of(action: &Action, config: &Configuration) -> Vec<String> {
     });
     let parallelism = own.fold(config.get(&options::PARALLELISM_DEFAULT).get(), u32::max);
     let mut warnings = warnings(&job.plan);
-    if matches!(action, Action::Materialize(..)) && is_bounded(&job.plan) {
+    if is_materialized && is_bounded(&job.plan) {
         warnings.push(NOT_REFRESHED.to_owned());
     }
     // The interval of a materialized table is the freshness that its author has asked for.
-    if let Some(interval) = config.checkpointing_interval().filter(|_| !matches!(action, Action::Materialize(..))) {
+    if let Some(interval) = config.checkpointing_interval().filter(|_| !is_materialized) {
         warnings.extend(interval_warnings(&job.plan, interval));
     }
     warning_lines(&warnings, parallelism, &config)

@@ -319,6 +319,11 @@ impl<T, R: Reader, M: Record + Copy> Source<T> for CdcSource<T, R, M> {
         if self.holds_watermark == Some(false) { Vec::new() } else { vec![ROWS, WATERMARK_HOLD] }
     }
 
+    fn has_initial_input(&self) -> bool {
+        // The poll after the snapshot releases the watermark.
+        !self.reader.reads_log() || self.holds_watermark != Some(false)
+    }
+
     fn snapshot(&mut self, checkpoint: CheckpointId) -> Result<Vec<Self::Split>, UserError> {
         let Some(running) = &mut self.running else { return Ok(Vec::new()) };
         running.await_resumption(&*self.reader)?;

@@ -44,6 +44,8 @@ pub(super) struct FileEnumerator {
     seen: SeenFiles,
     /// New ones that the last look has found.
     found: VecDeque<FoundFile>,
+    /// Whether all files of the first listing were emitted.
+    has_emitted_listing: bool,
     next_look: Instant,
     /// What a look will have found that takes long.
     looking: Option<Receiver<Result<Vec<FoundFile>, FileError>>>,
@@ -54,7 +56,7 @@ impl FileEnumerator {
     pub(super) fn new(store: Store, path: PathBuf, interval: Duration) -> Self {
         let (interval, next_look) = (interval.max(INTERVAL_MIN), Instant::now());
         let (seen, found) = (SeenFiles::default(), VecDeque::new());
-        Self { store, path, interval, seen, found, next_look, looking: None, waker: None }
+        Self { store, path, interval, seen, found, has_emitted_listing: false, next_look, looking: None, waker: None }
     }
 
     /// All files that are there. `None` while a server is asked for them, for which no slot may wait.
@@ -105,6 +107,7 @@ impl FileEnumerator {
             out.extend(cut(&file, SPLIT_BYTES));
             self.seen.insert(file);
         }
+        self.has_emitted_listing |= self.found.is_empty();
         let left = self.next_look.saturating_duration_since(Instant::now());
         Ok(if self.found.is_empty() { SourceStatus::Wait(left) } else { SourceStatus::More })
     }
@@ -167,6 +170,10 @@ impl Source<Split> for FileEnumerator {
     fn poll(&mut self, out: &mut SourceOutput<Split>) -> Result<SourceStatus, UserError> {
         let max = out.room();
         self.discover(out.records(), max)
+    }
+
+    fn has_initial_input(&self) -> bool {
+        !self.has_emitted_listing
     }
 
     fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<RawSplit>, UserError> {

@@ -60,6 +60,10 @@ impl<T, R: Source<T, Split = Split>> Source<T> for ShareReader<R> {
         Vec::from_iter(self.watermarks_per_file.then_some(LAST))
     }
 
+    fn has_initial_input(&self) -> bool {
+        true
+    }
+
     fn snapshot(&mut self, checkpoint: CheckpointId) -> Result<Vec<Split>, UserError> {
         let mut splits = self.reader.snapshot(checkpoint)?;
         splits.extend_from_slice(&self.withheld);

@@ -425,6 +425,9 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
         let prefix = self.plan.settings.producer.transactional_id_prefix.as_deref();
         self.names = Names::new(context.task(), context.operator(), prefix);
         self.ages.show(context.metrics());
+        // The schema may create the topic, which the first request for its partitions would do with the default settings.
+        let schema = self.schema.take().ok_or("internal error: the sink is already open")?;
+        self.writer = Some(Writer::open(&self.plan, schema)?);
         self.restore(states);
         let mut kept = Vec::new();
         // The job may live whose savepoint this is.
@@ -450,8 +453,6 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
         kept.iter().filter_map(|name| self.names.slot(name)).for_each(|slot| self.slots.restored(slot));
         let names = self.names.clone();
         self.abort_open(|name| names.is_left_here(name) && !kept.iter().any(|kept| kept == name))?;
-        let schema = self.schema.take().ok_or("internal error: the sink is already open")?;
-        self.writer = Some(Writer::open(&self.plan, schema)?);
         Ok(())
     }
 

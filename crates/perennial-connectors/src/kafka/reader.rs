@@ -83,6 +83,8 @@ pub(super) struct KafkaReader<D, S> {
     commit_at: Option<Instant>,
     /// Whether the source has the offsets of another job, and no broker has answered yet.
     is_unconfirmed: bool,
+    /// In a backfill: the end of each partition when the source was opened.
+    initial_ends: BTreeMap<TopicPartition, Position>,
 }
 
 impl<D, S> KafkaReader<D, S> {
@@ -107,6 +109,7 @@ impl<D, S> KafkaReader<D, S> {
             turn_began: Instant::now(),
             commit_at: None,
             is_unconfirmed: false,
+            initial_ends: BTreeMap::new(),
         }
     }
 
@@ -327,6 +330,10 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> S
         }
         self.read(&known).map_err(KafkaError::for_source)?;
         self.adds_topics = self.plan.topics.is_pattern();
+        if context.task().is_backfill() {
+            let ends = Vec::from_iter(self.readings.keys().map(|partition| (partition.clone(), Start::Latest)));
+            self.initial_ends = self.find(&mut cluster(&self.plan.settings), &ends).map_err(KafkaError::for_source)?;
+        }
         Ok(())
     }
 
@@ -374,6 +381,13 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> S
             !drained.contains(partition) && !reading.has_ended()
         };
         self.readings.iter().filter(has_backlog).map(|(_, reading)| reading.split).collect()
+    }
+
+    fn has_initial_input(&self) -> bool {
+        let is_behind = |(partition, end): (&TopicPartition, &Position)| {
+            self.readings.get(partition).is_some_and(|reading| reading.next.offset < end.offset)
+        };
+        self.plan.bounded || self.initial_ends.iter().any(is_behind)
     }
 
     fn pause_splits(&mut self, splits: &[u64]) -> bool {

@@ -34,7 +34,7 @@ fn write(session: &mut Session, output: &Output, json: &str) -> Result<(), Postg
 pub(super) fn write_batch(session: &mut Session, statements: &Statements, json: &str) -> Result<(), UserError> {
     let Statements { output, table, .. } = statements;
     let Err(error) = write(session, output, json) else { return Ok(()) };
-    let missing = table.as_ref().and_then(|table| repeated::output(session, table, &error));
+    let missing = table.as_ref().and_then(|table| repeated::output(session, table, statements.row_count(), &error));
     let (output, error) = match &missing {
         None => (output, error),
         Some(missing) => match write(session, missing, json) {

@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use perennial::{CheckpointId, Prepared, PreparedOutput, Record, Reopened, TaskContext, UserError};
+use perennial::{CheckpointId, Prepared, PreparedOutput, Record, Reopened, RuntimeContext, TaskContext, UserError};
+use perennial_types::config::options::PIPELINE_SQL_BACKFILL_FORCED;
 use perennial_types::error_chain;
 use serde::Serialize;
 use tokio_postgres::error::SqlState;
 
 use super::at_least_once::write_batch;
 use super::batch::Batch;
-use super::culprit;
 use super::error::PostgresError;
 use super::session::{Session, Transaction};
 use super::sink::{Output, Settings, Statements};
 use super::staging::{self, EarlierRows, Loss, Writer};
+use super::{culprit, swap};
 use crate::resumable::{Opening, ResumableSink, SinkState};
 use crate::start::Start;
 use crate::turn::{self, History};
@@ -25,7 +26,7 @@ pub(super) struct PostgresTransaction {
     pub(super) job: String,
     /// The attempt that has staged it.
     pub(super) writer: String,
-    /// That of its first row: the writer numbers them from 1.
+    /// That of its first row: the writer numbers them from 1. A swap has [`swap::TRANSACTION`].
     pub(super) number: i64,
     /// 0 if it is of a version that did not count them.
     pub(super) rows: i64,
@@ -77,12 +78,15 @@ pub(super) struct ExactlyOnceSink<T> {
     has_checkpoints: bool,
     /// Whether it has fallen back to at least once, and stages nothing.
     is_direct: bool,
+    /// The statements of the open transaction, if it replaces the rows of the table.
+    swap: Option<Vec<String>>,
 }
 
 impl<T> ExactlyOnceSink<T> {
     pub(super) fn new(settings: Arc<Settings<T>>, context: &TaskContext) -> Result<Self, PostgresError> {
         let attempt = context.attempt;
-        let task = format!("{}/{}", attempt.vertex, attempt.subtask);
+        let owner = settings.materialized_table.as_ref().map(|name| format!("@{name}")).unwrap_or_default();
+        let task = format!("{}/{}{owner}", attempt.vertex, attempt.subtask);
         let me = Writer { job: context.job.to_string(), task, attempt: i64::from(attempt.attempt) };
         let session = Session::new(&settings.config)?;
         Ok(Self {
@@ -101,12 +105,15 @@ impl<T> ExactlyOnceSink<T> {
             swept: false,
             has_checkpoints: context.checkpointing_interval().is_some(),
             is_direct: false,
+            swap: None,
         })
     }
 
     /// Stages what is gathered. A value that is none of its column's is refused here, before any checkpoint has it.
     fn stage(&mut self) -> Result<(), UserError> {
-        let Some(json) = self.batch.take() else { return Ok(()) };
+        // A swap without rows has to empty the table, so it gets an empty batch.
+        let empty = (self.swap.is_some() && self.parts == 0).then(|| "[]".to_owned());
+        let Some(json) = self.batch.take().or(empty) else { return Ok(()) };
         if self.is_direct {
             return write_batch(&mut self.session, self.settings.statements(), &json);
         }
@@ -119,6 +126,37 @@ impl<T> ExactlyOnceSink<T> {
         staged.map_err(|error| culprit::with_record(&mut self.session, output, &json, error).for_task())?;
         self.parts += 1;
         Ok(())
+    }
+
+    /// Makes the first transaction a swap, if this is the sink of a materialized table.
+    fn begin_swap(&mut self, context: &RuntimeContext) -> Result<(), PostgresError> {
+        let is_forced = context.config().get(PIPELINE_SQL_BACKFILL_FORCED.key).is_some_and(|value| value == "true");
+        let Some((name, swap)) = self.settings.materialized_table.as_ref().zip(self.settings.swap(is_forced)) else {
+            return Ok(());
+        };
+        // The fence ends the sessions of the replaced job, which could otherwise overwrite the new rows.
+        let mut fenced = Session::new(&self.settings.config)?;
+        fenced.end_with(context);
+        fenced.set_fence(self.settings.fence(context));
+        let guard = swap.guard();
+        fenced.rehearsal(async |transaction: &Transaction<'_>| swap::execute(transaction, guard.as_slice()).await)?;
+        let replaced = fenced.request(async |request: &Transaction<'_>| {
+            swap::replaced_writers(request, &self.me.job, name, &self.settings.name).await
+        })?;
+        self.swap = Some(swap.statements(&self.writer, &replaced));
+        self.number = swap::TRANSACTION;
+        Ok(())
+    }
+
+    /// The statements that commit the open transaction. A swap has a dry run, because its checkpoint rules out a rollback.
+    fn prepare_statements(&mut self) -> Result<Vec<String>, PostgresError> {
+        let Some(statements) = self.swap.take() else {
+            return Ok(self.settings.statements().output.statements.clone());
+        };
+        self.session.rehearsal(async |transaction: &Transaction<'_>| swap::execute(transaction, &statements).await)?;
+        // Its last row needs a number above 0, by which a repeated commit recognizes the first.
+        self.rows = self.rows.max(1) + 1;
+        Ok(statements)
     }
 
     /// Finds the line of the job. A snapshot of a version that did not count turns only says of which job it is.
@@ -350,6 +388,9 @@ impl<T> ExactlyOnceSink<T> {
 
     /// Names the record for which a transaction is refused.
     fn blame(&mut self, prepared: &PostgresTransaction, mut refused: PostgresError) -> PostgresError {
+        if prepared.number == swap::TRANSACTION {
+            return refused;
+        }
         let output =
             Output { statements: prepared.statements.clone(), key: self.settings.statements().output.key.clone() };
         for part in 0..prepared.parts {
@@ -407,7 +448,11 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
         self.begin(restored.as_ref())?;
         let (turn, table) = (&self.start.history().turn, &self.settings.name);
         self.me.task = format!("{} {} {turn} {table}", self.me.task, self.line);
-        Ok(self.register()?)
+        self.register()?;
+        if context.task().is_backfill() && context.subtask() == 0 && restored.is_none() {
+            self.begin_swap(context)?;
+        }
+        Ok(())
     }
 
     fn write(&mut self, batch: &mut Vec<T>) -> Result<(), UserError> {
@@ -438,6 +483,7 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
         if self.parts == 0 && !checks && (end_of_input || self.swept) {
             return Ok(None);
         }
+        let statements = self.prepare_statements()?;
         let transaction = PostgresTransaction {
             job: self.me.job.clone(),
             writer: self.writer.clone(),
@@ -445,7 +491,7 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
             rows: self.rows,
             checkpoint: i64::try_from(checkpoint.0)?,
             parts: self.parts,
-            statements: self.settings.statements().output.statements.clone(),
+            statements,
         };
         (self.number, self.parts, self.rows) = (self.number + self.rows, 0, 0);
         // All of it is in the database.

@@ -172,6 +172,12 @@ impl Transaction<'_> {
         answer(self.0.batch_execute(command)).await
     }
 
+    /// The same with another statement timeout, which lasts until the transaction ends.
+    pub(super) async fn control_within(&self, limit: Duration, command: &str) -> Result<(), Failure> {
+        self.control(&format!("SET LOCAL statement_timeout = {}", limit.as_millis())).await?;
+        Ok(timeout(limit + ANSWER_WAIT_MAX, self.0.batch_execute(command)).await.map_err(|_| Failure::Silent)??)
+    }
+
     /// Runs a statement on a batch.
     pub(super) async fn write(&self, statement: &str, json: &str) -> Result<u64, Failure> {
         self.execute(statement, &[(&json, Type::TEXT)]).await

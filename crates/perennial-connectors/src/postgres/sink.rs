@@ -14,8 +14,10 @@ use super::batch::Batch;
 use super::error::{Failure, PostgresError};
 use super::floats::AllFloats;
 use super::row::{ColumnTypes, DOCUMENT_TEXT};
+use super::row_count::{self, RowCount};
 use super::session::{Session, Transaction};
 use super::statement::Table;
+use super::swap::Swap;
 use crate::DeliveryGuarantee;
 use crate::batch_limits::BatchLimits;
 use crate::fence::Fence;
@@ -51,6 +53,7 @@ pub struct PostgresSink<T> {
     guarantee: DeliveryGuarantee,
     may_fall_back: bool,
     json_strings: JsonStrings,
+    materialized_table: Option<String>,
 }
 
 /// Which strings are parsed as documents in a column of `json` or `jsonb`. The others are stored as JSON strings.
@@ -100,6 +103,7 @@ impl<T> PostgresSink<T> {
             guarantee: DeliveryGuarantee::default(),
             may_fall_back: false,
             json_strings: JsonStrings::ObjectsAndArrays,
+            materialized_table: None,
         }
     }
 
@@ -147,9 +151,17 @@ impl<T> PostgresSink<T> {
         Self { json_strings: JsonStrings::Valid, ..self }
     }
 
+    /// Counts the written rows under this name. In a backfill, the first commit of subtask 0 replaces them, so that subtask has to get
+    /// all records. For `perennial sql`: not a stable API.
+    #[doc(hidden)]
+    pub fn of_materialized_table(self, name: &str) -> Self {
+        Self { materialized_table: Some(name.to_owned()), ..self }
+    }
+
     /// What the tasks work with, or what is wrong with it.
     pub(super) fn build(self) -> Result<Settings<T>, String> {
-        let Self { address, target, deletes, limits, guarantee, may_fall_back, json_strings } = self;
+        let Self { address, target, deletes, limits, guarantee, may_fall_back, json_strings, materialized_table } =
+            self;
         let mut config = parse(&address).map_err(|error| error.to_string())?;
         // A standby accepts the login, and then refuses every write.
         if config.get_hosts().len() > 1 && config.get_target_session_attrs() == TargetSessionAttrs::Any {
@@ -170,7 +182,7 @@ impl<T> PostgresSink<T> {
                 let output = Output { statements: vec![statement], key: Vec::new() };
                 (
                     "the tables of the sink's SQL statement".to_owned(),
-                    Statements { output, check: Output::default(), table: None },
+                    Statements { output, check: Output::default(), table: None, counted_as: None },
                 )
             }
             Target::Table(table) => {
@@ -178,7 +190,7 @@ impl<T> PostgresSink<T> {
                 if deletes.is_some() && table.key.is_empty() {
                     return Err("deleting rows needs a key, and the sink has no key columns".to_owned());
                 }
-                (table.name.clone(), Statements::of(table, deletes.is_some()))
+                (table.name.clone(), Statements::of(table, deletes.is_some(), None))
             }
         };
         Ok(Settings {
@@ -191,6 +203,7 @@ impl<T> PostgresSink<T> {
             limits,
             guarantee,
             may_fall_back,
+            materialized_table,
         })
     }
 }
@@ -202,13 +215,23 @@ pub(super) struct Statements {
     pub(super) check: Output,
     /// None if records are written as they are.
     pub(super) table: Option<Table>,
+    /// The writer whose rows `output` counts.
+    counted_as: Option<String>,
 }
 
 impl Statements {
-    fn of(table: Table, deletes: bool) -> Self {
-        let statements = deletes.then(|| table.delete()).into_iter().chain([table.insert()]).collect();
+    pub(super) fn row_count(&self) -> Option<RowCount<'_>> {
+        Some(RowCount { table: self.table.as_ref()?, writer: self.counted_as.as_ref()? })
+    }
+
+    fn of(table: Table, deletes: bool, counted_as: Option<String>) -> Self {
+        let (delete, insert) = match counted_as.as_deref().map(|writer| RowCount { table: &table, writer }) {
+            Some(count) => (count.deleting(&table.delete()), count.inserting(&table.insert())),
+            None => (table.delete(), table.insert()),
+        };
+        let statements = deletes.then_some(delete).into_iter().chain([insert]).collect();
         let check = Output { statements: vec![table.check_values()], key: Vec::new() };
-        Self { output: Output { statements, key: table.key.clone() }, check, table: Some(table) }
+        Self { output: Output { statements, key: table.key.clone() }, check, table: Some(table), counted_as }
     }
 }
 
@@ -227,6 +250,7 @@ pub(super) struct Settings<T> {
     pub(super) guarantee: DeliveryGuarantee,
     /// Whether at least once is accepted where exactly once is impossible.
     pub(super) may_fall_back: bool,
+    pub(super) materialized_table: Option<String>,
 }
 
 impl<T> Settings<T> {
@@ -238,6 +262,30 @@ impl<T> Settings<T> {
     pub(super) fn fence(&self, task: &RuntimeContext) -> Fence {
         let mode = if self.declared.output.key.is_empty() { WriteMode::Append } else { WriteMode::Upsert };
         Fence::new(task, &self.name, mode)
+    }
+
+    /// `None` for a custom statement.
+    pub(super) fn swap(&self, is_forced: bool) -> Option<Swap<'_>> {
+        let statements = self.statements();
+        let table = statements.table.as_ref()?;
+        Some(Swap { table, count: statements.row_count(), is_forced })
+    }
+
+    /// A materialized table needs no further rights, so it does without counts if the server refuses them.
+    fn counting_if_possible(&self, session: &mut Session, table: Table) -> Result<Statements, PostgresError> {
+        let deletes = self.deletes.is_some();
+        if let Some(name) = &self.materialized_table {
+            let counting = Statements::of(table.clone(), deletes, Some(name.clone()));
+            let created =
+                session.transaction(async |transaction: &Transaction<'_>| row_count::create_table(transaction).await);
+            match created.and_then(|()| counting.output.rehearse(session, "[]")) {
+                Err(error @ PostgresError::Refused { .. }) => {
+                    tracing::info!(%error, "the rows of `{name}` are not counted, so a rebuild of it needs FORCE");
+                }
+                checked => return checked.map(|()| counting),
+            }
+        }
+        Ok(Statements::of(table, deletes, None))
     }
 
     /// Asks the server what it wants. What is wrong with tables and rights is said at once.
@@ -254,7 +302,7 @@ impl<T> Settings<T> {
         if self.json_strings == JsonStrings::Valid {
             types.extend(documents.keys().map(|column| (column.clone(), DOCUMENT_TEXT.to_owned())));
         }
-        let statements = Statements::of(Table { documents, ..table.clone() }, self.deletes.is_some());
+        let statements = self.counting_if_possible(session, Table { documents, ..table.clone() })?;
         // Another subtask may have asked at the same time.
         let _ = self.opened.set((statements, types));
         Ok(())

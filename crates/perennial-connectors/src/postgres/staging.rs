@@ -9,10 +9,11 @@ use super::error::Failure;
 use super::exactly_once::PostgresTransaction;
 use super::session::Transaction;
 use super::sink::Output;
+use super::swap;
 use crate::turn::Written;
 
 /// Keeps subtasks that start together from making the tables at the same time: `CREATE TABLE IF NOT EXISTS` fails then. The number is any.
-const LOCK: &str = "SELECT pg_advisory_xact_lock(7305430946274951)";
+pub(super) const LOCK: &str = "SELECT pg_advisory_xact_lock(7305430946274951)";
 
 /// Rows in batches, which are not compressed: they live for seconds.
 const STAGED: &str = "
@@ -30,8 +31,8 @@ CREATE TABLE IF NOT EXISTS perennial_commits (
 #[derive(Debug, Clone)]
 pub(super) struct Writer {
     pub(super) job: String,
-    /// Vertex and subtask, and behind a space each: the line of the job, its turn, and the table. Jobs that have started from each other's
-    /// snapshots are a line, which has the name of the first.
+    /// Vertex and subtask, with `@NAME` for a materialized table, and behind a space each: the line of the job, its turn, and the table.
+    /// Jobs that have started from each other's snapshots are a line, which has the name of the first.
     pub(super) task: String,
     pub(super) attempt: i64,
 }
@@ -165,7 +166,7 @@ pub(super) async fn commit(
                 batches.extend((0..staged).map(|part| (*number, part)));
                 last += rows.max(&1);
             }
-            0 if newest >= *number => return Ok(loss),
+            0 if newest >= (*number).max(1) => return Ok(loss),
             _ => loss.has_prepared = true,
         }
     }
@@ -173,10 +174,14 @@ pub(super) async fn commit(
     if loss != Loss::default() && !is_accepted {
         return Ok(loss);
     }
-    let output = Output { statements: prepared.statements.clone(), key: Vec::new() };
-    for (number, part) in batches {
-        if let Some(json) = take(transaction, writer, number, part).await? {
-            output.write(transaction, &json).await?;
+    if *number == swap::TRANSACTION {
+        swap::execute(transaction, &prepared.statements).await?;
+    } else {
+        let output = Output { statements: prepared.statements.clone(), key: Vec::new() };
+        for (number, part) in batches {
+            if let Some(json) = take(transaction, writer, number, part).await? {
+                output.write(transaction, &json).await?;
+            }
         }
     }
     let update = "UPDATE perennial_commits SET transaction = greatest(transaction, $2), checkpoint = greatest(checkpoint, $3) WHERE writer = $1::uuid";

@@ -47,10 +47,31 @@ impl Table {
 
     /// Adds a row for each record. With a key it replaces the row that has the same.
     pub(super) fn insert(&self) -> String {
+        self.insert_from(&format!("{} AS new", self.records()), &self.latest())
+    }
+
+    /// Makes the table equal to the result of these batches, a subquery with the columns `part` and `records`.
+    pub(super) fn replace(&self, batches: &str) -> [String; 2] {
+        let (name, nulls) = (&self.name, self.nulls());
+        let records = format!("{batches} AS batch, json_populate_recordset({nulls}, batch.records::json) AS new");
+        let latest = self
+            .latest_of(&format!("{batches} AS batch, json_array_elements(batch.records::json)"), "batch.part DESC, ");
+        let mut delete = format!("DELETE FROM {name} AS old");
+        if !self.key.is_empty() {
+            delete += &format!(
+                " WHERE NOT EXISTS (SELECT FROM {latest} WHERE NOT latest.deleted AND {})",
+                self.has_same_key()
+            );
+        }
+        [delete, self.insert_from(&records, &latest)]
+    }
+
+    /// Reads `latest` if the table has a key, and `records` otherwise.
+    fn insert_from(&self, records: &str, latest: &str) -> String {
         let Self { name, columns, key, .. } = self;
         let into = format!("INSERT INTO {name} ({})", list(columns, |column| column));
         if key.is_empty() {
-            return format!("{into} SELECT {} FROM {} AS new", self.values("new"), self.records());
+            return format!("{into} SELECT {} FROM {records}", self.values("new"));
         }
         let values = self.values("(latest.fields)");
         let others: Vec<_> = columns.iter().filter(|column| !key.contains(column)).cloned().collect();
@@ -58,7 +79,7 @@ impl Table {
             [] => "NOTHING".to_owned(),
             others => format!("UPDATE SET {}", list(others, |column| format!("{column} = excluded.{column}"))),
         };
-        let (latest, key) = (self.latest(), list(key, |column| column));
+        let key = list(key, |column| column);
         format!("{into} SELECT {values} FROM {latest} WHERE NOT latest.deleted ON CONFLICT ({key}) DO {action}")
     }
 
@@ -81,9 +102,13 @@ impl Table {
 
     /// Removes the rows whose newest record of the batch says so.
     pub(super) fn delete(&self) -> String {
-        let same = |column: &String| format!("old.{} = {}", quoted(column), self.value("(latest.fields)", column));
-        let (name, latest, same) = (&self.name, self.latest(), Vec::from_iter(self.key.iter().map(same)).join(" AND "));
+        let (name, latest, same) = (&self.name, self.latest(), self.has_same_key());
         format!("DELETE FROM {name} AS old USING {latest} WHERE latest.deleted AND {same}")
+    }
+
+    fn has_same_key(&self) -> String {
+        let same = |column: &String| format!("old.{} = {}", quoted(column), self.value("(latest.fields)", column));
+        Vec::from_iter(self.key.iter().map(same)).join(" AND ")
     }
 
     /// Makes rows and drops them.
@@ -113,11 +138,15 @@ impl Table {
     /// The last record of each key: a statement can write a row only once. All sinks write in the order of the keys, so that two of them do
     /// not wait for each other.
     fn latest(&self) -> String {
+        self.latest_of("json_array_elements($1::json)", "")
+    }
+
+    fn latest_of(&self, elements: &str, batch_order: &str) -> String {
         let (nulls, key) = (self.nulls(), list(&self.key, |column| format!("{FIELDS}.{column}")));
         format!(
             "(SELECT DISTINCT ON ({key}) {FIELDS} AS fields, record.value ->> '{DELETED}' IS NOT NULL AS deleted \
-             FROM json_array_elements($1::json) WITH ORDINALITY AS record (value, number), \
-             json_populate_record({nulls}, record.value) AS {FIELDS} ORDER BY {key}, record.number DESC) AS latest"
+             FROM {elements} WITH ORDINALITY AS record (value, number), \
+             json_populate_record({nulls}, record.value) AS {FIELDS} ORDER BY {key}, {batch_order}record.number DESC) AS latest"
         )
     }
 }
@@ -147,14 +176,19 @@ fn skip_identifier(text: &str) -> Option<&str> {
     (text.len() - rest.len() > 2).then_some(rest)
 }
 
-fn list<S: Into<String>>(columns: &[String], write: impl Fn(String) -> S) -> String {
+pub(super) fn list<S: Into<String>>(columns: &[String], write: impl Fn(String) -> S) -> String {
     let all: Vec<String> = columns.iter().map(|column| write(quoted(column)).into()).collect();
     all.join(", ")
 }
 
 /// The name as it is, whatever is in it.
-fn quoted(column: &str) -> String {
+pub(super) fn quoted(column: &str) -> String {
     format!("\"{}\"", column.replace('"', "\"\""))
+}
+
+/// A string constant that does not depend on `standard_conforming_strings`.
+pub(super) fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 #[cfg(test)]

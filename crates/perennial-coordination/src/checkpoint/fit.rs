@@ -157,7 +157,7 @@ impl CannotRestore {
     /// The message for the author of a materialized table, who has neither flags nor job files.
     pub fn for_table(&self) -> String {
         let accept = format!("SET '{}' = 'true' until you RESET it", STATE_RECOVERY_IGNORE_UNCLAIMED.key);
-        let again = "drop the table, empty its output, and create it again";
+        let again = "add REBUILD before AS, or REBUILD CASCADE if other tables read it";
         let (problem, remedy) = match self {
             Self::Changed { differences } => (
                 format!("its rows would differ from those of the new query: {}", listed(differences)),

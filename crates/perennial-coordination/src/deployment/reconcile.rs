@@ -1,5 +1,7 @@
 //! The next step of a deployment.
 
+mod rebuild;
+
 use std::time::Duration;
 
 use perennial_types::deployment::record::{Deployment, RestorePoint, Rollout, Version};
@@ -8,6 +10,8 @@ use perennial_types::deployment::{
 };
 use perennial_types::{JobId, JobStatus, OperatorInfo, RequestId, SnapshotKind, VertexParallelism, format_duration};
 
+use self::rebuild::BACKFILL_TIMEOUT;
+pub use self::rebuild::{first_version, rebuild_progress};
 use super::commit::{continues_state, end_deleted_job, successor, uncommitted_output, unrestored_sinks};
 use super::plan::is_same_program;
 use super::{JobState, latest_state, restore_point};
@@ -17,6 +21,9 @@ const RESTARTS_MAX: u32 = 3;
 
 /// How long a version without checkpoints must not fail.
 const PROBATION: Duration = Duration::from_secs(3);
+
+/// How long a suspension waits for a job to start. A rebuild or a rollback ends when its last job is submitted.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The way out of a change that waits for a sink.
 const CANCEL_FIRST: &str = "to apply the change anyway, cancel the job first";
@@ -33,7 +40,7 @@ pub struct Observed {
     pub job: Option<JobState>,
     /// The sinks that may have uncommitted output in the deployment's state.
     pub pending_sinks: Vec<OperatorInfo>,
-    /// The savepoint, checkpoint or rescale of the current phase, or the stop of a deletion.
+    /// The savepoint, checkpoint or rescale of the current phase, the stop of a deletion, or the rebuild of the inputs.
     pub request: RequestState,
     /// When the stop of a deletion was requested.
     pub requested_ms: Option<u64>,
@@ -141,6 +148,10 @@ pub fn step_failed(
         return None;
     }
     match rollout.phase {
+        // The regular job cannot be submitted.
+        RolloutPhase::Verifying | RolloutPhase::RollingBack if !is_transient && decision.has_backfill_ended() => {
+            Some(decision.rebuilt(Some(reason.to_owned())))
+        }
         RolloutPhase::Verifying => None,
         RolloutPhase::Switching | RolloutPhase::RollingBack if decision.live_job().is_some() => None,
         RolloutPhase::Switching if decision.should_run() => Some(decision.roll_back(reason)),
@@ -176,6 +187,10 @@ pub fn abort(deployment: &Deployment, observed: &Observed, revision: u64) -> Res
         RolloutPhase::Rescaling => return Err(AbortError::Rescaling),
         RolloutPhase::Switching if !decision.should_run() => return Err(AbortError::Suspending),
         RolloutPhase::RollingBack => None,
+        // A rebuild stops waiting for its commit, but keeps the new version.
+        RolloutPhase::Verifying if decision.is_rebuild() && !decision.has_backfill_ended() => {
+            Some(decision.roll_back(REASON))
+        }
         RolloutPhase::Verifying if decision.has_target_committed() => None,
         RolloutPhase::Switching | RolloutPhase::Verifying => Some(decision.roll_back(REASON)),
         _ => Some(decision.give_up(REASON)),
@@ -195,6 +210,9 @@ impl Decision<'_> {
         if Duration::from_millis(self.rollout.since_ms.saturating_sub(self.observed.now_ms)) > self.timeout() {
             return store(self.enter(phase));
         }
+        if let Some(step) = self.wait_for_inputs() {
+            return step;
+        }
         match (phase, self.live_job()) {
             (RolloutPhase::Verifying, _) => self.verify(),
             _ if self.is_interrupted() => {
@@ -213,6 +231,7 @@ impl Decision<'_> {
             }
             (_, None) => self.switch(),
             (_, Some(job)) if self.should_run() && !self.observed.is_prepared => self.prepare(job),
+            (RolloutPhase::Preparing, Some(job)) if !self.should_run() && self.is_starting(job) => Step::Wait,
             (RolloutPhase::Savepoint, Some(job)) => self.savepoint(job),
             (RolloutPhase::Checkpoint, Some(job)) if self.needs_final_commit() => self.stop(job),
             (RolloutPhase::Checkpoint, Some(job)) => self.checkpoint(job),
@@ -231,6 +250,10 @@ impl Decision<'_> {
             RolloutPhase::Switching => job.is_stopped && !job.is_live(),
             _ => false,
         }
+    }
+
+    fn is_starting(&self, job: &JobState) -> bool {
+        matches!(job.status, JobStatus::Initializing | JobStatus::Created) && self.elapsed() < START_TIMEOUT
     }
 
     fn is_upgrade(&self) -> bool {
@@ -388,16 +411,20 @@ impl Decision<'_> {
             revision.job = Some(*next_job);
             revision.uncommitted_output = latest.map(|it| uncommitted_output(&self.unrestored_sinks(), &it.location));
         });
-        self.submit(next, target, restore.map(|restore| restore.location))
+        self.submit(next, &first_version(self.rollout), restore.map(|restore| restore.location))
     }
 
     fn verify(&self) -> Step {
         let Some(job) = &self.observed.job else { return store(self.roll_back("the job is not known to the cluster")) };
         let interval = self.rollout.checkpoint_interval;
-        let timeout = self.timeout().saturating_add(interval.unwrap_or(PROBATION));
+        let timeout = if self.is_rebuild() {
+            BACKFILL_TIMEOUT
+        } else {
+            self.timeout().saturating_add(interval.unwrap_or(PROBATION))
+        };
         let running_for = job.running_since_ms.map(|since| Duration::from_millis(self.observed.now_ms.abs_diff(since)));
         let problem = if job.has_committed() {
-            return store(self.verified());
+            return if self.is_rebuild() { self.commit_backfill(job) } else { store(self.verified()) };
         } else if let Some(failure) = &job.failure {
             failure.clone()
         } else if !job.is_live() {
@@ -421,6 +448,9 @@ impl Decision<'_> {
     fn start_previous(&self) -> Step {
         let job = self.observed.job.as_ref();
         let restore = latest_state(self.deployment, job).map(|restore| restore.location);
+        if let Some(job) = job.filter(|_| self.has_backfill_ended()) {
+            return self.end_cancelled_backfill(job);
+        }
         // Its first checkpoint was committed before the cancellation took effect.
         if self.has_target_committed() {
             if job.is_some_and(|job| job.status == JobStatus::Finished) {

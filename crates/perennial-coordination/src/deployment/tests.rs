@@ -1,5 +1,6 @@
 //! Tables of events, and random histories with leader losses.
 
+mod rebuild;
 mod world;
 
 use perennial_types::deployment::DeploymentAction::{Rescale, Start, Suspend, Unchanged, Upgrade};
@@ -435,7 +436,7 @@ fn the_history_is_bounded_and_keeps_the_deployed_revision() {
     assert_eq!((numbers.len(), numbers.first(), numbers.last()), (plan::HISTORY_MAX, Some(&1), Some(&101)));
 }
 
-/// Users deploy, abort, roll back, restore savepoints, stop and cancel in any order. [`World::perform`] checks the invariants.
+/// Users deploy, rebuild, abort, roll back, restore savepoints, stop and cancel in any order. [`World::perform`] checks the invariants.
 #[test]
 fn no_sequence_of_user_actions_loses_state_or_restarts_a_stopped_job() {
     let events = vec![
@@ -470,6 +471,7 @@ fn no_sequence_of_user_actions_loses_state_or_restarts_a_stopped_job() {
                 (4, _) if world.deployment.has_run => _ = world.apply_from(&spec, Some("saved")),
                 (5, Some(earlier)) => _ = world.apply(&earlier),
                 (6, _) => world.abort(),
+                (7, _) => world.rebuild(&spec),
                 _ => {}
             }
             world.happen(event);

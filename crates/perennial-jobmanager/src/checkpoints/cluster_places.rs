@@ -1,14 +1,14 @@
 //! Whether the cluster keeps its jobs' checkpoints itself. During an upgrade it does not: every member may lead next, and has to know such places.
 //!
 //! A member of a release would read entries that name such places without complaint, and then fail their jobs as a leader. So every voter has to
-//! say that it knows them. The log remembers this, and later leaders need not ask. The same holds for packed files, deployments, their revisions
-//! and the SQL catalog.
+//! say that it knows them. The log remembers this, and later leaders need not ask. The same holds for packed files, deployments, their revisions,
+//! the SQL catalog and rebuilds.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use perennial_base::{OnError, TaskGroup, boxed};
-use perennial_meta::{CLUSTER_PLACES, Command, DEPLOYMENTS, MetaStore, PACKED_FILES, REVISIONS, SQL};
+use perennial_meta::{CLUSTER_PLACES, Command, DEPLOYMENTS, MetaStore, PACKED_FILES, REBUILDS, REVISIONS, SQL};
 use tokio::sync::watch;
 use tracing::info;
 
@@ -44,13 +44,15 @@ impl ClusterPlaces {
                             info!(reason, "deployments are not accepted yet");
                         } else if level < REVISIONS {
                             info!(reason, "deployments do not store earlier versions yet");
-                        } else {
+                        } else if level < SQL {
                             info!(reason, "the SQL catalog and gateway are not available yet");
+                        } else {
+                            info!(reason, "materialized tables cannot be rebuilt yet");
                         }
                     }
                     tokio::time::sleep(UPGRADE_PAUSE).await;
                 }
-                known.send_replace(Some(SQL));
+                known.send_replace(Some(REBUILDS));
             });
             token.run_until_cancelled(ask).await;
             Ok::<(), Infallible>(())
@@ -79,11 +81,11 @@ impl ClusterPlaces {
 async fn raise(meta: &MetaStore) -> Result<(), String> {
     let state = meta.state();
     let current = state.level().map_err(|error| error.to_string())?;
-    if current >= SQL {
+    if current >= REBUILDS {
         return Ok(());
     }
     let is_founder = state.leaderships().map_err(|error| error.to_string())?.len() == 1;
-    let mut level = SQL;
+    let mut level = REBUILDS;
     let mut result = Ok(());
     for member in meta.members().into_iter().filter(|member| member.id != meta.this()) {
         let said = attendance::ask(&member.address, MEMBER_DEADLINE).await.ok().map(|said| said.commands_read);
@@ -105,7 +107,8 @@ async fn raise(meta: &MetaStore) -> Result<(), String> {
 fn upgrade(current: u32, supported: u32) -> Option<Command> {
     match supported {
         _ if supported <= current => None,
-        SQL.. => Some(Command::EnableSql),
+        REBUILDS.. => Some(Command::EnableRebuilds),
+        SQL => Some(Command::EnableSql),
         REVISIONS => Some(Command::EnableRevisions),
         DEPLOYMENTS => Some(Command::EnableDeployments),
         PACKED_FILES => Some(Command::EnablePacks),
@@ -119,7 +122,7 @@ fn upgrade(current: u32, supported: u32) -> Option<Command> {
 /// The first leader of a cluster waits for no silent member: no release has run there, and a majority is enough to begin with.
 fn obstacle(commands_read: Option<u32>, is_voter: bool, is_founder: bool) -> Option<&'static str> {
     match commands_read {
-        Some(read) if read < SQL => Some("runs an older version"),
+        Some(read) if read < REBUILDS => Some("runs an older version"),
         None if is_voter && !is_founder => Some("does not answer, and may run an older version"),
         _ => None,
     }
@@ -146,6 +149,8 @@ mod tests {
             (4, 5, Some(Command::EnableRevisions)),
             (4, 6, Some(Command::EnableSql)),
             (5, 6, Some(Command::EnableSql)),
+            (6, 6, None),
+            (6, 7, Some(Command::EnableRebuilds)),
         ] {
             assert_eq!(upgrade(current, supported), entry, "{current} {supported}");
         }
@@ -155,7 +160,8 @@ mod tests {
     fn a_silent_voter_is_waited_for_unless_the_cluster_is_new() {
         // (what it says, whether it votes, whether this is the first leader, whether it is waited for)
         for (said, is_voter, is_founder, waits) in [
-            (Some(SQL), true, false, false),
+            (Some(REBUILDS), true, false, false),
+            (Some(SQL), true, false, true),
             (Some(REVISIONS), true, false, true),
             (Some(DEPLOYMENTS), true, false, true),
             (Some(PACKED_FILES), true, false, true),

@@ -82,7 +82,7 @@ pub(super) async fn handle(
         AnyRequest::MaskedCatalog(_) => AnyResponse::MaskedCatalog(leader()?.catalog().await?.masked()),
         AnyRequest::Catalog(_) => AnyResponse::Catalog(leader()?.catalog().await?),
         AnyRequest::ChangeCatalog(request::ChangeCatalog(change)) => {
-            if matches!(change.change, Change::Put(_) | Change::Materialize(_)) {
+            if matches!(change.change, Change::Put(_) | Change::Materialize(_) | Change::Rebuild { .. }) {
                 local.room.check()?;
             }
             AnyResponse::ChangeCatalog(leader()?.change_catalog(change).await?)

@@ -113,6 +113,13 @@ impl Leader {
         }
         let job = view.symptoms(&view.summary, unix_ms());
         let deployment = deployments.iter().find(|deployment| deployment.job == Some(handle.about.job));
+        // The load of a backfill says nothing about that of the regular job.
+        if deployment
+            .and_then(|deployment| deployment.rollout.as_ref())
+            .is_some_and(|rollout| rollout.rebuild.is_some())
+        {
+            return None;
+        }
         let undone_scale_up = deployment.and_then(|deployment| deployment.undone_scale_up);
         let observation =
             Observation { job, rescale: rescale.as_ref(), undone_scale_up, available_slots, elections_ms };

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod observe;
+mod rebuild;
 mod reconciler;
 mod secrets;
 mod standby;
@@ -338,6 +339,7 @@ impl Leader {
             request: RequestId::random(),
             checkpoint_request: RequestId::random(),
             cluster: self.cluster,
+            rebuild: None,
         };
         (revision, rollout)
     }

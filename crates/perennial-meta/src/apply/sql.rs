@@ -22,14 +22,18 @@ pub(super) fn change_catalog(
     if current != version {
         return Ok((Outcome::Ignored, Vec::new()));
     }
-    let mut changes = match write {
-        CatalogWrite::Put(new) => vec![put::<Entries>(&new.name.clone(), &Stored(*new))],
-        CatalogWrite::Delete(name) => vec![delete::<Entries>(&name)],
-        CatalogWrite::Deployment(next) => match deployment::store(view, entry, *next, None, false)? {
-            (Outcome::Done, changes) => changes,
-            refused => return Ok(refused),
-        },
+    let (mut changes, deployments) = match write {
+        CatalogWrite::Put(new) => (vec![put::<Entries>(&new.name.clone(), &Stored(*new))], Vec::new()),
+        CatalogWrite::Delete(name) => (vec![delete::<Entries>(&name)], Vec::new()),
+        CatalogWrite::Deployment(next) => (Vec::new(), vec![*next]),
+        CatalogWrite::Deployments(all) => (Vec::new(), all),
     };
+    for next in deployments {
+        match deployment::store(view, entry, next, None, false)? {
+            (Outcome::Done, stored) => changes.extend(stored),
+            refused => return Ok(refused),
+        }
+    }
     requests.push(request);
     requests.drain(..requests.len().saturating_sub(REQUESTS_KEPT));
     // A deployment may have put the head too.

@@ -86,6 +86,7 @@ pub struct AsyncWait<T, U, F> {
     /// No record comes any more but what others of the chain have left for their end.
     is_ending: bool,
     drains_on_stop: bool,
+    is_backfill: bool,
     results: Vec<U>,
     /// Results that the rest of the chain takes within a slice.
     portion: usize,
@@ -124,6 +125,7 @@ where
             hold,
             is_ending,
             drains_on_stop,
+            is_backfill: context.task().is_backfill(),
             results,
             portion,
             next,
@@ -231,7 +233,7 @@ where
             ChainEvent::Splits(_) | ChainEvent::From(_) | ChainEvent::Backlog(_) => return Ok(()),
             ChainEvent::Time(_) => self.proceed()?,
             ChainEvent::Snapshot(writer) => {
-                if self.drains_on_stop && writer.kind().ends_job() {
+                if self.is_backfill || self.drains_on_stop && writer.kind().ends_job() {
                     self.drain(DRAIN_POLL)?;
                 }
                 writer.list(&self.of, self.queue.records().map(encoded).collect());

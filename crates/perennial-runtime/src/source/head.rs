@@ -1,13 +1,17 @@
 //! Runs a source at the head of a chain.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use perennial_exchange::{Counters, Payload};
-use perennial_types::config::options::ALLOW_UNALIGNED_SOURCE_SPLITS;
+use perennial_types::config::options::{
+    ALLOW_UNALIGNED_SOURCE_SPLITS, PIPELINE_SQL_BACKFILL, PIPELINE_SQL_BACKFILL_DELAY,
+};
 use perennial_types::layout::encoded;
 use perennial_types::planted::Bug;
 use perennial_types::{CheckpointId, Record};
 
+use super::backfill::Backfill;
 use super::legacy::RestoreError;
 use super::{SPLITS, Source, SourceOutput, SourceStatus};
 use crate::batch::batch_records;
@@ -38,6 +42,7 @@ pub struct SourceHead<T, S> {
     taken: CheckpointId,
     output: SourceOutput<T>,
     poll_cost: CallCost,
+    backfill: Backfill,
     /// The split of the last records.
     from: Option<u64>,
     /// The splits with a backlog, as the chain last heard of them.
@@ -61,6 +66,7 @@ impl<T: Send + 'static, S: Source<T>> SourceHead<T, S> {
         let decode = |list: Vec<Vec<u8>>| list.iter().map(|bytes| of.decode(SPLITS, bytes)).collect();
         let restored = list.filter(|_| !Bug::SourceForgetsPosition.is_planted()).map(decode).transpose()?;
         source.open(context, restored).map_err(|error| open_error(&of, error))?;
+        let config = configuration(context.config()).ok();
         Ok(Self {
             of,
             source,
@@ -68,11 +74,14 @@ impl<T: Send + 'static, S: Source<T>> SourceHead<T, S> {
             taken: CheckpointId(0),
             output: SourceOutput::new(0),
             poll_cost: CallCost::default(),
+            backfill: config
+                .as_ref()
+                .filter(|config| config.get(&PIPELINE_SQL_BACKFILL))
+                .map_or(Backfill::Done, |config| Backfill::Reading(config.get(&PIPELINE_SQL_BACKFILL_DELAY))),
             from: None,
             backlog: Vec::new(),
             paused: context.paused_splits(),
-            allows_unaligned_splits: configuration(context.config())
-                .is_ok_and(|config| config.get(&ALLOW_UNALIGNED_SOURCE_SPLITS)),
+            allows_unaligned_splits: config.is_some_and(|config| config.get(&ALLOW_UNALIGNED_SOURCE_SPLITS)),
             counters,
             first,
         })
@@ -138,8 +147,11 @@ impl<T: Send + 'static, S: Source<T>> Head for SourceHead<T, S> {
         output.max = call.records;
         let polled = self.source.poll(output);
         self.of.meters.set_records_in_errors(output.records_in_errors);
-        let status = polled.map_err(|error| TaskError::user(&self.of.name, error))?;
+        let mut status = polled.map_err(|error| TaskError::user(&self.of.name, error))?;
         self.poll_cost.end(call, output.records.len());
+        if self.backfill != Backfill::Done {
+            status = self.backfill.polled(status, self.source.has_initial_input(), Instant::now());
+        }
         if let Some(splits) = output.splits.take() {
             self.first.control(&mut ChainEvent::Splits(&splits))?;
             self.from = None;
@@ -173,6 +185,10 @@ impl<T: Send + 'static, S: Source<T>> Head for SourceHead<T, S> {
 
     fn has_more(&self) -> bool {
         self.input.as_ref().is_some_and(|input| input.has_more)
+    }
+
+    fn has_initial_input(&self) -> bool {
+        self.backfill != Backfill::Done
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {

@@ -29,6 +29,8 @@ pub(crate) struct Checkpointing {
     aligning_since: Option<Instant>,
     /// Triggers that wait until the chain has finished its work. The leader has few checkpoints in progress at a time.
     deferred: Vec<Barrier>,
+    /// Whether the next snapshot is the first of a backfill, which waits for the existing input.
+    pub(crate) is_backfilling: bool,
     /// The files of incremental checkpoints, if they are.
     lineage: Option<Arc<Lineage>>,
     /// Tables are being encoded for the last snapshot.
@@ -77,6 +79,7 @@ impl Checkpointing {
             aligner: Aligner::new(input.channels()),
             aligning_since: None,
             deferred: Vec::new(),
+            is_backfilling: false,
             lineage: incremental.then(Arc::default),
             sweeping: false,
             cuts: Vec::new(),
@@ -90,7 +93,7 @@ impl Task {
     /// Does what the executor has said since the last poll. Returns whether there was anything.
     pub(super) fn obey_all(&mut self) -> Result<bool, TaskError> {
         let mut any = false;
-        if !self.is_unfinished {
+        if self.has_trigger_due() {
             for barrier in std::mem::take(&mut self.checkpointing.deferred) {
                 self.obey(TaskCommand::Trigger(barrier))?;
                 any = true;
@@ -105,7 +108,16 @@ impl Task {
 
     /// Whether a trigger has waited for the chain, and can be obeyed now.
     pub(super) fn has_trigger_due(&self) -> bool {
-        !self.is_unfinished && !self.checkpointing.deferred.is_empty()
+        !self.checkpointing.deferred.is_empty() && !self.defers_triggers()
+    }
+
+    fn defers_triggers(&self) -> bool {
+        let is_backfill_source = self.checkpointing.is_backfilling && matches!(self.input, Input::Source(_));
+        // The chain of a source that has ended still has its last windows to fire.
+        self.is_unfinished
+            || is_backfill_source
+                && self.stage == Stage::Working
+                && (self.source_ended || self.head.has_initial_input())
     }
 
     /// Does what the executor said.
@@ -115,7 +127,7 @@ impl Task {
             return Ok(());
         }
         match command {
-            TaskCommand::Trigger(barrier) if self.is_unfinished => {
+            TaskCommand::Trigger(barrier) if self.defers_triggers() => {
                 self.checkpointing.deferred.push(barrier);
                 Ok(())
             }
@@ -204,6 +216,7 @@ impl Task {
     fn cut(&mut self, barrier: Barrier) -> Result<(), TaskError> {
         let (started, _unsliced) = (Instant::now(), Unsliced::begin());
         let align = self.checkpointing.aligning_since;
+        self.checkpointing.is_backfilling = false;
         if barrier.kind == (SnapshotKind::Suspend { drain: true }) && self.stage == Stage::Working {
             // All in front of it has ended its input before this barrier, so it has no more either.
             self.end_input()?;

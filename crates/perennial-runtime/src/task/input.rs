@@ -98,6 +98,10 @@ impl Task {
         match &mut self.input {
             Input::Source(Some(not_before)) if *not_before > *now => Ok(Read::Nothing(Some(*not_before))),
             Input::Source(_) => self.read_source(capacity, now),
+            // The first barrier of a backfill must not overtake the splits that came before it.
+            Input::Gate { .. } if self.checkpointing.is_backfilling && self.head.has_more() => {
+                self.read_splits(capacity, now)
+            }
             Input::Gate { gate, .. } => match gate.take() {
                 Some((channel, element)) => {
                     let may_align = matches!(element, Element::Barrier(_) | Element::End);

@@ -20,13 +20,23 @@ pub(crate) struct Materialized {
     pub(crate) query: Box<ast::Query>,
     /// The text of the query.
     pub(crate) text: String,
+    /// Part of the statement, but not of the stored definition.
+    pub(crate) rebuild: Option<Rebuild>,
+}
+
+/// `REBUILD [CASCADE] [FORCE]`.
+#[derive(Clone, Copy)]
+pub(crate) struct Rebuild {
+    pub(crate) cascades: bool,
+    pub(crate) is_forced: bool,
 }
 
 pub(crate) enum Alteration {
     SetOptions(Vec<TableOption>),
     ResetOptions(Vec<(String, Span)>),
     State(DeploymentState),
-    Query(Box<ast::Query>, String),
+    Query(Box<ast::Query>, String, Option<Rebuild>),
+    Rebuild(Rebuild),
 }
 
 impl Materialized {
@@ -59,9 +69,25 @@ pub(super) fn materialized_table(cursor: &mut Cursor, target: Target) -> Result<
         cursor.refuse("REFRESH_MODE =", "FULL", "use CONTINUOUS, which updates the table as its input changes")?;
         cursor.expect("CONTINUOUS")?;
     }
+    let rebuild = rebuild(cursor);
     cursor.expect("AS")?;
-    let (query, text) = cursor.with_text(Cursor::query)?;
-    Ok(Command::CreateMaterialized(target, Box::new(Materialized { declaration, freshness, query, text })))
+    let (query, text) = query(cursor)?;
+    Ok(Command::CreateMaterialized(target, Box::new(Materialized { declaration, freshness, query, text, rebuild })))
+}
+
+fn rebuild(cursor: &mut Cursor) -> Option<Rebuild> {
+    cursor.accept("REBUILD").then(|| {
+        let starts_with_force = cursor.accept("FORCE");
+        Rebuild { cascades: cursor.accept("CASCADE"), is_forced: starts_with_force || cursor.accept("FORCE") }
+    })
+}
+
+fn query(cursor: &mut Cursor) -> Result<(Box<ast::Query>, String), SqlError> {
+    let query = cursor.with_text(Cursor::query)?;
+    if ["REBUILD", "CASCADE", "FORCE"].iter().any(|keyword| cursor.peek(keyword)) {
+        return Err(cursor.expected("the end of the statement").hint("write REBUILD [CASCADE] [FORCE] before AS"));
+    }
+    Ok(query)
 }
 
 fn freshness(cursor: &mut Cursor) -> Result<u64, SqlError> {
@@ -90,16 +116,16 @@ pub(super) fn alter_connection(cursor: &mut Cursor) -> Result<(ObjectName, Alter
 pub(super) fn alter_materialized_table(cursor: &mut Cursor) -> Result<(ObjectName, Alteration), SqlError> {
     let name = cursor.name()?;
     let context = "ALTER MATERIALIZED TABLE …";
-    cursor.refuse(
-        context,
-        "REFRESH",
-        "the table is updated continuously; to start over, drop it and empty its sink",
-    )?;
+    cursor.refuse(context, "REFRESH", "the table is updated continuously; to compute it again, use REBUILD")?;
     cursor.refuse(context, "SET, RESET, ADD, MODIFY, DROP, RESUME WITH", "use CREATE OR ALTER MATERIALIZED TABLE")?;
     let states = [("SUSPEND", DeploymentState::Suspended), ("RESUME", DeploymentState::Running)];
     if let Some(state) = cursor.accept_one(&states) {
         return Ok((name, Alteration::State(state)));
     }
-    cursor.expect("AS").map_err(|_| cursor.expected("SUSPEND, RESUME or AS"))?;
-    cursor.with_text(Cursor::query).map(|(query, text)| (name, Alteration::Query(query, text)))
+    let rebuild = rebuild(cursor);
+    if cursor.accept("AS") {
+        return query(cursor).map(|(query, text)| (name, Alteration::Query(query, text, rebuild)));
+    }
+    let rebuild = rebuild.ok_or_else(|| cursor.expected("SUSPEND, RESUME, REBUILD or AS"))?;
+    Ok((name, Alteration::Rebuild(rebuild)))
 }

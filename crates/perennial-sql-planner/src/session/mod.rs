@@ -44,6 +44,8 @@ Statements end with a semicolon.
   CREATE [OR ALTER] MATERIALIZED TABLE name WITH (...) AS SELECT ...
                                                  store a table, and deploy or upgrade the job that fills it
   ALTER MATERIALIZED TABLE name SUSPEND | RESUME | AS SELECT ...
+  ALTER MATERIALIZED TABLE name REBUILD [CASCADE] [FORCE] [AS SELECT ...]
+                                                 compute it again, and replace its rows
   STOP JOB 'id' [WITH SAVEPOINT [WITH DRAIN]]
   QUIT
 In the shell, \\d lists tables, \\d NAME describes one, and \\q quits.";
@@ -106,8 +108,28 @@ pub enum Action {
     ChangeCatalog(u64, sql_catalog::Change),
     /// Deploy the job of a materialized table, if the cluster's catalog still has this version.
     Materialize(u64, Box<sql_catalog::Entry>, Job),
+    /// Rebuild materialized tables.
+    Rebuild {
+        /// The version that the cluster's catalog must still have.
+        version: u64,
+        /// Each table comes after those that it reads.
+        tables: Vec<(Box<sql_catalog::Entry>, Job)>,
+        /// Whether rows of other writers may be erased.
+        is_forced: bool,
+    },
     /// Read no further statement.
     Quit,
+}
+
+impl Action {
+    /// The jobs that it runs or explains.
+    pub fn jobs(&self) -> Vec<&Job> {
+        match self {
+            Self::Query(job) | Self::Insert(job) | Self::Explain(job) | Self::Materialize(.., job) => vec![job],
+            Self::Rebuild { tables, .. } => tables.iter().map(|(_, job)| job).collect(),
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// The tables, views and options that statements have declared.
@@ -290,6 +312,11 @@ impl Session {
         self.catalog.begin_statement();
         self.catalog.create_table(target, declaration, None)?;
         let names = Vec::from_iter(fields.iter().map(|field| quote_name(&field.name))).join(", ");
+        // `TABLE t` is a query after `AS`, but not after a list of columns.
+        let text = match text.split_at_checked("TABLE".len()) {
+            Some((keyword, table)) if keyword.eq_ignore_ascii_case("TABLE") => format!("SELECT * FROM{table}"),
+            _ => text.to_owned(),
+        };
         let text = format!("INSERT INTO {} ({names}) {text}", target.name);
         let columns = fields.into_iter().map(|field| Ident::new(field.name)).collect();
         let insert =

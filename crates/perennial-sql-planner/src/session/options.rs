@@ -194,6 +194,8 @@ impl Options {
     pub(super) fn settings(&self) -> Settings {
         Settings {
             truncates_parsed_times: None,
+            materialized_table: None,
+            generation: None,
             zone: self.0.get(TIME_ZONE).and_then(|name| Zone::parse(name)).unwrap_or_default(),
             state_ttl: self.duration(STATE_TTL),
             idle_timeout: self.duration(IDLE_TIMEOUT),

@@ -2,6 +2,7 @@
 
 mod dependents;
 mod materialized;
+mod rebuild;
 #[cfg(test)]
 mod tests;
 
@@ -46,6 +47,10 @@ impl Subject {
             Some(entry) => Err(self.error(format!("`{name}` is a {}, not a {kind}", entry.kind.keyword()))),
             None => Err(self.error(format!("there is no {} `{name}`", kind.to_lowercase()))),
         }
+    }
+
+    fn generation(&self) -> Option<u64> {
+        self.existing.as_ref()?.generation
     }
 
     fn change(&self, change: Change) -> Action {
@@ -204,7 +209,10 @@ impl Session {
         (self.catalog, self.options) = before;
         if let Ok(Action::ChangeCatalog(_, Change::Put(entry)) | Action::Materialize(_, entry, _)) = &action {
             check_secrets(subject, entry)?;
-            self.warn_of_dependents(entry);
+            self.warn_of_dependents(entry, &|_| true);
+        }
+        if let Ok(Action::Rebuild { tables, .. }) = &action {
+            self.warn_of_old_readers(tables);
         }
         action
     }
@@ -240,7 +248,11 @@ impl Session {
             Command::Drop { target, cascade, .. } => return self.drop_stored(subject, &target, cascade),
             Command::ShowCreate(..) => {
                 let Text { sql, secrets } = &subject.existing()?.statement;
-                return Ok(Action::Text(secrets::redact(&secrets::insert(sql, secrets)?)));
+                let statement = secrets::redact(&secrets::insert(sql, secrets)?);
+                let output =
+                    subject.table.as_ref().filter(|_| subject.generation().is_some()).and_then(|table| table.output());
+                let remark = output.map(|output| format!("-- rebuilt in {output}\n")).unwrap_or_default();
+                return Ok(Action::Text(remark + &statement));
             }
             _ => {
                 return Err(SqlError::unsupported(subject.at, "CREATE TABLE … AS in the catalog `cluster`")
@@ -285,12 +297,14 @@ impl Session {
         let sql = secrets::insert(&existing.statement.sql, &existing.statement.secrets)?;
         let connection = match (alteration, parse(&self.sources.definition(&subject.path.name, &sql))) {
             (Alteration::State(state), _) => return Ok(subject.change(Change::SetState(subject.name.clone(), state))),
-            (Alteration::Query(query, text), Ok(Command::CreateMaterialized(_, table))) => {
-                // The table keeps its options, such as its time zone, unless this session has changed them.
-                let is_changed = |key: &String| self.options.0.get(key) != self.initial.0.get(key);
-                let kept = Vec::from_iter(existing.options.clone().into_iter().filter(|(key, _)| !is_changed(key)));
-                self.options.0.extend(kept);
-                return self.materialize(subject, Materialized { query, text, ..*table }, connectors);
+            (Alteration::Query(query, text, rebuild), Ok(Command::CreateMaterialized(_, table))) => {
+                self.keep_options(existing);
+                return self.materialize(subject, Materialized { query, text, rebuild, ..*table }, connectors);
+            }
+            (Alteration::Rebuild(rebuild), Ok(Command::CreateMaterialized(_, table))) => {
+                self.keep_options(existing);
+                self.resolve_names_as(existing, self.catalog.stored.clone().unwrap_or_default());
+                return self.materialize(subject, Materialized { rebuild: Some(rebuild), ..*table }, connectors);
             }
             (Alteration::SetOptions(options), Ok(Command::CreateConnection(_, mut connection))) => {
                 for option in options {
@@ -318,6 +332,13 @@ impl Session {
         };
         let statement = self.connection_statement(subject, &connection, connectors)?;
         Ok(subject.change(Change::Put(self.entry(subject, &statement)?)))
+    }
+
+    /// An altered table keeps its options, such as its time zone, unless this session has changed them.
+    fn keep_options(&mut self, table: &stored::Entry) {
+        let is_changed = |key: &String| self.options.0.get(key) != self.initial.0.get(key);
+        let kept = Vec::from_iter(table.options.clone().into_iter().filter(|(key, _)| !is_changed(key)));
+        self.options.0.extend(kept);
     }
 
     fn connection_statement(
@@ -355,6 +376,7 @@ impl Session {
             slots: BTreeSet::new(),
             inputs: Vec::new(),
             connection_secrets: Vec::new(),
+            generation: None,
         });
         for path in catalog.named().iter().filter(|path| **path != subject.path) {
             let read = catalog.stored_entry(path).ok_or_else(|| {

@@ -10,7 +10,7 @@ use perennial_sql_planner::table::{ColumnKind, Table, TableOption};
 use perennial_types::local_path;
 
 use super::jdbc::{Database, mysql};
-use super::kafka::copy::{create_topic, delete_topic};
+use super::kafka::admin::{create_topic, delete_topic};
 use crate::options::Options;
 
 /// Identifies the copies of one run.

@@ -235,7 +235,9 @@ impl Batching {
     }
 }
 
-fn sink(&Target { table, zone, needs_transactions }: &Target<'_>) -> Result<TableSink, SqlError> {
+fn sink(
+    &Target { table, zone, needs_transactions, materialized_table, .. }: &Target<'_>,
+) -> Result<TableSink, SqlError> {
     let options = Options::new(table, "");
     let database = Database::of(table, zone)?;
     let (guarantee, batching) = (delivery_guarantee(&options)?, Batching::of(&options)?);
@@ -261,6 +263,9 @@ fn sink(&Target { table, zone, needs_transactions }: &Target<'_>) -> Result<Tabl
         None => sink,
     };
     let is_transactional = guarantee.map_or(needs_transactions, |it| it == DeliveryGuarantee::ExactlyOnce);
+    if let Some(name) = materialized_table {
+        sink = sink.of_materialized_table(name);
+    }
     if let Some(rows) = batching.rows {
         sink = sink.with_batch_size(rows);
     }
@@ -285,5 +290,5 @@ fn sink(&Target { table, zone, needs_transactions }: &Target<'_>) -> Result<Tabl
         encoded.forward().sink_to_postgres(sink)
     };
     let buffering = Buffering { is_transactional, compaction: None };
-    Ok(TableSink { buffering, ..TableSink::new(changes, Box::new(add)) })
+    Ok(TableSink { buffering, swaps: true, ..TableSink::new(changes, Box::new(add)) })
 }

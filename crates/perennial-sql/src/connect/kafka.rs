@@ -1,6 +1,6 @@
 //! The connectors `kafka` and `upsert-kafka`: their options, and which columns are in the key and the value of a record.
 
-pub(super) mod copy;
+pub(super) mod admin;
 pub(super) mod probe;
 mod sink;
 mod source;

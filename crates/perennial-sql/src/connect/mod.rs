@@ -29,6 +29,7 @@ use perennial_sql_planner::SqlError;
 use perennial_sql_planner::physical::{Lookup, Operator, Plan, Source, Usage};
 use perennial_sql_planner::table::{Changes, ColumnKind, Table};
 use perennial_sql_planner::updates::{needs_transactions, splits_updates};
+use perennial_types::config::options::PIPELINE_SQL_BACKFILL;
 
 pub(crate) use elasticsearch::is_index;
 pub use registry::{CONNECTORS, ConnectorSpec, Offline, Registry};
@@ -104,6 +105,10 @@ struct Target<'a> {
     zone: &'a Zone,
     /// See [`needs_transactions`].
     needs_transactions: bool,
+    /// The name of the table, if it is materialized.
+    materialized_table: Option<&'a str>,
+    /// Whether the job rebuilds it. The job graph must not depend on this.
+    is_backfill: bool,
 }
 
 /// A sink whose options are valid.
@@ -114,12 +119,21 @@ struct TableSink {
     buffering: Buffering,
     /// Whether the last operator is a committer with one subtask, whatever `sink.parallelism` says.
     has_committer: bool,
+    /// Whether a backfill replaces all rows in one transaction, which subtask 0 writes.
+    swaps: bool,
     add: AddSink,
 }
 
 impl TableSink {
     fn new(changes: Changes, add: AddSink) -> Self {
-        Self { changes, order_key: Vec::new(), buffering: Buffering::default(), has_committer: false, add }
+        Self {
+            changes,
+            order_key: Vec::new(),
+            buffering: Buffering::default(),
+            has_committer: false,
+            swaps: false,
+            add,
+        }
     }
 }
 
@@ -178,15 +192,21 @@ pub(crate) fn source(
 /// Writes rows that have the table's columns.
 pub(crate) fn sink(rows: &DataStream<Row>, table: &Table, context: &Context<'_>) -> Result<(), SqlError> {
     let needs_transactions = needs_transactions(context.steps, context.step);
-    let target = Target { table, zone: &context.settings.zone, needs_transactions };
-    let TableSink { changes, order_key, buffering, has_committer, add } = registry::sink(&target)?;
+    let materialized_table = context.settings.materialized_table.as_deref();
+    let is_backfill = rows.environment().option(PIPELINE_SQL_BACKFILL.key).is_some_and(|value| value == "true");
+    let target = Target { table, zone: &context.settings.zone, needs_transactions, materialized_table, is_backfill };
+    let TableSink { changes, order_key, buffering, has_committer, swaps, add } = registry::sink(&target)?;
     let parallelism = parallelism(table, SINK_PARALLELISM)?;
     let rows = enforce_not_null(rows, table, changes, context.settings.drop_nulls);
     let key = &table.primary_key;
     let is_materialized =
         context.inputs.iter().any(|input| matches!(&input.operator, Operator::Materialize(by) if by == key));
+    // The regular job of a rebuilt table has the graph of its backfill, and so needs a partitioner too.
+    let can_swap = swaps && context.settings.generation.is_some();
     let mut rows = match parallelism {
-        None if is_materialized => rows.forward(),
+        _ if can_swap && is_backfill => rows.partition_custom(|_, _| 0),
+        _ if can_swap && key.is_empty() => partition_by(&rows, (0..table.columns.len()).collect()),
+        None if is_materialized && !can_swap => rows.forward(),
         _ if !key.is_empty() && changes != Changes::InsertOnly => partition_by(&rows, key.clone()),
         _ if !context.is_updating(0) => rows,
         Some(_) if !order_key.is_empty() => partition_by(&rows, order_key),

@@ -191,7 +191,14 @@ impl Connectors for Registry {
     }
 
     fn sink(&self, table: &Table) -> Result<Changes, SqlError> {
-        Ok(sink(&Target { table, zone: &Zone::default(), needs_transactions: false })?.changes)
+        Ok(sink(&Target {
+            table,
+            zone: &Zone::default(),
+            needs_transactions: false,
+            materialized_table: None,
+            is_backfill: false,
+        })?
+        .changes)
     }
 
     fn lookup(&self, table: &Table) -> Result<(), SqlError> {
@@ -211,6 +218,15 @@ impl Connectors for Registry {
         let is_of_column = key.starts_with("fields.");
         let mut options = CONNECTORS.iter().flat_map(ConnectorSpec::options);
         key == "connector" || is_of_column || format_option(key).is_some() || options.any(|option| option.matches(key))
+    }
+
+    fn has_expired_rows(&self, table: &Table) -> bool {
+        probe::has_expired_rows(table)
+    }
+
+    /// A restored backup repeats a version, but not the time.
+    fn generation(&self, version: u64) -> u64 {
+        version.saturating_add(perennial_base::unix_ms() / 1000)
     }
 
     fn has_rows(&self, table: &Table) -> bool {

@@ -8,7 +8,7 @@ use perennial_sql_planner::SqlError;
 use perennial_sql_planner::physical::{JoinStrategy, Operator, Settings, Step};
 use perennial_sql_planner::table::{ColumnKind, Table, Watermark};
 use perennial_types::config::ConfigValue;
-use perennial_types::config::options::AUTO_WATERMARK_INTERVAL;
+use perennial_types::config::options::{AUTO_WATERMARK_INTERVAL, PIPELINE_SQL_BACKFILL_DELAY};
 
 use super::columns::set;
 use crate::options::{OptionSpec, Options};
@@ -111,6 +111,13 @@ pub(super) fn assign(
         .with_timestamp_assigner(move |row: &Row| row.get(column).as_millis().unwrap_or(i64::MIN));
     if let Some(timeout) = options.idle_timeout.or(settings.idle_timeout).filter(|timeout| !timeout.is_zero()) {
         strategy = strategy.with_idleness(timeout);
+        if settings.generation.is_some() {
+            // Idleness is measured in watermark intervals, which take longer on a busy machine.
+            let delay = timeout.saturating_add(interval.unwrap_or(DEFAULT_INTERVAL)).saturating_mul(2);
+            let (env, key) = (rows.environment(), PIPELINE_SQL_BACKFILL_DELAY.key);
+            let of_other_sources = env.option(key).and_then(|text| Duration::parse(&text)).unwrap_or_default();
+            env.set_option(key, &format!("{} ms", delay.max(of_other_sources).as_millis()));
+        }
     }
     if let Some((group, drift)) = options.alignment {
         strategy = strategy.with_watermark_alignment_every(group, drift, options.update_interval);

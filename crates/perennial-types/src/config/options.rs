@@ -219,6 +219,14 @@ options! {
     PIPELINE_OBJECT_STORE: Option<String> = "pipeline.object-store", "",
         "An `s3://…` address that the job accesses, such as its input. The job sets this option itself. TaskManagers \
          then pass their `AWS_…` environment variables to the job's processes.";
+    PIPELINE_SQL_BACKFILL: bool = "pipeline.sql.backfill", "false",
+        "Whether the job rebuilds a materialized table: its first checkpoint waits until it has read its existing input. \
+         The leader sets this option.";
+    PIPELINE_SQL_BACKFILL_DELAY: Duration = "pipeline.sql.backfill-delay", "0 ms",
+        "How much longer that checkpoint waits, so that inputs without new rows become idle and windows fire. The job \
+         sets this option itself.";
+    PIPELINE_SQL_BACKFILL_FORCED: bool = "pipeline.sql.backfill-forced", "false",
+        "Whether that job may erase rows of other writers. The leader sets this option for `REBUILD FORCE`.";
     PIPELINE_SQL_BOUNDED: bool = "pipeline.sql.bounded", "false",
         "Whether all sources of a SQL job end. The job sets this option itself.";
     PIPELINE_SQL_CONNECTIONS: Option<String> = "pipeline.sql.connections", "",

@@ -80,6 +80,18 @@ pub struct Rollout {
     pub checkpoint_request: RequestId,
     /// The cluster that accepted the change; another one after a backup was restored.
     pub cluster: ClusterId,
+    /// Set if the change rebuilds a materialized table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebuild: Option<Rebuild>,
+}
+
+/// The part of a rollout that only the rebuild of a materialized table has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rebuild {
+    /// The deployments of the inputs that the same request rebuilds first. Empty once all of them are rebuilt.
+    pub inputs: Vec<String>,
+    /// Whether rows of other writers may be erased.
+    pub is_forced: bool,
 }
 
 /// A checkpoint or savepoint to start from.

@@ -42,6 +42,10 @@ impl<T: Record> Source<T> for Collection<T> {
         Ok(if self.next < self.records.len() { SourceStatus::More } else { SourceStatus::Finished })
     }
 
+    fn has_initial_input(&self) -> bool {
+        self.next < self.records.len()
+    }
+
     fn snapshot(&mut self, _: CheckpointId) -> Result<Vec<u64>, UserError> {
         Ok(vec![self.next as u64])
     }

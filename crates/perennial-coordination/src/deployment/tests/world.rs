@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use perennial_types::deployment::record::{Deployment, Rollout};
+use perennial_types::deployment::record::{Deployment, Rebuild, Rollout};
 use perennial_types::deployment::{DeploymentAction, DeploymentSpec, Revision, RolloutPhase, UpgradeMode};
 use perennial_types::{ArtifactDigest, ClusterId, JobId, JobStatus, OperatorInfo, RequestId};
 
@@ -70,6 +70,16 @@ impl World {
         self.apply_from(spec, None)
     }
 
+    /// Rebuilds the table with this spec, which a new generation makes differ from all earlier ones.
+    pub(super) fn rebuild(&mut self, spec: &DeploymentSpec) {
+        let mut spec = spec.clone();
+        spec.upgrade_mode = UpgradeMode::Stateless;
+        spec.plan.args.push(format!("{:?}", self.id()));
+        if self.apply(&spec).is_some() {
+            self.deployment.rollout.as_mut().unwrap().rebuild = Some(Rebuild::default());
+        }
+    }
+
     pub(super) fn abort(&mut self) {
         let observed = self.observe();
         let revision = self.deployment.history.last().map_or(0, |last| last.number);
@@ -98,6 +108,7 @@ impl World {
                 request: RequestId::from_bytes(self.id()),
                 checkpoint_request: RequestId::from_bytes(self.id()),
                 cluster: ClusterId::from_bytes([1; 16]),
+                rebuild: None,
             };
             self.deployment = begin(self.deployment.clone(), self.job.as_ref(), revision, rollout);
         }

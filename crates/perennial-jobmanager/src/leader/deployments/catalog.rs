@@ -22,7 +22,7 @@ const ENTRY_BYTES_MAX: usize = 256 << 10;
 const CATALOG_BYTES_MAX: usize = 4 << 20;
 
 /// The response to a change, and what has to be written first.
-type Decision = (CatalogOutcome, Option<CatalogWrite>);
+pub(super) type Decision = (CatalogOutcome, Option<CatalogWrite>);
 
 impl Leader {
     /// The catalog with its secrets.
@@ -126,6 +126,9 @@ impl Leader {
                 self.default_to_checkpoints(&spec.plan, &mut spec.graph, sql_defaults::Origin::Deployment);
                 (name, *spec)
             }
+            Change::Rebuild { specs, is_forced } => {
+                return boxed(self.plan_rebuild(catalog, request, specs, is_forced)).await;
+            }
             Change::SetState(name, state) => {
                 let known =
                     deployment(&name)?.ok_or_else(|| refused(format!("`{name}` is not a materialized table")))?;
@@ -193,7 +196,7 @@ pub(super) fn check_unused(catalog: &Catalog, name: &Name) -> Result<(), Deploym
 }
 
 /// A statement from another session may change options without naming them.
-fn changed_options(old: &Entry, new: &Entry) -> Vec<String> {
+pub(super) fn changed_options(old: &Entry, new: &Entry) -> Vec<String> {
     let changed = old.options.iter().filter(|(key, value)| new.options.get(*key) != Some(value));
     let describe = |(key, value): (&String, &String)| {
         let now = new.options.get(key).map_or("its default".into(), |now| shown(key, now));
@@ -202,7 +205,7 @@ fn changed_options(old: &Entry, new: &Entry) -> Vec<String> {
     changed.map(describe).collect()
 }
 
-fn check_entry(catalog: &Catalog, entry: &Entry) -> Result<(), DeploymentError> {
+pub(super) fn check_entry(catalog: &Catalog, entry: &Entry) -> Result<(), DeploymentError> {
     let bytes = |entry: &Entry| serde_json::to_vec(entry).map_or(0, |json| json.len());
     let others: Vec<usize> = catalog.entries.iter().filter(|other| other.name != entry.name).map(bytes).collect();
     if let Some(other) = catalog.entry(&entry.name).filter(|other| other.kind != entry.kind) {
@@ -259,6 +262,7 @@ mod tests {
             slots,
             inputs,
             connection_secrets,
+            generation: None,
         }
     }
 

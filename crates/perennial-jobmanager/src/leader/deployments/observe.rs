@@ -1,10 +1,12 @@
 //! Reads the inputs of a deployment's decisions from the log.
 
 use perennial_base::unix_ms;
-use perennial_coordination::deployment::{JobState, Observed, RequestState, deletion_request, latest_state};
+use perennial_coordination::deployment::{
+    JobState, Observed, RequestState, deletion_request, latest_state, rebuild_progress,
+};
 use perennial_meta::{ReadError, SnapshotOutcome, StateReader};
 use perennial_types::deployment::RolloutPhase;
-use perennial_types::deployment::record::Deployment;
+use perennial_types::deployment::record::{Deployment, Rollout};
 use perennial_types::{ExceptionKind, JobId, JobStatus, OperatorInfo, RequestId, RescaleStep, SnapshotKind};
 
 use crate::checkpoints::final_checkpoint;
@@ -15,9 +17,13 @@ const FAILURE_CHARS_MAX: usize = 1000;
 pub(super) fn all(state: &StateReader, deployment: &Deployment, is_prepared: bool) -> Result<Observed, ReadError> {
     let (request, requested_ms) = match (deployment.job, &deployment.rollout) {
         (Some(job), _) if deployment.is_deleting => snapshot(state, job, deletion_request(job))?,
+        (_, Some(Rollout { rebuild: Some(rebuild), .. })) if !rebuild.inputs.is_empty() => {
+            (rebuilt_inputs(state, deployment, &rebuild.inputs)?, None)
+        }
         (Some(job), Some(rollout)) => match rollout.phase {
             RolloutPhase::Rescaling => (rescale(state, job, rollout.request)?, None),
             RolloutPhase::Savepoint => snapshot(state, job, rollout.request)?,
+            RolloutPhase::Verifying if rollout.rebuild.is_some() => snapshot(state, job, rollout.request)?,
             RolloutPhase::Checkpoint => snapshot(state, job, rollout.checkpoint_request)?,
             _ => (RequestState::Absent, None),
         },
@@ -34,6 +40,17 @@ pub(super) fn all(state: &StateReader, deployment: &Deployment, is_prepared: boo
         is_prepared,
         fresh_job: JobId::random(),
     })
+}
+
+fn rebuilt_inputs(state: &StateReader, reader: &Deployment, names: &[String]) -> Result<RequestState, ReadError> {
+    let Some(revision) = reader.history.last() else { return Ok(RequestState::Absent) };
+    let mut inputs = Vec::new();
+    for name in names {
+        inputs.push(
+            state.deployment(name)?.unwrap_or_else(|| Deployment { name: name.clone(), ..Deployment::default() }),
+        );
+    }
+    Ok(rebuild_progress(revision.request, &inputs))
 }
 
 /// The sinks of the live job, or else of the job that has taken the latest state.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use perennial_base::boxed;
 use perennial_coordination::checkpoint::CannotRestore;
-use perennial_coordination::deployment::{Step, reconcile, retains_state, step_failed};
+use perennial_coordination::deployment::{Step, first_version, reconcile, retains_state, step_failed};
 use perennial_meta::{Command, DesiredState, ReadError};
 use perennial_rpc::dispatcher::{
     CancelJobError, DeploymentError, RequestSnapshotError, RescaleJobError, SubmitJobError, TakeSnapshot, Unavailable,
@@ -203,7 +203,7 @@ impl Reconciler {
                 if let Some(rollout) = &deployment.rollout {
                     let standby = self.standbys.entry(rollout.next_job).or_default();
                     standby.check_executors()?;
-                    standby.prepare(leader, old, rollout.next_job, &rollout.target).await?;
+                    standby.prepare(leader, old, rollout.next_job, &first_version(rollout)).await?;
                 }
             }
             Step::Snapshot(job, request, kind) => {
@@ -299,6 +299,7 @@ impl Reconciler {
         // A version that could not be submitted leaves its slots to the rollback.
         if let (Some(old), Some(new)) = (&before.rollout, &next.rollout)
             && old.next_job != new.next_job
+            && new.phase == RolloutPhase::RollingBack
         {
             self.transfer_slots(old.next_job, new.next_job).await;
         }

@@ -38,6 +38,7 @@ fn entry(name: Name, kind: Kind, sql: String) -> Box<Entry> {
         slots,
         inputs,
         connection_secrets,
+        generation: None,
     })
 }
 

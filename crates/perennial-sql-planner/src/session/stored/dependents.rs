@@ -37,7 +37,7 @@ impl<'a> Index<'a> {
 
 impl Session {
     /// Names each entry that a new definition breaks, changes or leaves outdated. None is a reason to refuse: they can be changed next.
-    pub(super) fn warn_of_dependents(&mut self, changed: &stored::Entry) {
+    pub(super) fn warn_of_dependents(&mut self, changed: &stored::Entry, includes: &dyn Fn(&stored::Entry) -> bool) {
         let Some(before) = self.catalog.stored.as_ref() else { return };
         let is_same = |old: &stored::Entry| old.fingerprint() == changed.fingerprint() && urls(old) == urls(changed);
         if before.entry(&changed.name).is_none_or(is_same) {
@@ -45,7 +45,7 @@ impl Session {
         }
         let index = Index::new(Some(before));
         let reads_it = |entry: &&stored::Entry| index.inputs(entry).iter().any(|input| input.name == changed.name);
-        let dependents = Vec::from_iter(before.entries.iter().filter(reads_it));
+        let dependents = Vec::from_iter(before.entries.iter().filter(|entry| includes(entry)).filter(reads_it));
         if dependents.is_empty() {
             return;
         }

@@ -9,28 +9,43 @@ use perennial_types::sql_catalog::{self as stored, Kind};
 
 use super::dependents::Index;
 use super::{Action, Session, Subject, slots, split};
-use crate::SqlError;
 use crate::catalog::path_of;
 use crate::parse::statement::Target;
 use crate::parse::stored::Materialized;
 use crate::physical::{Operator, Plan, Source};
-use crate::table::{Connectors, Table, TableOption};
+use crate::table::{Connectors, KAFKA_TRANSACTION_TIMEOUT, Table, TableOption};
+use crate::{Job, SqlError};
 
 const ROLLOVER_INTERVAL: &str = "sink.rolling-policy.rollover-interval";
-const GUARANTEE: (&str, &str) = ("sink.delivery-guarantee", "exactly-once");
+pub(super) const GUARANTEE: (&str, &str) = ("sink.delivery-guarantee", "exactly-once");
 const ISOLATION: (&str, &str) = ("properties.isolation.level", "read_committed");
-const STARTUP: (&str, &str) = ("scan.startup.mode", "earliest-offset");
-
-/// The sink's default of `transaction.timeout.ms`.
-const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(900);
+pub(super) const STARTUP: (&str, &str) = ("scan.startup.mode", "earliest-offset");
 
 impl Session {
     pub(super) fn materialize(
         &mut self,
         subject: &Subject,
-        mut table: Materialized,
+        table: Materialized,
         connectors: &dyn Connectors,
     ) -> Result<Action, SqlError> {
+        if let Some(rebuild) = table.rebuild {
+            return self.plan_rebuild(subject, table, rebuild, connectors);
+        }
+        if table.text.split_whitespace().next_back().is_some_and(|word| word.eq_ignore_ascii_case("REBUILD")) {
+            let name = &subject.name;
+            self.warnings
+                .push(format!("`{name}` is not rebuilt: after the query, REBUILD is a name. Write it before AS"));
+        }
+        let (entry, job) = self.plan_table(subject, table, connectors)?;
+        Ok(Action::Materialize(subject.version, entry, job))
+    }
+
+    pub(super) fn plan_table(
+        &mut self,
+        subject: &Subject,
+        mut table: Materialized,
+        connectors: &dyn Connectors,
+    ) -> Result<(Box<stored::Entry>, Job), SqlError> {
         let (deployment, path) = (subject.name.to_string(), &subject.path);
         if !is_valid_name(&deployment) || path.name.contains('.') {
             return Err(subject
@@ -45,12 +60,22 @@ impl Session {
         let statement = format!("CREATE OR ALTER MATERIALIZED TABLE {} {}", path.to_name(), table.to_sql());
         let options = &mut self.options.0;
         options.extend(table.freshness.map(|seconds| (CHECKPOINTING_INTERVAL.key.to_owned(), format!("{seconds} s"))));
-        options.entry(PIPELINE_NAME.key.to_owned()).or_insert(deployment);
-        let declared = Table { name: path.name.clone(), options: complete.options, ..Table::default() };
-        table.declaration.options.extend(self.implied_options(subject, &declared, connectors));
+        options.entry(PIPELINE_NAME.key.to_owned()).or_insert_with(|| deployment.clone());
+        let declared = Table {
+            name: path.name.clone(),
+            database: path.namespace.database.clone(),
+            options: complete.options,
+            ..Table::default()
+        };
+        let is_rebuild = table.rebuild.is_some();
+        table.declaration.options.extend(self.implied_options(subject, &declared, is_rebuild, connectors));
+        let generation = self.select_generation(subject, &declared, &mut table, connectors)?;
         let target = Target { name: path.to_name(), is_temporary: false, is_conditional: false, replaces: false };
-        let job = self.create_and_insert(&target, table.declaration, table.query, &table.text, connectors)?;
+        let mut job = self.create_and_insert(&target, table.declaration, table.query, &table.text, connectors)?;
         let mut entry = self.entry(subject, &statement)?;
+        entry.generation = generation;
+        job.plan.settings.generation = generation;
+        job.plan.settings.materialized_table = Some(deployment);
         entry.slots = slots(&job.plan);
         entry.table = Some(split(&self.catalog.definition(&target.name)?.sql));
         entry.options.extend(self.options.of_plan().map(|(key, value)| (key.to_owned(), value.to_owned())));
@@ -58,7 +83,7 @@ impl Session {
         entry.inputs = inputs.iter().map(|input| (input.name.clone(), input.fingerprint())).collect();
         entry.connection_secrets = self.catalog.connection_secrets(&job.script);
         let mut warnings = self.duplicate_warnings(subject, &inputs);
-        let is_new = subject.existing.is_none() && !self.options.0.contains_key(STATE_RECOVERY_PATH.key);
+        let is_new = subject.existing.is_none() && !is_rebuild && !self.options.0.contains_key(STATE_RECOVERY_PATH.key);
         warnings
             .extend(job.plan.steps.iter().filter(|_| is_new).filter_map(|step| group_warning(subject, &step.operator)));
         warnings.extend(self.shared_output_warnings(&job.plan));
@@ -66,16 +91,22 @@ impl Session {
         if let Some(output) = sink.filter(|sink| connectors.has_rows(sink)).and_then(|sink| sink.output()) {
             warnings.push(format!(
                 "{output} has rows already. They stay, so `{}` differs from its query unless the query overwrites \
-                 them; to start clean, drop the table, empty that output, and create the table again",
+                 them; to replace them, use ALTER MATERIALIZED TABLE … REBUILD",
                 subject.name
             ));
         }
         self.warnings.extend(warnings);
-        Ok(Action::Materialize(subject.version, entry, job))
+        Ok((entry, job))
     }
 
     /// The options that a table gets unless it has them.
-    fn implied_options(&mut self, subject: &Subject, table: &Table, connectors: &dyn Connectors) -> Vec<TableOption> {
+    fn implied_options(
+        &mut self,
+        subject: &Subject,
+        table: &Table,
+        is_rebuild: bool,
+        connectors: &dyn Connectors,
+    ) -> Vec<TableOption> {
         let interval = self.options.0.get(CHECKPOINTING_INTERVAL.key).cloned();
         let mut implied = match table.value("connector") {
             // A text file is visible only once it is rolled over, by default after half an hour.
@@ -85,7 +116,7 @@ impl Session {
             _ => Vec::new(),
         };
         implied.retain(|(key, _)| table.option(key).is_none() && (*key != GUARANTEE.0 || !has_guarantee(table)));
-        if let Some(existing) = &subject.table {
+        if let Some(existing) = subject.table.as_ref().filter(|_| !is_rebuild) {
             // Its job and its readers run with what it got when it was created.
             implied.retain(|(key, value)| *key == ROLLOVER_INTERVAL || existing.value(key) == Some(value));
         } else if implied.contains(&GUARANTEE) {
@@ -93,7 +124,13 @@ impl Session {
             let interval = interval.as_deref().and_then(Duration::parse).unwrap_or(Duration::from_secs(60));
             let is_rare = interval > transaction_timeout(table) / 3;
             let too_rare = is_rare.then(|| "its checkpoints are too rare for Kafka's transaction timeout".to_owned());
-            if let Some(obstacle) = too_rare.or_else(|| connectors.transaction_obstacle(table)) {
+            // A slow answer must not take away the transactions that the table has used so far.
+            let is_proven = subject
+                .table
+                .as_ref()
+                .is_some_and(|old| guarantee(old) == Some(GUARANTEE.1) && old.address() == table.address());
+            let probe = || if is_proven { None } else { connectors.transaction_obstacle(table) };
+            if let Some(obstacle) = too_rare.or_else(probe) {
                 implied.retain(|option| *option != GUARANTEE);
                 self.warnings
                     .push(format!("`{}` is written at-least-once instead of exactly-once: {obstacle}", subject.name));
@@ -141,10 +178,10 @@ impl Session {
 
 fn transaction_timeout(table: &Table) -> Duration {
     let millis = table.value("properties.transaction.timeout.ms").and_then(|text| text.trim().parse::<u64>().ok());
-    millis.map_or(TRANSACTION_TIMEOUT, Duration::from_millis)
+    millis.map_or(KAFKA_TRANSACTION_TIMEOUT, Duration::from_millis)
 }
 
-fn guarantee(table: &Table) -> Option<&str> {
+pub(super) fn guarantee(table: &Table) -> Option<&str> {
     table.value(GUARANTEE.0).or(table.value("sink.semantic"))
 }
 

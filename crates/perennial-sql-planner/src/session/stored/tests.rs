@@ -1,3 +1,5 @@
+mod rebuild;
+
 use super::*;
 use crate::session::tests::AnyConnector;
 use crate::table::Changes;
@@ -76,6 +78,7 @@ fn another_session_uses_and_changes_the_stored_objects() {
         ("CREATE OR ALTER TABLE revenue (a INT)", "is a MATERIALIZED TABLE, not a TABLE"),
         ("CREATE TABLE orders (a INT)", "already exists"),
         ("CREATE TABLE IF NOT EXISTS orders (a INT); DESCRIBE orders", "customer,total"),
+        ("CREATE MATERIALIZED TABLE t AS TABLE big", "(`customer`, `total`) SELECT * FROM big"),
         ("CREATE TABLE t AS SELECT 1 AS n", "use CREATE MATERIALIZED TABLE"),
         ("CREATE MATERIALIZED TABLE t REFRESH_MODE = FULL AS SELECT 1", "REFRESH_MODE = FULL is not supported"),
         ("CREATE MATERIALIZED TABLE `a b` AS SELECT 1", "not a valid name"),
@@ -178,6 +181,10 @@ impl Connectors for Stores {
 
     fn has_rows(&self, table: &Table) -> bool {
         table.value("topic") == Some("used")
+    }
+
+    fn has_expired_rows(&self, table: &Table) -> bool {
+        table.value("topic") == Some("expired")
     }
 
     fn transaction_obstacle(&self, table: &Table) -> Option<String> {

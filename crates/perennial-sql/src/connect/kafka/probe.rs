@@ -9,12 +9,9 @@ use perennial_kafka::kafka_protocol::messages::{InitProducerIdRequest, ProducerI
 use perennial_kafka::kafka_protocol::protocol::StrBytes;
 use perennial_kafka::settings::Settings;
 use perennial_kafka::{Cluster, Coordinated, Start, TopicPartition};
-use perennial_sql_planner::table::Table;
+use perennial_sql_planner::table::{KAFKA_TRANSACTION_TIMEOUT, Table};
 
 use super::split_list;
-
-/// The sink's default of `transaction.timeout.ms`, which the brokers have to allow.
-const TRANSACTION_TIMEOUT_MS: &str = "900000";
 
 /// The sink's ids begin with a job's id, so a right on a prefix of letters does not cover them.
 const PROBE_ID: &str = "00000000-probe";
@@ -31,6 +28,16 @@ fn connect(table: &Table) -> Result<(Cluster, Settings), UserError> {
 
 /// Whether any topic of a table has a record. A missing topic is an error.
 pub(in crate::connect) fn has_records(table: &Table, timeout: Duration) -> Result<bool, UserError> {
+    offset_range(table, timeout).map(|[earliest, latest]| earliest != latest)
+}
+
+/// Whether the brokers have deleted the beginning of any partition.
+pub(in crate::connect) fn has_expired_records(table: &Table, timeout: Duration) -> Result<bool, UserError> {
+    offset_range(table, timeout).map(|[earliest, _]| earliest.iter().any(|offset| *offset > 0))
+}
+
+/// The earliest and the latest offset of each partition.
+fn offset_range(table: &Table, timeout: Duration) -> Result<[Vec<i64>; 2], UserError> {
     let (mut cluster, settings) = connect(table)?;
     let mut partitions = Vec::new();
     for topic in split_list(table.value("topic").unwrap_or_default()) {
@@ -42,7 +49,7 @@ pub(in crate::connect) fn has_records(table: &Table, timeout: Duration) -> Resul
         cluster.persist(timeout, |cluster| find_positions(cluster, &settings.consumer, &starts, &mut found))?;
         Ok::<_, UserError>(Vec::from_iter(found.into_values().map(|position| position.offset)))
     };
-    Ok(offsets(Start::Earliest)? != offsets(Start::Latest)?)
+    Ok([offsets(Start::Earliest)?, offsets(Start::Latest)?])
 }
 
 /// Checks that the brokers allow the transactions of an exactly-once sink, and the consumer group that has its notes. Writes no record.
@@ -50,10 +57,11 @@ pub(in crate::connect) fn check_transactions(table: &Table, timeout: Duration) -
     let (mut cluster, _) = connect(table)?;
     let prefix = table.value("sink.transactional-id-prefix").map(|prefix| format!("{prefix}-")).unwrap_or_default();
     let id = prefix + PROBE_ID;
+    let default_timeout = KAFKA_TRANSACTION_TIMEOUT.as_millis().to_string();
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(TransactionalId(StrBytes::from_string(id.clone()))))
         .with_transaction_timeout_ms(
-            table.value("properties.transaction.timeout.ms").unwrap_or(TRANSACTION_TIMEOUT_MS).trim().parse()?,
+            table.value("properties.transaction.timeout.ms").unwrap_or(&default_timeout).trim().parse()?,
         )
         .with_producer_id(ProducerId(-1))
         .with_producer_epoch(-1);

@@ -6,16 +6,16 @@ use perennial_connectors::{DeliveryGuarantee, KafkaRecordSerializationSchema, Ka
 use perennial_formats::{FormatError, SerializationSchema};
 use perennial_sql_expr::{DataType, Evaluator, Row, Value};
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::table::Changes;
+use perennial_sql_planner::table::{Changes, Table};
 
-use super::{Part, Topics, headers_type};
+use super::{Part, Topics, admin, headers_type};
 use crate::connect::columns::written_metadata;
 use crate::connect::registry::delivery_guarantee;
 use crate::connect::{TableSink, Target};
 use crate::formats::Writer;
 use crate::operators::upserts::Buffering;
 
-pub(super) fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
+pub(super) fn sink(&Target { table, zone, is_backfill, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
     let topics = Topics::of(table)?;
     let Topics { options, changes, key, value, .. } = &topics;
     options.choice("sink.partitioner", &[("default", ()), ("round-robin", ())])?;
@@ -41,6 +41,7 @@ pub(super) fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink
         metadata,
         changes: *changes,
         topics: names.iter().map(|name| (*name).to_owned()).collect(),
+        rebuilt: is_backfill.then(|| table.clone()),
     };
     let guarantee = delivery_guarantee(options)?.unwrap_or(DeliveryGuarantee::AtLeastOnce);
     let mut sink = KafkaSink::for_records(topics.servers()?, first, encoder).with_delivery_guarantee(guarantee);
@@ -82,6 +83,8 @@ struct Encoder {
     metadata: Vec<(Metadata, Evaluator)>,
     changes: Changes,
     topics: Vec<String>,
+    /// The table whose new topic a backfill has to create.
+    rebuilt: Option<Table>,
 }
 
 impl Encoder {
@@ -107,6 +110,7 @@ impl Encoder {
 
 impl KafkaRecordSerializationSchema<Row> for Encoder {
     fn open(&mut self) -> Result<(), FormatError> {
+        self.rebuilt.iter().try_for_each(admin::create_generation).map_err(FormatError::Unavailable)?;
         self.key.iter_mut().try_for_each(Writer::open)?;
         self.value.open()
     }
