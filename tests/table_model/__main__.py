@@ -6,14 +6,29 @@ restarts and slow or failing commits. After each step, every table that no state
 
 import argparse
 import contextlib
+import queue
 import signal
 import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from history import History, Violation
 from servers import Cluster, Postgres, start_kafka
+
+
+def passes(seed, history, steps):
+    start = time.monotonic()
+    try:
+        history.play(steps)
+        print(f"seed {seed}: {history.comparisons} comparisons passed in {time.monotonic() - start:.0f} s", flush=True)
+        return True
+    except Violation as violation:
+        print("\n".join([*history.log, f"seed {seed} FAILED: {violation}"]), flush=True)
+        return False
+    finally:
+        history.clean_up()
 
 
 def main():
@@ -21,23 +36,28 @@ def main():
     parser.add_argument("binary", type=lambda path: Path(path).resolve())
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--seeds", type=int, default=2)
+    parser.add_argument("--parallel", type=int, default=1, help="seeds at a time, each on its own cluster")
     parser.add_argument("--steps", type=int, default=12)
     parser.add_argument("--timeout", type=float, default=90, help="seconds until a table has to equal its query")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    failed = 0
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as cleanup:
         home = Path(directory)
-        postgres, broker, cluster = Postgres(cleanup), start_kafka(home / "kafka", cleanup), Cluster(options.binary, home, cleanup)
-        for seed in range(options.seed, options.seed + options.seeds):
-            history, start = History(seed, home, cluster, postgres, broker, options.timeout), time.monotonic()
+        postgres, broker = Postgres(cleanup), start_kafka(home / "kafka", cleanup)
+        clusters = queue.Queue()
+        for number in range(options.parallel):
+            (home / f"cluster-{number}").mkdir()
+            clusters.put(Cluster(options.binary, home / f"cluster-{number}", cleanup))
+
+        def run(seed):
+            cluster = clusters.get()
             try:
-                history.play(options.steps)
-                print(f"seed {seed}: {history.comparisons} comparisons passed in {time.monotonic() - start:.0f} s", flush=True)
-            except Violation as violation:
-                failed += 1
-                print(*history.log, f"seed {seed} FAILED: {violation}", sep="\n", flush=True)
-            history.clean_up()
+                return passes(seed, History(seed, home, cluster, postgres, broker, options.timeout), options.steps)
+            finally:
+                clusters.put(cluster)
+
+        with ThreadPoolExecutor(options.parallel) as pool:
+            failed = list(pool.map(run, range(options.seed, options.seed + options.seeds))).count(False)
     print(f"{options.seeds - failed} passed, {failed} failed")
     return 1 if failed else 0
 

@@ -13,6 +13,8 @@ TABLES_MAX = 4
 ACCEPT = {"execution.state-recovery.ignore-unclaimed-state": "true"}
 # Warnings that name a table without saying that it differs from its query.
 HARMLESS = re.compile("keeps both inputs forever|stay in the|replication slot")
+# The reasons for which a rebuild may be refused before it starts.
+REBUILD_REFUSALS = re.compile("would lack the earlier rows|too, and will differ|cannot be rebuilt: .*column")
 
 
 class Violation(Exception):
@@ -31,6 +33,8 @@ class History:
         self.rates = {f"{self.id}_staging": [(0, 1), (1, 2)], f"{self.id}_production": [(0, 7), (1, 9)]}
         self.scale = self.random.choice([0, 2])
         self.views, self.tables, self.dropped = [], [], []
+        # The outputs that more than one table has written.
+        self.shared = set()
         self.session = cluster.open_session()
 
     def play(self, steps):
@@ -38,6 +42,7 @@ class History:
         actions = {
             self.create_table: 6,
             self.change_query: 5,
+            self.rebuild: 5,
             self.rename_column: 2,
             self.move_output: 2,
             self.repeat_definition: 2,
@@ -165,13 +170,13 @@ class History:
 
     def stored(self, table, pattern="part-*"):
         if table.sink in ("files", "rolled"):
-            return in_files(table.output, table.column, pattern)
+            return in_files(table.location, table.column, pattern)
         if table.sink == "postgres":
             lines = self.postgres.run(f"SELECT k, {table.column} FROM {table.output}")
             return ordered([int(value) if value else None for value in line.split("|")] for line in lines)
         is_upsert = table.sink == "upsert-kafka"
         key, start = (", PRIMARY KEY (k) NOT ENFORCED", "") if is_upsert else ("", ", 'scan.startup.mode' = 'earliest-offset'")
-        options = f"{self.kafka(table.output, is_upsert)}{start}, 'scan.bounded.mode' = 'latest-offset', 'properties.isolation.level' = 'read_committed'"
+        options = f"{self.kafka(table.location, is_upsert)}{start}, 'scan.bounded.mode' = 'latest-offset', 'properties.isolation.level' = 'read_committed'"
         return net(
             self.cluster.run_locally(f"CREATE TABLE t (k INT, {table.column} INT{key}) WITH ({options}); SELECT * FROM t;") or [],
             table.column,
@@ -210,7 +215,7 @@ class History:
             self.random.choice(["map", "filter", "sum", "rate"]), input, self.random.randint(2, 4), self.random.choice(list(self.rates))
         )
 
-    def statement(self, table):
+    def statement(self, table, clause=""):
         source = table.query.input.name
         if source == "stock":
             source = f"(SELECT k, CAST(v * 100 AS INT) AS v FROM stock /*+ OPTIONS('slot.name' = '{table.slot}') */)"
@@ -222,7 +227,7 @@ class History:
             "upsert-kafka": f"WITH ({self.kafka(table.output, is_upsert=True)})",
             "postgres": f"USING CONNECTION shop WITH ('table-name' = '{table.output}')",
         }[table.sink]
-        return f"CREATE OR ALTER MATERIALIZED TABLE {table.name} {key}{sink} AS {table.query.text(source)}"
+        return f"CREATE OR ALTER MATERIALIZED TABLE {table.name} {key}{sink}{clause} AS {table.query.text(source)}"
 
     def new_output(self, sink):
         name = self.unique("out")
@@ -251,6 +256,7 @@ class History:
         used = [table.output for table in self.dropped * 3 + self.tables if table.sink == sink and table.column == "v"]
         used = [output for output in used if output not in self.upstream_outputs(query.input)]
         output = self.random.choice(used) if used and self.random.random() < 0.4 else self.new_output(sink)
+        self.shared |= {output} & set(used)
         table = Table(self.unique("t"), "v", query.is_updating, query, sink, output, self.unique(f"{self.id}_"))
         self.tables.append(table)
         if not self.execute(self.statement(table)):
@@ -274,6 +280,32 @@ class History:
         query = copy.copy(table.query)
         query.number, query.rates = self.random.randint(2, 4), self.random.choice(list(self.rates))
         self.alter(table, query=query)
+
+    def rebuild(self):
+        """A rebuilt table equals its query again, whatever was accepted before. A failed rebuild leaves it as it was."""
+        table = self.random.choice(self.tables)
+        changed = copy.copy(table)
+        changed.query = copy.copy(table.query)
+        changed.query.number, changed.query.read = self.random.randint(2, 4), table.query.input.column
+        clause = " REBUILD" + self.random.choice(["", " CASCADE", " CASCADE", " CASCADE FORCE"])
+        statement = self.statement(changed, clause)
+        succeeded, lines = self.cluster.execute(self.session, statement)
+        self.log += [statement, *(f"  {line}" for line in lines)]
+        text = "\n".join(lines)
+        has_other_writer = "rows of another writer" in text and any(f"{output} has" in text for output in self.shared)
+        if not (succeeded or has_other_writer or REBUILD_REFUSALS.search(text)):
+            raise Violation("a valid rebuild has failed")
+        rebuilt = [it for it in self.tables if f".{it.name}` is deployed" in text]
+        if rebuilt:
+            table.query = changed.query
+        for it in rebuilt:
+            definition = self.cluster.execute(self.session, f"SHOW CREATE MATERIALIZED TABLE {it.name}")[1][0]
+            it.generations = {it.output: re.match(r"-- rebuilt in the \w+ (\S+)", definition)[1]}
+            it.is_excused = f" {it.location} at" in "".join(line for line in lines if "too, and will differ" in line)
+        for line in lines if rebuilt else []:
+            subject = re.search(r"`s\d+\.(t\d+)`", line)
+            if subject and not line.endswith("is deployed") and not HARMLESS.search(line):
+                next(it for it in self.tables if it.name == subject[1]).is_excused = True
 
     def rename_column(self):
         table = self.random.choice(self.tables)
@@ -370,4 +402,6 @@ class History:
         self.cluster.request("DELETE", self.session)
         for database in self.rates:
             self.postgres.run(f"DROP DATABASE {database} WITH (FORCE)")
-        self.postgres.run("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active")
+        self.postgres.run(
+            f"SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active AND starts_with(slot_name, '{self.id}_')"
+        )

@@ -63,6 +63,12 @@ class Table(Relation):
     is_suspended: bool = False
     # Whether a statement has said that it may differ from its query.
     is_excused: bool = False
+    # The generation of each output that a rebuild has moved it to.
+    generations: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def location(self):
+        return self.generations.get(self.output, self.output)
 
 
 def evaluate(query, rows, rates):

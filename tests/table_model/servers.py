@@ -59,7 +59,8 @@ class Postgres:
         run("initdb", "-N", "-U", "postgres", "-A", "trust", "--locale=C.UTF-8")
         (data / "pg_hba.conf").write_text("host all postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n")
         settings = (
-            f"-p {self.port} -h 127.0.0.1 -k {data} -c fsync=off -c wal_level=logical -c max_replication_slots=64 -c max_wal_senders=64"
+            f"-p {self.port} -h 127.0.0.1 -k {data} -c fsync=off -c wal_level=logical "
+            "-c max_connections=300 -c max_replication_slots=128 -c max_wal_senders=128"
         )
         run("pg_ctl", "-w", "-o", settings, "-l", data / "log", "start")
         cleanup.callback(run, "pg_ctl", "-m", "immediate", "stop")
