@@ -217,8 +217,8 @@ impl SlotThread {
             task.yields_until = (took > LONG_POLL && !task.clock.stands()).then(|| *now + took);
             task.checkpointing.take_whole().for_each(&self.tell_cut);
             // Before it may be told that the task has finished, which could be taken for an answer.
-            for checkpoint in task.checkpointing.declined.drain(..) {
-                (self.tell_declined)(Uploaded::leaderless(*attempt, checkpoint));
+            for (checkpoint, reason) in task.checkpointing.declined.drain(..) {
+                (self.tell_declined)(Uploaded { attempt: *attempt, checkpoint, result: Err(reason) });
             }
             wake_at = wake_at.into_iter().chain(task.watermark_due).min();
             let end = match result {

@@ -62,13 +62,6 @@ pub(crate) struct Uploaded {
     pub(crate) result: Result<TaskSnapshot, Declined>,
 }
 
-impl Uploaded {
-    /// It waited for barriers while no leader was in reach.
-    pub(crate) fn leaderless(attempt: ExecutionAttemptId, checkpoint: CheckpointId) -> Self {
-        Self { attempt, checkpoint, result: Err(Declined::Leaderless) }
-    }
-}
-
 /// The upload thread. It is there from the first snapshot on, for many jobs take none, and ends when this is dropped and what waits is written.
 pub(crate) struct Uploads {
     start: Box<dyn Fn() -> io::Result<UploadThread>>,

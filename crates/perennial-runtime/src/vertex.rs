@@ -57,6 +57,13 @@ impl TaskContext {
         self.option(option).is_some_and(|config| config.get(option))
     }
 
+    /// Whether that rebuild may lose rows.
+    #[doc(hidden)]
+    pub fn is_forced_backfill(&self) -> bool {
+        let option = &options::PIPELINE_SQL_BACKFILL_FORCED;
+        self.option(option).is_some_and(|config| config.get(option))
+    }
+
     /// Whether the job goes on although its output will miss records or have some twice
     /// (`execution.state-recovery.accept-inexact-output`). A sink fails such a job else, before it writes anything.
     pub fn accepts_inexact_output(&self) -> bool {

@@ -30,6 +30,7 @@ fn in_address(text: &str) -> Vec<Range<usize>> {
     if let Some((scheme, rest)) = text.split_once("://")
         && let Some((credentials, _)) = rest.rsplit_once('@')
         && let Some((user, _)) = credentials.split_once(':')
+        && !(scheme.starts_with("jdbc:") && ends_in_parameter(credentials))
     {
         found.push(scheme.len() + 4 + user.len()..scheme.len() + 3 + credentials.len());
     }
@@ -46,6 +47,14 @@ fn in_address(text: &str) -> Vec<Range<usize>> {
         start += parameter.len() + 1;
     }
     found
+}
+
+/// Whether the text before an `@` is `host:port/database?key=…`, and so has no user.
+fn ends_in_parameter(text: &str) -> bool {
+    let Some((location, parameters)) = text.split_once('?') else { return false };
+    let is_host = |host: &str| host.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok());
+    let has_hosts = location.split_once('/').is_some_and(|(hosts, _)| hosts.split(',').all(is_host));
+    has_hosts && !location.contains('@') && parameters.contains('=')
 }
 
 fn in_value(key: &str, value: &str) -> Vec<Range<usize>> {
@@ -223,6 +232,17 @@ pub fn insert(script: &str, values: &[String]) -> Result<String, SqlError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_at_sign_in_a_jdbc_parameter_hides_no_database() {
+        for (rest, expected) in [
+            ("db:5432/staging?password=a@b", "db:5432/staging?password=******"),
+            ("db:5432/staging?user=me@corp", "db:5432/staging?user=me@corp"),
+            ("me:a/b?c=d@db/staging", "me:******@db/staging"),
+        ] {
+            assert_eq!(shown("url", &format!("jdbc:postgresql://{rest}")), format!("jdbc:postgresql://{expected}"));
+        }
+    }
 
     const VALID: [&str; 9] = [
         "('user' = 'u', 'password' = 'hunter2', 'a' = 'b')",

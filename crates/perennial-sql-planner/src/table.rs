@@ -190,11 +190,6 @@ pub trait Connectors {
         false
     }
 
-    /// Asks the store of a source whether it has deleted its oldest rows. False without an answer.
-    fn has_expired_rows(&self, _table: &Table) -> bool {
-        false
-    }
-
     /// The generation for a rebuild at this version of the catalog. No earlier rebuild may have had it.
     fn generation(&self, version: u64) -> u64 {
         version

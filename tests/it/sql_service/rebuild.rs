@@ -173,3 +173,34 @@ fn a_rebuild_erases_no_row_of_another_writer_and_a_failed_one_changes_nothing() 
     feed(&cluster, 7..9)?;
     wait_for_result(&server, rows, "7:7 8:8")
 }
+
+/// The long idle timeout keeps the backfill from finishing.
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn a_long_backfill_keeps_no_checkpoint_pending_and_can_be_aborted() -> Result<()> {
+    let server = postgres::Server::start();
+    server.sql("CREATE TABLE copies (n bigint PRIMARY KEY)");
+    let cluster = cluster().jobmanagers(1).taskmanagers(1, 2).start()?;
+    let session = open(&cluster, &server)?;
+    feed(&cluster, 1..3)?;
+    session.run(&format!(
+        "CREATE TABLE timed (n BIGINT, ts AS TO_TIMESTAMP_LTZ(n, 3), WATERMARK FOR ts AS ts)
+           WITH ({}, 'scan.watermark.idle-timeout' = '1 h');
+         CREATE MATERIALIZED TABLE t (PRIMARY KEY (n) NOT ENFORCED) USING CONNECTION shop WITH ('table-name' = 'copies')
+           AS SELECT n FROM timed",
+        in_directory(&cluster, "in")
+    ))?;
+    let cursor = session.start("ALTER MATERIALIZED TABLE t REBUILD AS SELECT -n AS n FROM timed")?;
+    wait_for("a declined checkpoint", 2 * LIMIT, || {
+        let status = cluster.rest("/cluster/deployments/t")?;
+        let job = status.pointer("/history/1/job").and_then(Value::as_str).context("no backfill")?;
+        let checkpoints = cluster.rest(&format!("/jobs/{job}/checkpoints"))?.to_string();
+        ensure!(checkpoints.contains("the backfill is still reading"), "{checkpoints}");
+        Ok(())
+    })?;
+    cluster.run_cli(&["deployment", "abort", "t"])?;
+    let error = refusal(session.finish(cursor))?;
+    ensure!(error.contains("rolled back: a user has aborted"), "{error}");
+    feed(&cluster, 3..4)?;
+    wait_for_result(&server, "SELECT array_agg(n ORDER BY n) FROM copies", "{1,2,3}")
+}

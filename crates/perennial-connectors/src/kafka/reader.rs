@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use perennial::{CheckpointId, Gauge, RuntimeContext, Source, SourceOutput, SourceStatus, UserError};
+use perennial::{CheckpointId, Gauge, RuntimeContext, Source, SourceOutput, SourceStatus, SuppressRestarts, UserError};
 use perennial_formats::FormatError;
 use perennial_kafka::consumer::find_positions;
 use perennial_kafka::{Cluster, Consumer, Event, Fetched, Position, Start, TopicPartition};
@@ -212,6 +212,19 @@ impl<D, S> KafkaReader<D, S> {
         Err(format!("no broker has reported the partitions of {:?}", self.plan.topics).into())
     }
 
+    /// Fails a backfill that would replace the results of all records with those of the retained ones.
+    fn check_history(&self) -> Result<(), SuppressRestarts> {
+        for (partition, Reading { next: Position { offset, .. }, .. }) in &self.readings {
+            if self.plan.start.of(partition) == Start::Earliest && *offset > 0 {
+                return Err(SuppressRestarts::new(format!(
+                    "Kafka has deleted the records of {partition} before offset {offset}, so the rebuilt table would \
+                     lack their results; to accept this, use REBUILD FORCE"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     fn offsets(&self) -> BTreeMap<TopicPartition, i64> {
         self.readings.iter().map(|(partition, reading)| (partition.clone(), reading.next.offset)).collect()
     }
@@ -331,6 +344,9 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> S
         self.read(&known).map_err(KafkaError::for_source)?;
         self.adds_topics = self.plan.topics.is_pattern();
         if context.task().is_backfill() {
+            if self.restored.is_none() && !context.task().is_forced_backfill() {
+                self.check_history()?;
+            }
             let ends = Vec::from_iter(self.readings.keys().map(|partition| (partition.clone(), Start::Latest)));
             self.initial_ends = self.find(&mut cluster(&self.plan.settings), &ends).map_err(KafkaError::for_source)?;
         }

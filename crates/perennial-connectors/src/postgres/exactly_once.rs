@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use perennial::{CheckpointId, Prepared, PreparedOutput, Record, Reopened, RuntimeContext, TaskContext, UserError};
-use perennial_types::config::options::PIPELINE_SQL_BACKFILL_FORCED;
 use perennial_types::error_chain;
 use serde::Serialize;
 use tokio_postgres::error::SqlState;
@@ -130,7 +129,7 @@ impl<T> ExactlyOnceSink<T> {
 
     /// Makes the first transaction a swap, if this is the sink of a materialized table.
     fn begin_swap(&mut self, context: &RuntimeContext) -> Result<(), PostgresError> {
-        let is_forced = context.config().get(PIPELINE_SQL_BACKFILL_FORCED.key).is_some_and(|value| value == "true");
+        let is_forced = context.task().is_forced_backfill();
         let Some((name, swap)) = self.settings.materialized_table.as_ref().zip(self.settings.swap(is_forced)) else {
             return Ok(());
         };

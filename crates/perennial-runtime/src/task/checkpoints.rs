@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use perennial_exchange::{Barrier, Cork};
 use perennial_state::Freeze;
-use perennial_types::{CheckpointId, SnapshotKind};
+use perennial_types::{CheckpointId, Declined, SnapshotKind};
 
 use super::{Input, Stage, Task};
 use crate::align::{Aligner, Step};
@@ -21,6 +21,9 @@ use crate::{ChainEvent, SnapshotWriter, Sweeping, TaskError};
 /// Time for tables that are being encoded, at one poll. A record meets several tasks, and may wait so long for each.
 pub(super) const SWEEP_TIME: Duration = Duration::from_micros(500);
 
+/// How long a backfill keeps a checkpoint waiting. While any checkpoint is pending, the JobManagers delete no file of any job.
+const BACKFILL_WAIT_MAX: Duration = Duration::from_secs(20);
+
 /// Where a task is with the job's checkpoints.
 pub(crate) struct Checkpointing {
     of: SnapshotOf,
@@ -31,6 +34,8 @@ pub(crate) struct Checkpointing {
     deferred: Vec<Barrier>,
     /// Whether the next snapshot is the first of a backfill, which waits for the existing input.
     pub(crate) is_backfilling: bool,
+    /// The pending checkpoints of that backfill, with the times of their triggers.
+    backfill_triggers: Vec<(CheckpointId, Instant)>,
     /// The files of incremental checkpoints, if they are.
     lineage: Option<Arc<Lineage>>,
     /// Tables are being encoded for the last snapshot.
@@ -38,7 +43,7 @@ pub(crate) struct Checkpointing {
     /// Snapshots that the owner of the slot is to be given, oldest first.
     cuts: Vec<Taken>,
     /// Checkpoints that have none, of which it is to be told.
-    pub(crate) declined: Vec<CheckpointId>,
+    pub(crate) declined: Vec<(CheckpointId, Declined)>,
     /// Those that may still commit what sinks have prepared.
     pub(crate) undecided: Undecided,
 }
@@ -80,6 +85,7 @@ impl Checkpointing {
             aligning_since: None,
             deferred: Vec::new(),
             is_backfilling: false,
+            backfill_triggers: Vec::new(),
             lineage: incremental.then(Arc::default),
             sweeping: false,
             cuts: Vec::new(),
@@ -100,10 +106,24 @@ impl Task {
             }
         }
         for command in self.checkpointing.mailbox.take().unwrap_or_default() {
+            if let (TaskCommand::Trigger(barrier), true) = (&command, self.checkpointing.is_backfilling) {
+                self.checkpointing.backfill_triggers.push((barrier.checkpoint, Instant::now()));
+            }
             self.obey(command)?;
             any = true;
         }
+        if self.checkpointing.is_backfilling && (self.is_reading_initial_input() || self.head.has_more()) {
+            self.decline_overdue();
+        }
         Ok(any)
+    }
+
+    fn decline_overdue(&mut self) {
+        let Checkpointing { backfill_triggers, declined, .. } = &mut self.checkpointing;
+        for (checkpoint, _) in backfill_triggers.extract_if(.., |(_, since)| since.elapsed() >= BACKFILL_WAIT_MAX) {
+            // This reason is not counted as a failure, and the leader triggers the next checkpoint at once.
+            declined.push((checkpoint, Declined::BaseGone("the backfill is still reading its input".to_owned())));
+        }
     }
 
     /// Whether a trigger has waited for the chain, and can be obeyed now.
@@ -112,12 +132,13 @@ impl Task {
     }
 
     fn defers_triggers(&self) -> bool {
+        self.is_unfinished || self.is_reading_initial_input()
+    }
+
+    fn is_reading_initial_input(&self) -> bool {
         let is_backfill_source = self.checkpointing.is_backfilling && matches!(self.input, Input::Source(_));
         // The chain of a source that has ended still has its last windows to fire.
-        self.is_unfinished
-            || is_backfill_source
-                && self.stage == Stage::Working
-                && (self.source_ended || self.head.has_initial_input())
+        is_backfill_source && self.stage == Stage::Working && (self.source_ended || self.head.has_initial_input())
     }
 
     /// Does what the executor said.
@@ -151,6 +172,7 @@ impl Task {
             }
             TaskCommand::Aborted(checkpoint) => {
                 self.checkpointing.undecided.settle(Decided::Aborted(checkpoint));
+                self.checkpointing.backfill_triggers.retain(|(pending, _)| *pending != checkpoint);
                 self.checkpointing.deferred.retain(|barrier| barrier.checkpoint != checkpoint);
                 self.resume_if(|suspended| suspended == checkpoint);
                 let steps = self.checkpointing.aligner.abort(checkpoint);
@@ -203,7 +225,7 @@ impl Task {
                 (Step::Unblock, Input::Gate { gate, .. }) => gate.unblock_all(),
                 (Step::Block(_) | Step::Unblock, Input::Source(_)) => {}
                 (Step::Cut(barrier), _) => self.cut(barrier)?,
-                (Step::Decline(checkpoint), _) => self.checkpointing.declined.push(checkpoint),
+                (Step::Decline(checkpoint), _) => self.checkpointing.declined.push((checkpoint, Declined::Leaderless)),
             }
         }
         if !self.checkpointing.aligner.is_aligning() {

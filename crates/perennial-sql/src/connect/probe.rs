@@ -1,4 +1,4 @@
-//! Asks the stores of a new or rebuilt materialized table. The planner may not reach what TaskManagers reach, so a missing answer
+//! Asks the store of a new materialized table about its output. The planner may not reach what TaskManagers reach, so a missing answer
 //! is not an error.
 
 use std::path::Path;
@@ -13,7 +13,7 @@ use perennial_types::local_path;
 use super::jdbc::Database;
 use super::kafka;
 
-/// These questions together stay below the default of `jobmanager.plan-timeout`.
+/// Both questions together stay below the default of `jobmanager.plan-timeout`.
 const ROWS_TIMEOUT: Duration = Duration::from_secs(2);
 const TRANSACTIONS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -38,12 +38,6 @@ pub(super) fn has_rows(table: &Table) -> bool {
         _ => false,
     };
     within(ROWS_TIMEOUT, table, ask).unwrap_or(false)
-}
-
-pub(super) fn has_expired_rows(table: &Table) -> bool {
-    let is_kafka = matches!(table.value("connector"), Some("kafka" | "upsert-kafka"));
-    let ask = |table: &Table, timeout| kafka::probe::has_expired_records(table, timeout).unwrap_or(false);
-    is_kafka && within(ROWS_TIMEOUT, table, ask).unwrap_or(false)
 }
 
 pub(super) fn transaction_obstacle(table: &Table) -> Option<String> {

@@ -220,10 +220,6 @@ impl Connectors for Registry {
         key == "connector" || is_of_column || format_option(key).is_some() || options.any(|option| option.matches(key))
     }
 
-    fn has_expired_rows(&self, table: &Table) -> bool {
-        probe::has_expired_rows(table)
-    }
-
     /// A restored backup repeats a version, but not the time.
     fn generation(&self, version: u64) -> u64 {
         version.saturating_add(perennial_base::unix_ms() / 1000)

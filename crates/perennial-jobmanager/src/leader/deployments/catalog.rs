@@ -206,6 +206,13 @@ pub(super) fn changed_options(old: &Entry, new: &Entry) -> Vec<String> {
 }
 
 pub(super) fn check_entry(catalog: &Catalog, entry: &Entry) -> Result<(), DeploymentError> {
+    let is_rebuilding =
+        |pending: &&Entry| catalog.entry(&pending.name).is_some_and(|it| it.generation != pending.generation);
+    let mut rebuilding = catalog.pending.iter().filter(is_rebuilding);
+    // The table was planned against an output that its input is about to leave.
+    if let Some(input) = rebuilding.find(|pending| entry.inputs.iter().any(|(input, _)| *input == pending.name)) {
+        return Err(DeploymentError::Busy { name: input.name.to_string() });
+    }
     let bytes = |entry: &Entry| serde_json::to_vec(entry).map_or(0, |json| json.len());
     let others: Vec<usize> = catalog.entries.iter().filter(|other| other.name != entry.name).map(bytes).collect();
     if let Some(other) = catalog.entry(&entry.name).filter(|other| other.kind != entry.kind) {
@@ -263,6 +270,19 @@ mod tests {
             inputs,
             connection_secrets,
             generation: None,
+        }
+    }
+
+    #[test]
+    fn a_reader_waits_for_the_rebuild_of_its_input() {
+        let reader = Entry { inputs: vec![(entry(0, 1).name, 0)], ..entry(1, 1) };
+        for generation in [None, Some(1)] {
+            let catalog =
+                Catalog { version: 1, entries: vec![entry(0, 1)], pending: vec![Entry { generation, ..entry(0, 2) }] };
+            assert_eq!(
+                matches!(check_entry(&catalog, &reader), Err(DeploymentError::Busy { .. })),
+                generation.is_some()
+            );
         }
     }
 

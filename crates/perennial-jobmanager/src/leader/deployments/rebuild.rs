@@ -35,6 +35,8 @@ impl Leader {
         for spec in specs {
             let read = spec.table.iter().flat_map(|table| &table.inputs).map(|(input, _)| input.to_string());
             let inputs = read.filter(|input| deployments.iter().any(|earlier| earlier.name == *input)).collect();
+            // FORCE applies only to the table that the statement names.
+            let is_forced = is_forced && deployments.is_empty();
             let (plan, next) = self.begin_rebuild(catalog, request, spec, Rebuild { inputs, is_forced }).await?;
             outcome.get_or_insert(CatalogOutcome::Rollout(next.name.clone(), plan));
             deployments.push(*next);

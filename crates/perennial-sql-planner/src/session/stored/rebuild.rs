@@ -34,14 +34,13 @@ impl Session {
         let mut tables = vec![(entry, job)];
         let dependents = if rebuild.cascades { dependents_in_order(&catalog, subject)? } else { Vec::new() };
         for dependent in dependents {
-            let (entry, job) =
-                self.plan_dependent(subject, &dependent, &catalog, rebuild, connectors).map_err(|error| {
-                    let name = &dependent.name;
-                    let hint = error.hint.map(|hint| format!("{hint}\nhint: ")).unwrap_or_default();
-                    subject.error(format!("the dependent `{name}` cannot be rebuilt: {}", error.message)).hint(format!(
-                        "{hint}to change `{name}` too, leave out CASCADE, and rebuild the tables one by one"
-                    ))
-                })?;
+            let (entry, job) = self.plan_dependent(subject, &dependent, &catalog, connectors).map_err(|error| {
+                let name = &dependent.name;
+                let hint = error.hint.map(|hint| format!("{hint}\nhint: ")).unwrap_or_default();
+                subject.error(format!("the dependent `{name}` cannot be rebuilt: {}", error.message)).hint(format!(
+                    "{hint}to change or force `{name}`, leave out CASCADE, and rebuild the tables one by one"
+                ))
+            })?;
             catalog.set(&entry.name, Some((*entry).clone()));
             tables.push((entry, job));
         }
@@ -60,7 +59,6 @@ impl Session {
         root: &Subject,
         entry: &stored::Entry,
         catalog: &stored::Catalog,
-        rebuild: Rebuild,
         connectors: &dyn Connectors,
     ) -> Result<Planned, SqlError> {
         self.resolve_names_as(entry, catalog.clone());
@@ -74,7 +72,8 @@ impl Session {
         };
         let subject = self.subject(Object::MaterializedTable, &target.name).ok_or_else(invalid)?;
         self.catalog.remove(&subject.path);
-        self.plan_backfill(&subject, *table, rebuild, connectors)
+        // The user has accepted a loss only for the table that the statement names.
+        self.plan_backfill(&subject, *table, Rebuild { cascades: true, is_forced: false }, connectors)
     }
 
     fn plan_backfill(
@@ -92,13 +91,6 @@ impl Session {
             if let Some(mode) = mode_with_history(table) {
                 let remedy = format!("give `{}` '{}' = '{mode}'", table.name, STARTUP.0);
                 self.refuse_unless_forced(subject, rebuild, problem, &remedy)?;
-            } else if connectors.has_expired_rows(table) {
-                self.refuse_unless_forced(
-                    subject,
-                    rebuild,
-                    problem + ", which have expired",
-                    "read them from an archive too",
-                )?;
             }
         }
         // A forced rebuild has these warnings already.

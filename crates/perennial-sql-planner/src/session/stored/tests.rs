@@ -183,10 +183,6 @@ impl Connectors for Stores {
         table.value("topic") == Some("used")
     }
 
-    fn has_expired_rows(&self, table: &Table) -> bool {
-        table.value("topic") == Some("expired")
-    }
-
     fn transaction_obstacle(&self, table: &Table) -> Option<String> {
         (table.value("topic") == Some("denied")).then(|| "not authorized".to_owned())
     }

@@ -28,16 +28,6 @@ fn connect(table: &Table) -> Result<(Cluster, Settings), UserError> {
 
 /// Whether any topic of a table has a record. A missing topic is an error.
 pub(in crate::connect) fn has_records(table: &Table, timeout: Duration) -> Result<bool, UserError> {
-    offset_range(table, timeout).map(|[earliest, latest]| earliest != latest)
-}
-
-/// Whether the brokers have deleted the beginning of any partition.
-pub(in crate::connect) fn has_expired_records(table: &Table, timeout: Duration) -> Result<bool, UserError> {
-    offset_range(table, timeout).map(|[earliest, _]| earliest.iter().any(|offset| *offset > 0))
-}
-
-/// The earliest and the latest offset of each partition.
-fn offset_range(table: &Table, timeout: Duration) -> Result<[Vec<i64>; 2], UserError> {
     let (mut cluster, settings) = connect(table)?;
     let mut partitions = Vec::new();
     for topic in split_list(table.value("topic").unwrap_or_default()) {
@@ -49,7 +39,7 @@ fn offset_range(table: &Table, timeout: Duration) -> Result<[Vec<i64>; 2], UserE
         cluster.persist(timeout, |cluster| find_positions(cluster, &settings.consumer, &starts, &mut found))?;
         Ok::<_, UserError>(Vec::from_iter(found.into_values().map(|position| position.offset)))
     };
-    Ok([offsets(Start::Earliest)?, offsets(Start::Latest)?])
+    Ok(offsets(Start::Earliest)? != offsets(Start::Latest)?)
 }
 
 /// Checks that the brokers allow the transactions of an exactly-once sink, and the consumer group that has its notes. Writes no record.

@@ -63,7 +63,6 @@ fn a_rebuild_gets_an_unused_output_and_names_what_it_leaves_behind() {
         (format!("{REBUILD}; SHOW CREATE MATERIALIZED TABLE z"), "-- rebuilt in the topic z-generation-1"),
         (format!("CREATE TABLE same LIKE z; {REBUILD} CASCADE"), "`same` still reads the topic z"),
         (into("other", "REBUILD"), "'other-generation-1'"),
-        (format!("CREATE TABLE e (total INT) WITH ('topic' = 'expired'); {REBUILD} AS TABLE e"), "which have expired"),
         (format!("{}; {}", with("other", postgres, ""), again(postgres, "REBUILD")), "give each table its own output"),
         (format!("{REBUILD} CASCADE AS SELECT total AS gross FROM orders"), "the dependent `b` cannot be rebuilt"),
         (format!("{REBUILD} CASCADE AS SELECT total FROM a"), "in a cycle"),
