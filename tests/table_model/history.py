@@ -261,7 +261,13 @@ class History:
         self.tables.append(table)
         if not self.execute(self.statement(table)):
             self.tables.remove(table)
-            raise Violation("a new table is refused")
+            if not self.lacks_input("\n".join(self.log[-2:])):
+                raise Violation("a new table is refused")
+
+    def lacks_input(self, error):
+        """Whether a job has failed for the topic of a table that was moved while suspended. Only its next job creates that topic."""
+        missing = re.search(r"there is no Kafka topic ([\w-]+)", error)
+        return missing and any(table.is_suspended and table.is_excused and table.location == missing[1] for table in self.tables)
 
     def alter(self, table, **changes):
         """Tries the change, and half of the time once more with the flag. A refusal must leave the table as it was."""
@@ -293,7 +299,7 @@ class History:
         self.log += [statement, *(f"  {line}" for line in lines)]
         text = "\n".join(lines)
         has_other_writer = "rows of another writer" in text and any(f"{output} has" in text for output in self.shared)
-        if not (succeeded or has_other_writer or REBUILD_REFUSALS.search(text)):
+        if not (succeeded or has_other_writer or self.lacks_input(text) or REBUILD_REFUSALS.search(text)):
             raise Violation("a valid rebuild has failed")
         rebuilt = [it for it in self.tables if f".{it.name}` is deployed" in text]
         if rebuilt:
