@@ -1,8 +1,12 @@
-//! Makes the snapshots of an executor's tasks durable, on a thread of its own.
+//! Makes the snapshots of an executor's tasks durable, on upload threads.
+//!
+//! The snapshots of one subtask build on each other, so one thread writes them in order. Different subtasks write concurrently: in
+//! sequence, a checkpoint would wait for a slow storage once for each subtask.
 
 mod keyed;
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,6 +16,7 @@ use std::time::{Duration, Instant};
 use perennial_state::{KeyedState, Places};
 use perennial_types::{
     CLUSTER_MARK, CheckpointId, Declined, ExecutionAttemptId, JobId, MaxParallelism, OperatorSnapshot, TaskSnapshot,
+    VertexId,
 };
 
 use self::keyed::KeyedWriter;
@@ -19,7 +24,10 @@ use crate::TaskContext;
 use crate::lineage::Link;
 use crate::snapshot::{SnapshotPart, SnapshotWriter};
 
-/// Snapshots that may wait for the disk: one of every task of a large executor. A checkpoint that finds no place here is
+/// More subtasks share the threads, which bounds the memory for write buffers.
+const THREADS_MAX: usize = 8;
+
+/// Snapshots that may wait for one thread: one of every task of a large executor. A checkpoint that finds no place here is
 /// declined, the next one may find it.
 const WAITING_MAX: usize = 1024;
 
@@ -62,10 +70,12 @@ pub(crate) struct Uploaded {
     pub(crate) result: Result<TaskSnapshot, Declined>,
 }
 
-/// The upload thread. It is there from the first snapshot on, for many jobs take none, and ends when this is dropped and what waits is written.
+/// The upload threads. Each starts with its first snapshot, because many jobs take none. After this is dropped, they finish their queues.
 pub(crate) struct Uploads {
     start: Box<dyn Fn() -> io::Result<UploadThread>>,
-    thread: Option<UploadThread>,
+    threads: BTreeMap<usize, UploadThread>,
+    /// The thread of each subtask, assigned round-robin.
+    assigned: BTreeMap<(VertexId, u32), usize>,
 }
 
 struct UploadThread {
@@ -75,12 +85,12 @@ struct UploadThread {
     thread: JoinHandle<()>,
 }
 
-/// What the thread does, in order.
+/// What a thread does, in order.
 enum Work {
     /// Write a snapshot below a directory.
     Write(Box<Taken>, String),
-    /// Nothing more waits of a checkpoint that was given up. The directory of a savepoint is removed: all that was to be written there is.
-    End(CheckpointId, Option<String>),
+    /// Nothing more waits of a checkpoint that was given up. The last thread to get here removes the directory of a savepoint.
+    End(CheckpointId, Option<Arc<String>>),
 }
 
 impl Uploads {
@@ -97,12 +107,12 @@ impl Uploads {
             let thread = thread.spawn(move || run(&places, &work, &known, &events))?;
             Ok(UploadThread { waiting, given_up, thread })
         };
-        Self { start: Box::new(start), thread: None }
+        Self { start: Box::new(start), threads: BTreeMap::new(), assigned: BTreeMap::new() }
     }
 
     /// Waits until what waits is written.
     pub(crate) fn join(self) {
-        if let Some(UploadThread { waiting, thread, .. }) = self.thread {
+        for UploadThread { waiting, thread, .. } in self.threads.into_values() {
             drop(waiting);
             // The thread catches panics of the job's code; one of its own has been printed by the hook.
             let _ = thread.join();
@@ -113,10 +123,12 @@ impl Uploads {
     pub(crate) fn submit(&mut self, taken: Taken, directory: String) -> Result<(), Uploaded> {
         let (attempt, checkpoint) = (taken.of.attempt, taken.writer.checkpoint());
         let declined = |reason| Uploaded { attempt, checkpoint, result: Err(Declined::Failed(reason)) };
-        let thread = match &mut self.thread {
-            Some(thread) => thread,
-            none => match (self.start)() {
-                Ok(thread) => none.insert(thread),
+        let next = self.assigned.len() % THREADS_MAX;
+        let index = *self.assigned.entry((attempt.vertex, attempt.subtask)).or_insert(next);
+        let thread = match self.threads.entry(index) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => match (self.start)() {
+                Ok(thread) => entry.insert(thread),
                 Err(error) => return Err(declined(format!("cannot start the checkpoint upload thread: {error}"))),
             },
         };
@@ -134,7 +146,17 @@ impl Uploads {
     /// The next checkpoints build on what waits of others, so that a slow storage gets further with each. It is written unless the storage
     /// refuses files: then it would only keep the next checkpoint waiting.
     pub(crate) fn give_up(&self, checkpoint: CheckpointId, savepoint: Option<String>) {
-        let Some(UploadThread { waiting, given_up, .. }) = &self.thread else { return };
+        // `repeat_n` moves the original into its last item, so only threads hold the directory.
+        let directories = std::iter::repeat_n(savepoint.map(Arc::new), self.threads.len());
+        for (thread, savepoint) in self.threads.values().zip(directories) {
+            thread.give_up(checkpoint, savepoint);
+        }
+    }
+}
+
+impl UploadThread {
+    fn give_up(&self, checkpoint: CheckpointId, savepoint: Option<Arc<String>>) {
+        let Self { waiting, given_up, .. } = self;
         given_up.lock().unwrap_or_else(PoisonError::into_inner).insert(checkpoint);
         if waiting.try_send(Work::End(checkpoint, savepoint)).is_err() {
             given_up.lock().unwrap_or_else(PoisonError::into_inner).remove(&checkpoint);
@@ -159,7 +181,7 @@ fn run<E: From<Uploaded>>(
             Work::Write(taken, directory) => (taken, directory),
             Work::End(checkpoint, savepoint) => {
                 given_up().remove(&checkpoint);
-                let Some(directory) = savepoint else { continue };
+                let Some(directory) = savepoint.and_then(Arc::into_inner) else { continue };
                 let removed = places.open(&directory).and_then(|storage| storage.delete_all(""));
                 if let Err(error) = removed {
                     tracing::warn!(
@@ -270,7 +292,7 @@ mod tests {
     use std::sync::mpsc::channel;
 
     use perennial_state::{KeyedStore, StateHome};
-    use perennial_types::{OperatorId, SnapshotKind, VertexId};
+    use perennial_types::{OperatorId, SnapshotKind};
 
     use super::*;
     use crate::{SnapshotWriter, StateContext};
@@ -293,6 +315,55 @@ mod tests {
         let (job, max_parallelism) = (JobId::from_bytes([2; 16]), MaxParallelism::default_for(1));
         let of = SnapshotOf { job, attempt, parallelism: 1, max_parallelism };
         Taken { of, writer, link: None, align: Duration::ZERO, sync: Duration::ZERO }
+    }
+
+    fn of_other_vertex(mut taken: Taken) -> Taken {
+        taken.of.attempt.vertex = VertexId::from_bytes([9; 16]);
+        taken
+    }
+
+    #[test]
+    fn a_slow_snapshot_delays_only_those_of_its_own_subtask() {
+        let directory = tempfile::tempdir().unwrap();
+        let (events, uploaded) = channel::<Uploaded>();
+        let mut uploads = Uploads::new(events, Places::default());
+        let (resume, resumed) = channel();
+        let snapshots = [
+            taken(1, SnapshotKind::Savepoint, move || resumed.recv().unwrap()),
+            taken(2, SnapshotKind::Savepoint, || {}),
+            of_other_vertex(taken(3, SnapshotKind::Savepoint, || {})),
+        ];
+        for snapshot in snapshots {
+            assert!(uploads.submit(snapshot, directory.path().display().to_string()).is_ok());
+        }
+        let next = || uploaded.recv_timeout(PATIENCE).unwrap().checkpoint.0;
+        assert_eq!(next(), 3);
+        resume.send(()).unwrap();
+        assert_eq!([next(), next()], [1, 2]);
+    }
+
+    #[test]
+    fn an_aborted_savepoint_is_removed_after_its_slowest_subtask() {
+        let directory = tempfile::tempdir().unwrap();
+        let place = |name: &str| directory.path().join(name).display().to_string();
+        let (events, uploaded) = channel::<Uploaded>();
+        let mut uploads = Uploads::new(events, Places::default());
+        let (step, steps) = sync_channel(0);
+        let slow = taken(1, SnapshotKind::Savepoint, move || steps.iter().take(2).for_each(|()| {}));
+        let write_other = |uploads: &mut Uploads, number, name| {
+            let snapshot = of_other_vertex(taken(number, SnapshotKind::Savepoint, || {}));
+            assert!(uploads.submit(snapshot, place(name)).is_ok());
+            assert!(uploaded.recv_timeout(PATIENCE).unwrap().result.is_ok());
+        };
+        assert!(uploads.submit(slow, place("aborted")).is_ok());
+        step.send(()).unwrap();
+        write_other(&mut uploads, 1, "aborted");
+        uploads.give_up(CheckpointId(1), Some(place("aborted")));
+        write_other(&mut uploads, 2, "next");
+        step.send(()).unwrap();
+        uploads.join();
+        assert!(uploaded.try_recv().unwrap().result.is_ok());
+        assert!(!directory.path().join("aborted").exists() && directory.path().join("next").exists());
     }
 
     /// The leader gives a savepoint up and deletes its directory while the storage is taking a file of it. That file makes the directory
