@@ -31,7 +31,7 @@ use perennial_rpc::executor::{
 };
 use perennial_rpc::taskmanager::{CheckpointReport, CommandError, ExecutionReport};
 use perennial_security::{Members, SecurityError};
-use perennial_state::Places;
+use perennial_state::{Places, Purger};
 use perennial_types::config::{SetError, options};
 use perennial_types::{ARTIFACT_PROTOCOL, Fence, with_port};
 
@@ -184,6 +184,7 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
         places: places.clone(),
         memory: StateMemory::new(spec.state.clone()),
     };
+    let _purger = Purger::start().map_err(ExecutorError::Thread)?;
     let uploads = Uploads::new(events.clone(), places);
     let wake = events.clone();
     let leases = Leases::new(config.get(&options::SINK_FENCING), move || _ = wake.send(Event::LeasesChanged));

@@ -15,6 +15,7 @@ mod kept;
 mod memory;
 mod metadata;
 mod pages;
+mod purge;
 mod run;
 mod selector;
 mod spill_directory;
@@ -42,6 +43,7 @@ pub use metadata::{
     read_metadata, write_metadata,
 };
 pub use pages::{PageStore, Pages};
+pub use purge::Purger;
 pub use run::{Run, read_runs};
 pub use selector::{ByOwned, ByRef, KeySelector};
 pub use spill_directory::SpillDirectory;

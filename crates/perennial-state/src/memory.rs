@@ -28,10 +28,6 @@ const POPULATE_STEP: usize = 256 << 10;
 /// No page is smaller, so a mapping has this alignment.
 const PAGE_MIN: usize = 4 << 10;
 
-/// Fewer freed bytes are left to the allocator.
-#[cfg(feature = "mimalloc")]
-const RELEASED_MIN: u64 = 1 << 20;
-
 /// The usual memory for small blocks, and a mapping for each block of `MAPPED_MIN` bytes or more.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Memory<const MAPPED_MIN: usize>;
@@ -152,23 +148,6 @@ pub fn prefetch_slice<T>(elements: &[T]) {
     let Some(last) = size_of_val(elements).checked_sub(1) else { return };
     (0..last).step_by(CACHE_LINE).for_each(|at| prefetch(elements.as_ptr().wrapping_byte_add(at)));
     prefetch(elements.as_ptr().wrapping_byte_add(last));
-}
-
-/// So many bytes were freed. The allocator returns them to the kernel now, if they are many. By itself mimalloc keeps them for a second,
-/// while the budget counts them as free.
-pub(crate) fn release_freed(bytes: u64) {
-    #[cfg(feature = "mimalloc")]
-    #[expect(unsafe_code, reason = "mimalloc has a C interface")]
-    if bytes >= RELEASED_MIN {
-        use libmimalloc_sys as _;
-        // SAFETY: this is the signature in mimalloc.h, and any thread may call the function at any time.
-        unsafe extern "C" {
-            safe fn mi_collect(force: bool);
-        }
-        mi_collect(true);
-    }
-    #[cfg(not(feature = "mimalloc"))]
-    let _ = bytes;
 }
 
 #[cfg(test)]

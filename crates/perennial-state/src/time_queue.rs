@@ -14,7 +14,7 @@ use perennial_types::heap::owned_by;
 
 use crate::background::{Background, Patience};
 use crate::budget::Account;
-use crate::memory::release_freed;
+use crate::purge::release_freed;
 use crate::store::decode;
 use crate::{Run, StateFileError, StateHome};
 use files::{Files, Writer};

@@ -18,7 +18,7 @@ use super::generation::{Generation, SORT_BYTES};
 use super::runs::Runs;
 use super::will_page;
 use crate::background::{Background, Patience, drop_aside, effort};
-use crate::memory::release_freed;
+use crate::purge::release_freed;
 use crate::run::{RunShape, RunSizes};
 use crate::table::table_bytes;
 use crate::{Freeze, Frozen, KeyedTable, StateFileError, StateHome};
