@@ -52,7 +52,7 @@ use perennial_types::{
 
 pub use assign::StateAssigner;
 pub use changes::{Difference, Severity, differences};
-pub use fit::{CannotRestore, OperatorFit, Taken, Values, adapt, compare};
+pub use fit::{CannotRestore, OperatorFit, Taken, Values, adapt, compare, dropped_transactions};
 pub use message::{Effect, Event, Participant, Snapshot, Timer};
 pub use metadata::StoredCheckpoint;
 pub(crate) use metadata::by_vertex;

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_client::{Prepared, Unavailable};
-use perennial_coordination::checkpoint::{OperatorFit, Taken, Values, adapt, compare, differences};
+use perennial_coordination::checkpoint::{
+    OperatorFit, Taken, Values, adapt, compare, differences, dropped_transactions,
+};
 use perennial_state::{
     EncodedMetadata, METADATA_FILE, MetadataError, Places, StateHeader, check_files, copy_files, read_metadata,
     stand_alone, write_metadata,
@@ -62,6 +64,30 @@ async fn graph_for(taken: &Taken<'_>, prepared: &Prepared, config: &Configuratio
 
 fn warn(taken: &Taken<'_>, graph: &JobGraph) {
     differences(taken, graph).iter().for_each(|difference| eprintln!("warning: {}", difference.text));
+    warn_of_transactions(taken, graph);
+}
+
+/// Names the sinks whose uncommitted output is dropped by a job that starts from this savepoint.
+pub(super) async fn warn_of_dropped_output(
+    path: &str,
+    graph: &JobGraph,
+    global: &Global,
+    config: &Configuration,
+) -> Result<(), Failure> {
+    let (places, place) = (places(path, global, config)?, directory(path)?);
+    let read = move || read_metadata(&places, &place).map_err(|error| Failure::new(Exit::Refused, error));
+    let metadata = blocking(read).await?.metadata;
+    warn_of_transactions(&Taken { metadata: &metadata, keyed: &[] }, graph);
+    Ok(())
+}
+
+fn warn_of_transactions(taken: &Taken<'_>, graph: &JobGraph) {
+    for uid in dropped_transactions(taken, graph) {
+        eprintln!(
+            "warning: the removed sink `{uid}` may have uncommitted output, which this job does not commit; end the old \
+             job with `perennial stop` first, after restoring it if it was cancelled or has failed"
+        );
+    }
 }
 
 /// The location of a savepoint, given that of its directory or its metadata.

@@ -382,8 +382,7 @@ fn check_pending_records(taken: &Taken<'_>, graph: &JobGraph) -> Result<(), Cann
     }
     let has = |operator: &OperatorInfo, name| operator.states.iter().any(|state| state.name == name);
     for (id, (vertex, before)) in taken.operators() {
-        let snapshots = vertex.subtasks.iter().flat_map(|subtask| &subtask.operators);
-        let count = snapshots.filter(|it| it.operator == id).map(|it| it.list.len()).sum();
+        let count = list_length(vertex, id);
         let Some(before) = before.filter(|_| count > 0) else { continue };
         let (now, uid) = (operators().find(|operator| operator.id == id), before.uid.clone());
         let is_same = |now| before.definition_text().is_none() || compute_the_same(before, now);
@@ -393,13 +392,36 @@ fn check_pending_records(taken: &Taken<'_>, graph: &JobGraph) -> Result<(), Cann
         // The user can drop a sink, but its `INSERT` may only have got another number.
         let is_renumbered = before.definition_text().is_some() && operators().any(|it| compute_the_same(before, it));
         let drops_them = now.map_or(is_renumbered, |now| !has(now, TRANSACTIONS));
-        let is_committed =
-            taken.metadata.kind.ends_job() || taken.metadata.prepared_output() == PreparedOutput::Committed;
-        if has(before, TRANSACTIONS) && drops_them && !is_committed {
+        if has(before, TRANSACTIONS) && drops_them && !is_committed(taken.metadata) {
             return Err(CannotRestore::PendingTransactions { uid });
         }
     }
     Ok(())
+}
+
+/// The uids of the removed sinks whose transactions in this checkpoint may be uncommitted. The job would never commit them.
+pub fn dropped_transactions(taken: &Taken<'_>, graph: &JobGraph) -> Vec<String> {
+    if is_committed(taken.metadata) {
+        return Vec::new();
+    }
+    let operators = taken.operators();
+    let is_pending = |id| {
+        operators.get(&id).is_some_and(|(vertex, info)| {
+            info.is_some_and(OperatorInfo::has_transactions) && list_length(vertex, id) > 0
+        })
+    };
+    let removed = compare(taken, graph).into_iter().filter(|fit| fit.wanted.is_none());
+    removed.filter(|fit| is_pending(fit.operator)).map(|fit| fit.uid).collect()
+}
+
+fn is_committed(metadata: &CheckpointMetadata) -> bool {
+    metadata.kind.ends_job() || metadata.prepared_output() == PreparedOutput::Committed
+}
+
+/// The elements of an operator's list state in all subtasks.
+fn list_length(vertex: &VertexSnapshot, operator: OperatorId) -> usize {
+    let snapshots = vertex.subtasks.iter().flat_map(|subtask| &subtask.operators);
+    snapshots.filter(|it| it.operator == operator).map(|it| it.list.len()).sum()
 }
 
 pub(super) fn adapt_vertex(
@@ -548,6 +570,25 @@ mod tests {
                 (Err(error), Some(refusal)) => assert!(error.contains(refusal), "{error}"),
                 (result, _) => assert_eq!(result.is_ok(), refusal.is_none(), "{state} of {kind:?}: {result:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn a_removed_sink_is_named_if_its_transactions_may_be_uncommitted() {
+        let (checkpoint, stop) = (SnapshotKind::Checkpoint, SnapshotKind::Suspend { drain: false });
+        for (state, kind, elements, successor, expected) in [
+            (TRANSACTIONS, checkpoint, 1, "other", "sink"),
+            (TRANSACTIONS, checkpoint, 1, "sink", ""),
+            (TRANSACTIONS, checkpoint, 0, "other", ""),
+            (TRANSACTIONS, stop, 1, "other", ""),
+            (REQUESTS, checkpoint, 1, "other", ""),
+        ] {
+            let mut before = job(&[("sink", None)]);
+            before.vertices[0].operators[0].states = vec![StateLayout::opaque(state)];
+            let mut metadata = CheckpointMetadata { kind, ..savepoint(&before, false) };
+            metadata.vertices[0].subtasks[0].operators[0].list = vec![Vec::new(); elements];
+            let dropped = dropped_transactions(&Taken { metadata: &metadata, keyed: &[] }, &job(&[(successor, None)]));
+            assert_eq!(dropped.concat(), expected, "{elements} {state} of {kind:?} for {successor}");
         }
     }
 
