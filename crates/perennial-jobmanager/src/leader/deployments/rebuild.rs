@@ -32,9 +32,11 @@ impl Leader {
         })?;
         let mut outcome = None;
         let mut deployments = Vec::<Deployment>::new();
+        let mut rebuilt = Vec::new();
         for spec in specs {
-            let read = spec.table.iter().flat_map(|table| &table.inputs).map(|(input, _)| input.to_string());
-            let inputs = read.filter(|input| deployments.iter().any(|earlier| earlier.name == *input)).collect();
+            let read = spec.table.iter().flat_map(|table| &table.inputs).map(|(input, _)| input);
+            let inputs = read.filter(|input| rebuilt.contains(*input)).map(ToString::to_string).collect();
+            rebuilt.extend(spec.table.as_ref().map(|table| table.name.clone()));
             // FORCE applies only to the table that the statement names.
             let is_forced = is_forced && deployments.is_empty();
             let (plan, next) = self.begin_rebuild(catalog, request, spec, Rebuild { inputs, is_forced }).await?;
