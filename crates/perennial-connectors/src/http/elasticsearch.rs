@@ -19,6 +19,8 @@ use writer::{BulkWriter, Emit};
 
 const NAME: &str = "Elasticsearch Sink";
 
+const BULK_PATH: &str = "_bulk?filter_path=items.*.status,items.*.error";
+
 /// Sends one [`BulkAction`] for each record to Elasticsearch 7 or 8, or to OpenSearch.
 ///
 /// The changes of a document keep their order if they reach the same subtask. A document that the server rejects fails the job.
@@ -109,11 +111,22 @@ impl<T> ElasticsearchSink<T> {
         self.settings.skips_rejected = true;
         self
     }
+
+    /// Whether the indices with this name or wildcard have a document. False without an answer. For Perennial's SQL.
+    #[doc(hidden)]
+    pub fn has_documents(&self, indices: &str) -> bool {
+        let count = |client: &Client| {
+            let (.., body) = client.ask(None, &[]).ok()?;
+            serde_json::from_slice::<serde_json::Value>(&body.ok()?).ok()?.get("count")?.as_u64()
+        };
+        let clients = self.settings.clients(&format!("{indices}/_count?terminate_after=1&ignore_unavailable=true"));
+        clients.iter().flatten().find_map(count).is_some_and(|count| count > 0)
+    }
 }
 
 impl Settings {
     /// One for each host, unless a host is invalid or there is none.
-    fn clients(&self) -> Option<Vec<Client>> {
+    fn clients(&self, path: &str) -> Option<Vec<Client>> {
         let mut headers =
             HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"))]);
         if let Some(authorization) = &self.authorization {
@@ -123,7 +136,7 @@ impl Settings {
         }
         let agent = agent(self.timeout, self.certificates);
         let client = |host: &String| {
-            let url = format!("{}/_bulk?filter_path=items.*.status,items.*.error", host.trim_end_matches('/'));
+            let url = format!("{}/{path}", host.trim_end_matches('/'));
             Some(Client::new(parse_url(&url)?, headers.clone(), agent.clone()))
         };
         self.hosts.iter().map(client).collect::<Option<Vec<_>>>().filter(|clients| !clients.is_empty())
@@ -138,7 +151,7 @@ pub trait ElasticsearchSinks<T> {
 
 impl<T: Record> ElasticsearchSinks<T> for DataStream<T> {
     fn sink_to_elasticsearch(&self, ElasticsearchSink { emit, settings }: ElasticsearchSink<T>) -> DataStreamSink {
-        let Some(clients) = settings.clients() else {
+        let Some(clients) = settings.clients(BULK_PATH) else {
             let (problem, remedy) = (
                 "an Elasticsearch host is missing or \
                     invalid"

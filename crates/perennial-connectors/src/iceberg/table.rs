@@ -83,6 +83,16 @@ impl IcebergTable {
         Ok(Some(json!(self.layout(&metadata)?.schema)))
     }
 
+    /// Whether the table exists and has records. For Perennial's SQL.
+    #[doc(hidden)]
+    pub fn has_records(&self) -> Result<bool, UserError> {
+        self.validate()?;
+        let Some(metadata) = Catalog::new(self, PLANNING_TIMEOUT).load(&self.name)? else { return Ok(false) };
+        let Some(snapshot) = metadata.current_snapshot()? else { return Ok(false) };
+        // Writers may omit the totals.
+        Ok(snapshot.summary.get("total-records").is_none_or(|total| total != "0"))
+    }
+
     /// Finds the mistakes that need no catalog.
     pub(super) fn validate(&self) -> Result<(), IcebergError> {
         if parse_url(&self.uri).is_none() {

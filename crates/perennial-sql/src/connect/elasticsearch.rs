@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use perennial::{DataStream, SuppressRestarts, UserError};
 use perennial_connectors::{BulkAction, BulkOperation, DeliveryGuarantee, ElasticsearchSink, ElasticsearchSinks};
-use perennial_sql_expr::{DataType, Row};
+use perennial_sql_expr::{DataType, Row, Zone};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, Table, TableOption};
 use perennial_types::ByteSize;
@@ -175,6 +175,14 @@ fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError>
     });
     let sink = configure(sink, &options)?;
     Ok(TableSink::new(changes, Box::new(move |rows: &DataStream<Row>| rows.sink_to_elasticsearch(sink))))
+}
+
+/// Asks the server whether an index that the table may write has a document.
+pub(super) fn has_rows(table: &Table, timeout: Duration) -> Result<bool, SqlError> {
+    let options = Options::new(table, "");
+    let sink = ElasticsearchSink::new(hosts(&options)?, |_| Err("a probe writes no rows".into()));
+    let indices = IndexPattern::of(table, &Zone::default())?.wildcard();
+    Ok(configure(sink, &options)?.with_timeout(timeout).has_documents(&indices))
 }
 
 fn hosts(options: &Options<'_>) -> Result<Vec<String>, SqlError> {

@@ -131,6 +131,11 @@ pub(super) fn columns(table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
         .ok_or_else(|| error(format!("a column of the Iceberg table `{}` has no matching SQL type", table.name)))
 }
 
+/// False if the catalog does not answer.
+pub(super) fn has_rows(table: &Table) -> bool {
+    locate(table).is_ok_and(|located| located.has_records().unwrap_or(false))
+}
+
 fn declare(table: &Table) -> Result<IcebergTable, SqlError> {
     let mut declared = options_among(table, TABLE_PROPERTIES)
         .fold(locate(table)?, |declared, it| declared.with_property(&it.key, &it.value));

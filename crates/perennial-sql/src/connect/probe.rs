@@ -11,7 +11,7 @@ use perennial_sql_planner::table::Table;
 use perennial_types::local_path;
 
 use super::jdbc::Database;
-use super::kafka;
+use super::{elasticsearch, iceberg, kafka};
 
 /// Both questions together stay below the default of `jobmanager.plan-timeout`.
 const ROWS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,7 +35,8 @@ pub(super) fn has_rows(table: &Table) -> bool {
             .is_some_and(|path| has_files(path.as_ref(), DEPTH_MAX)),
         Some("jdbc") => Database::of(table, &Zone::default()).is_ok_and(|database| database.has_rows()),
         Some("kafka" | "upsert-kafka") => kafka::probe::has_records(table, timeout).unwrap_or(false),
-        _ => false,
+        Some("iceberg") => iceberg::has_rows(table),
+        _ => elasticsearch::is_index(table) && elasticsearch::has_rows(table, timeout).unwrap_or(false),
     };
     within(ROWS_TIMEOUT, table, ask).unwrap_or(false)
 }

@@ -15,8 +15,10 @@ use std::time::{Duration, Instant};
 
 use perennial::testing::TestJob;
 use perennial::{Args, StreamExecutionEnvironment};
+use perennial_sql::connect::Registry;
 use perennial_sql::run_script;
 use perennial_sql_expr::text;
+use perennial_sql_planner::table::{Connectors, Table, TableOption};
 
 /// A column of each scalar type and an array, and rows for them.
 const COLUMNS: &str =
@@ -27,6 +29,14 @@ const ROWS: &str = r#"SELECT id, ok, t, sm, b, f, d, p, s, bin, dt, tm, ts, ltz,
         1.25E-300 AS d, 1234567890123456789012345678.0123456789 AS p, 'a,"ä"\' AS s, x'00ff' AS bin, DATE '1969-12-31' AS dt,
         TIME '23:59:58' AS tm, TIMESTAMP '2025-03-30 01:59:59.125' AS ts, TO_TIMESTAMP_LTZ(1761442200001, 3) AS ltz,
         ARRAY['x"\', 'NULL', '{,}'] AS a)"#;
+
+/// Whether a new materialized table with these options would warn of existing rows.
+fn has_rows(options: &[(&str, &str)]) -> bool {
+    let options = options.iter().map(|&(key, value)| TableOption::implied(key, value)).collect();
+    let table = Table { options, ..Table::default() };
+    // On a busy machine, a probe can time out.
+    (0..10).any(|_| Registry.has_rows(&table))
+}
 
 /// Writes all types, and a row of nulls, to a table with these options, and reads them back.
 #[track_caller]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use perennial_types::config::ConfigValue;
 use perennial_types::config::options::{CHECKPOINTING_INTERVAL, PIPELINE_NAME, STATE_RECOVERY_PATH};
 use perennial_types::deployment::is_valid_name;
+use perennial_types::local_path;
 use perennial_types::sql_catalog::{self as stored, Kind};
 
 use super::dependents::Index;
@@ -88,13 +89,7 @@ impl Session {
             .extend(job.plan.steps.iter().filter(|_| is_new).filter_map(|step| group_warning(subject, &step.operator)));
         warnings.extend(self.shared_output_warnings(&job.plan));
         let sink = self.catalog.table(path).filter(|_| is_new);
-        if let Some(output) = sink.filter(|sink| connectors.has_rows(sink)).and_then(|sink| sink.output()) {
-            warnings.push(format!(
-                "{output} has rows already. They stay, so `{}` differs from its query unless the query overwrites \
-                 them; to replace them, use ALTER MATERIALIZED TABLE … REBUILD",
-                subject.name
-            ));
-        }
+        warnings.extend(sink.and_then(|sink| existing_rows_warning(subject, sink, connectors)));
         self.warnings.extend(warnings);
         Ok((entry, job))
     }
@@ -223,4 +218,20 @@ pub(super) fn leftovers(subject: &Subject) -> Vec<String> {
         )
     });
     rows.into_iter().chain(slots).collect()
+}
+
+fn existing_rows_warning(subject: &Subject, sink: &Table, connectors: &dyn Connectors) -> Option<String> {
+    let (output, name) = (sink.output()?, &subject.name);
+    // Only TaskManagers have the credentials of an object store.
+    if sink.value("path").is_some_and(|path| local_path(path).is_err()) {
+        return Some(format!(
+            "{output} is not checked for existing rows. If it has any, `{name}` differs from its query"
+        ));
+    }
+    connectors.has_rows(sink).then(|| {
+        format!(
+            "{output} has rows already. They stay, so `{name}` differs from its query unless the query overwrites them; \
+             to replace them, use ALTER MATERIALIZED TABLE … REBUILD"
+        )
+    })
 }

@@ -220,6 +220,9 @@ fn a_statement_names_each_table_that_it_makes_differ_from_its_query() {
         format!("CREATE OR ALTER TABLE orders ({columns}) USING CONNECTION shop WITH ('table-name' = 'orders')")
     };
     let rates = |url: &str| format!("CREATE OR ALTER TABLE rates (n INT) WITH ('url' = 'jdbc:postgresql://{url}')");
+    let in_directory = |path| {
+        format!("CREATE MATERIALIZED TABLE a WITH ('connector' = 'filesystem', 'path' = '{path}') AS SELECT 1 AS n")
+    };
     let of_rates = format!("{}; {}", rates("staging/a?password=x"), in_topic("a", "a", "SELECT n FROM rates"));
     for (script, expected) in [
         (format!("{of_rates}; {}", rates("staging/a?password=y")), ""),
@@ -242,6 +245,8 @@ fn a_statement_names_each_table_that_it_makes_differ_from_its_query() {
         (format!("{first}; {}", in_topic("b", "a", "SELECT 1 AS total")), "`a` writes the topic a"),
         (format!("{first}; CREATE TABLE t LIKE a; INSERT INTO t VALUES (1)"), "`a` writes the topic a"),
         (in_topic("a", "used", "SELECT 1 AS n"), "has rows already"),
+        (in_directory("s3://bucket/a"), "s3://bucket/a is not checked"),
+        (in_directory("/data/a"), ""),
         (format!("{0}; {0}", in_topic("a", "used", "SELECT 1 AS n")), ""),
         (
             in_topic("a", "denied", "SELECT 1 AS n"),

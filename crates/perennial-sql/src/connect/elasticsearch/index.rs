@@ -48,6 +48,11 @@ impl IndexPattern {
         self.0.iter().filter_map(|part| if let Part::Column(index, ..) = part { Some(*index) } else { None })
     }
 
+    /// Matches all its indices.
+    pub(super) fn wildcard(&self) -> String {
+        self.0.iter().map(|part| if let Part::Text(text) = part { text.as_str() } else { "*" }).collect()
+    }
+
     pub(super) fn name(&self, row: &Row) -> Result<String, UserError> {
         let mut name = String::new();
         for part in &self.0 {

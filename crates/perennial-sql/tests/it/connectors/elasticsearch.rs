@@ -3,7 +3,7 @@
 use perennial_test_servers::opensearch::Server;
 use serde_json::Value;
 
-use super::{COUNTS, NUMBERS, assert_fails, table};
+use super::{COUNTS, NUMBERS, assert_fails, has_rows, table};
 
 /// Declares `numbers`, and the sink `t`.
 fn declare(server: &Server, columns: &str, options: &str) -> String {
@@ -37,6 +37,16 @@ fn opensearch_has_the_result_or_the_job_fails() {
     values_stay_data(&server);
     large_requests_are_split(&server);
     failures_name_the_document(&server);
+    existing_documents_are_found(&server);
+}
+
+fn existing_documents_are_found(server: &Server) {
+    server.request("PUT", "used-2020/_doc/1?refresh=true", "{}");
+    server.request("PUT", "empty", "{}");
+    let hosts = format!("http://127.0.0.1:1;{}", server.url());
+    for (index, expected) in [("used-2020", true), ("used-{now()|yyyy}", true), ("empty", false), ("missing", false)] {
+        assert_eq!(has_rows(&[("connector", "opensearch"), ("hosts", &hosts), ("index", index)]), expected, "{index}");
+    }
 }
 
 fn changes_are_applied_by_key(server: &Server) {

@@ -3,7 +3,7 @@
 use perennial::{Args, StreamExecutionEnvironment};
 use perennial_test_servers::iceberg::Catalog;
 
-use super::{COLUMNS, COUNTS, NUMBERS, ROWS, assert_fails, table};
+use super::{COLUMNS, COUNTS, NUMBERS, ROWS, assert_fails, has_rows, table};
 
 fn lake(catalog: &Catalog, options: &str) -> String {
     format!(
@@ -55,6 +55,11 @@ fn an_existing_table_is_written_by_its_field_ids_or_refused() {
         catalog.create_table('db.old', schema, properties={'format-version': '1'})
         catalog.create_table('db.bucketed', schema).update_spec().add_field('n', 'bucket[4]').commit()",
     );
+    let uri = catalog.uri();
+    for (name, expected) in [("t", true), ("bucketed", false), ("missing", false)] {
+        let options = [("connector", "iceberg"), ("uri", &uri), ("catalog-database", "db"), ("catalog-table", name)];
+        assert_eq!(has_rows(&options), expected, "{name}");
+    }
     catalog.require_token("granted");
     let start = format!("{NUMBERS} {}", lake(&catalog, ", 'credential' = 'id:secret'"));
     table(&format!("{start} INSERT INTO lake.db.t /*+ OPTIONS('write-parallelism' = '2') */ VALUES (1, 'discovered')"));
