@@ -4,6 +4,7 @@
 //! sequence, a checkpoint would wait for a slow storage once for each subtask.
 
 mod keyed;
+mod large_files;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

@@ -13,6 +13,7 @@ use perennial_types::{
 };
 
 use super::SnapshotOf;
+use super::large_files::SerialLargeFiles;
 use crate::lineage::Link;
 
 /// A checkpoint that has to copy restored runs waits so long for them. Then it is declined, before it can expire and so fail the job.
@@ -63,7 +64,7 @@ impl<'a> KeyedWriter<'a> {
             owner: format!("{vertex}-{subtask}-{attempt}"),
             // The other kinds are kept, and may be restored at any parallelism.
             order: if kind == SnapshotKind::Checkpoint { EntryOrder::AsSwept } else { EntryOrder::ByKeyGroup },
-            storage: places.open(&place)?,
+            storage: Arc::new(SerialLargeFiles(places.open(&place)?)),
             uploader: places.uploader(&place).filter(|_| link.is_some()),
             link,
             place,
