@@ -2,9 +2,11 @@
 # shellcheck shell=bash
 
 # Prints a `console` block of a page: the page, the heading of the section, and which block of it (the first by default).
+# The empty heading stands for the text before the first section. A fourth argument names another language than `console`.
 block() {
-  awk -v heading="## $2" -v wanted="${3:-1}" '
-    /^```/ { inside = !inside; selected = inside && here && $0 == "```console" && ++count == wanted; next }
+  awk -v heading="## $2" -v wanted="${3:-1}" -v language="${4:-console}" '
+    BEGIN { here = heading == "## " }
+    /^```/ { inside = !inside; selected = inside && here && $0 == "```" language && ++count == wanted; next }
     !inside && /^## / { here = $0 == heading }
     selected { print; found = 1 }
     END { if (!found) print "echo \"" FILENAME " has no block " wanted " under " heading "\" >&2; exit 1" }' "$1"
