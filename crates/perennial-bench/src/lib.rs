@@ -6,3 +6,4 @@
 pub mod flink;
 pub mod processor;
 pub mod stats;
+pub mod steady;

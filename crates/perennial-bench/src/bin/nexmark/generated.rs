@@ -7,6 +7,7 @@ use perennial::StreamExecutionEnvironment;
 use perennial_bench::flink::Jobs;
 use perennial_bench::processor::{QUIET_CORES, machine_seconds, seconds_of};
 use perennial_bench::stats::{geometric_mean, median};
+use perennial_bench::steady::{Input, STARTUP_EVENTS, steady_seconds};
 use perennial_tests::Report;
 
 use crate::event::{CHECKED, EVENTS_PER_SECOND, Generator};
@@ -70,23 +71,26 @@ fn measure(options: &Options, query: &Query, flink: Option<&Jobs>) -> Result<(f6
         ensure!(results == expected.to_string(), "{results} are the results of Flink, not {expected}");
     }
 
+    let steady = |mut flink: Peer| {
+        steady_seconds(&mut |input| {
+            let events = if input == Input::Full { options.events } else { STARTUP_EVENTS };
+            Ok(flink.run(&format!("run {name} {events} {EVENTS_PER_SECOND}"))?.parse()?)
+        })
+    };
+    let flink = flink.map(steady).transpose()?.map(|seconds| options.rate(seconds));
+
     let events = options.events.to_string();
-    let (mut ours, mut by_hand, mut theirs) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut ours, mut by_hand) = (Vec::new(), Vec::new());
     let (begun, before) = (Instant::now(), machine_seconds()?);
     // In turns: the speed of a machine may change with time.
     for _ in 0..options.rounds {
         ours.push(seconds_of(&mut this(&["job", name, &events, "2"])?)?);
         by_hand.push(seconds_of(&mut this(&["by-hand", name, &events])?)?);
-        if let Some(flink) = &mut flink {
-            theirs.push(flink.run(&format!("run {name} {events} {EVENTS_PER_SECOND}"))?.parse()?);
-        }
     }
-    let taken: f64 = ours.iter().chain(&by_hand).chain(&theirs).sum();
+    let taken: f64 = ours.iter().chain(&by_hand).sum();
     let others = (machine_seconds()? - before - taken) / begun.elapsed().as_secs_f64();
     if others > QUIET_CORES {
         eprintln!("note: other processes used {others:.2} cores beside {name}");
     }
-    // The best of Flink's runs: the first ones warm the virtual machine up.
-    let flink = theirs.into_iter().reduce(f64::min).map(|seconds| options.rate(seconds));
     Ok((options.rate(median(ours)), options.rate(median(by_hand)), flink))
 }

@@ -8,6 +8,7 @@ use perennial::prelude::*;
 use perennial_bench::flink::Jobs;
 use perennial_bench::processor::seconds_of;
 use perennial_bench::stats::{geometric_mean, median};
+use perennial_bench::steady::{Input, STARTUP_EVENTS, steady_seconds};
 use perennial_connectors::prelude::*;
 use perennial_formats::{Json, SerializationSchema};
 use perennial_kafka::Cluster;
@@ -28,6 +29,9 @@ const BROKER_PATIENCE: Duration = Duration::from_secs(60);
 
 /// The topic of the events that are measured.
 pub(crate) const MEASURED_TOPIC: &str = "measured";
+
+/// The topic that measures the startup of Flink's jobs.
+const STARTUP_TOPIC: &str = "startup";
 
 /// The topic of the events whose results are compared. They and their results lie in one partition, so that their order is known. `Kafka.java` has
 /// the name too.
@@ -101,9 +105,17 @@ pub(crate) fn run(options: &Options) -> Result<Report> {
     Ok(report)
 }
 
+pub(crate) fn topic_of(input: Input) -> &'static str {
+    if input == Input::Full { MEASURED_TOPIC } else { STARTUP_TOPIC }
+}
+
 /// Writes the events that are checked, and so many that are measured.
 pub(crate) fn fill_topics(brokers: &str, events: u64) -> Result<()> {
-    for (name, (count, per_second)) in [(CHECKED_TOPIC, CHECKED), (MEASURED_TOPIC, (events, EVENTS_PER_SECOND))] {
+    for (name, (count, per_second)) in [
+        (CHECKED_TOPIC, CHECKED),
+        (MEASURED_TOPIC, (events, EVENTS_PER_SECOND)),
+        (STARTUP_TOPIC, (STARTUP_EVENTS, EVENTS_PER_SECOND)),
+    ] {
         make_topic(brokers, name)?;
         let env = StreamExecutionEnvironment::local();
         env.set_parallelism(1).enable_checkpointing(Duration::from_secs(1));
@@ -145,16 +157,16 @@ fn measure(
         theirs(flink, CHECKED_TOPIC, &output).and_then(|_| check(&output))?;
     }
 
-    let (mut our_rates, mut their_rates) = (Vec::new(), Vec::new());
-    // In turns: the speed of a machine may change with time.
-    for round in 0..options.rounds {
-        our_rates.push(options.rate(ours(MEASURED_TOPIC, &format!("perennial-{name}-{round}"))?));
-        if let Some(flink) = &mut flink {
-            their_rates.push(options.rate(theirs(flink, MEASURED_TOPIC, &format!("flink-{name}-{round}"))?));
-        }
-    }
-    // The best of Flink's runs: the first ones warm the virtual machine up.
-    Ok((median(our_rates), their_rates.into_iter().reduce(f64::max)))
+    let steady = |mut flink: Peer| {
+        let mut round = 0;
+        steady_seconds(&mut |input| {
+            round += 1;
+            theirs(&mut flink, topic_of(input), &format!("flink-{name}-{round}"))
+        })
+    };
+    let flink = flink.map(steady).transpose()?.map(|seconds| options.rate(seconds));
+    let runs = (0..options.rounds).map(|round| ours(MEASURED_TOPIC, &format!("perennial-{name}-{round}")));
+    Ok((options.rate(median(runs.collect::<Result<_>>()?)), flink))
 }
 
 /// Has the broker make a topic, so that no job waits for it.

@@ -1,5 +1,5 @@
 //! Nexmark: queries over the persons, auctions and bids of an auction house, whose records are structs with text. Each is a job, a plain loop and
-//! a job of Flink's. All of them have to give the same results; then they run in turns.
+//! a job of Flink's. All of them have to give the same results; then they are timed.
 //!
 //! This binary is all programs of the measurement but Flink and Kafka: it starts itself as a job (`nexmark job …`) and as a loop
 //! (`nexmark by-hand …`).

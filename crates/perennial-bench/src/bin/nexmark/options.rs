@@ -16,7 +16,7 @@ pub(crate) struct Options {
     /// Events in each run.
     #[arg(long, default_value_t = 4_000_000)]
     pub(crate) events: u64,
-    /// Runs of each program.
+    /// Runs of each program. Flink runs until its rate is steady, and for at least 30 s.
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: usize,
     /// Leaves Flink out.

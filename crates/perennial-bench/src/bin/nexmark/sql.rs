@@ -8,10 +8,11 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use perennial_bench::processor::children_seconds;
 use perennial_bench::stats::{geometric_mean, median};
+use perennial_bench::steady::steady_seconds;
 use perennial_test_servers::postgres::Server;
 use perennial_tests::{KafkaBroker, Report};
 
-use crate::kafka::{CHECKED_TOPIC, MEASURED_TOPIC, fill_topics};
+use crate::kafka::{CHECKED_TOPIC, MEASURED_TOPIC, fill_topics, topic_of};
 use crate::options::Options;
 use crate::peer::Peer;
 
@@ -91,21 +92,19 @@ pub(crate) fn run(options: &Options) -> Result<Report> {
                 !ours.is_empty() && ours == theirs,
             );
         }
+        let steady = |flink: &mut Peer| {
+            steady_seconds(&mut |input| {
+                fs::write(&script, query.script(&tables, topic_of(input), "blackhole"))?;
+                let plain = run_flink(flink, &script, &printed, false)?;
+                Ok(if query.has_state() { plain.min(run_flink(flink, &script, &printed, true)?) } else { plain })
+            })
+        };
+        let theirs = flink.map(steady).transpose().context(query.name)?.map(|seconds| options.rate(seconds));
         fs::write(&script, query.script(&tables, MEASURED_TOPIC, "blackhole"))?;
-        let mut our_rates = Vec::new();
-        let mut their_rates = Vec::new();
-        for _ in 0..options.rounds {
-            our_rates.push(options.rate(run_ours(&script, &printed).context(query.name)?));
-            if let Some(flink) = &mut flink {
-                for mini_batches in query.has_state().then_some(true).into_iter().chain([false]) {
-                    their_rates
-                        .push(options.rate(run_flink(flink, &script, &printed, mini_batches).context(query.name)?));
-                }
-            }
-        }
-        let ours = median(our_rates);
+        let runs = (0..options.rounds).map(|_| run_ours(&script, &printed).context(query.name));
+        let ours = options.rate(median(runs.collect::<Result<_>>()?));
         let what = format!("{}: events per CPU-second", query.name);
-        if let Some(theirs) = their_rates.into_iter().reduce(f64::max) {
+        if let Some(theirs) = theirs {
             let ratio = ours / theirs;
             report.row(
                 what,
