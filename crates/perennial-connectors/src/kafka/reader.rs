@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use perennial::{CheckpointId, Gauge, RuntimeContext, Source, SourceOutput, SourceStatus, SuppressRestarts, UserError};
 use perennial_formats::FormatError;
-use perennial_kafka::consumer::find_positions;
+use perennial_kafka::consumer::{ConsumerOptions, find_positions};
 use perennial_kafka::{Cluster, Consumer, Event, Fetched, Position, Start, TopicPartition};
 use perennial_types::metrics::{ASSIGNED_SPLITS, PENDING_RECORDS};
 
@@ -140,8 +140,8 @@ impl<D, S> KafkaReader<D, S> {
             }
         }
         let mut cluster = cluster(&self.plan.settings);
-        let positions = self.find(&mut cluster, &starts)?;
-        let ends = self.find(&mut cluster, &ends)?;
+        let positions = find(&mut cluster, &self.plan.settings.consumer, &starts)?;
+        let ends = find(&mut cluster, &self.plan.settings.consumer, &ends)?;
         for (partition, next) in &positions {
             let restored = self.restored.iter().flatten().find(|split| split.is(partition));
             let end = ends.get(partition).map(|end| end.offset).or(restored.and_then(|split| split.end));
@@ -157,14 +157,11 @@ impl<D, S> KafkaReader<D, S> {
         Ok(())
     }
 
-    fn find(
-        &self,
-        cluster: &mut Cluster,
-        starts: &[(TopicPartition, Start)],
-    ) -> Result<BTreeMap<TopicPartition, Position>, KafkaError> {
-        let (options, mut found) = (&self.plan.settings.consumer, BTreeMap::new());
-        cluster.persist(BROKER_PATIENCE, |cluster| find_positions(cluster, options, starts, &mut found))?;
-        Ok(found)
+    /// Kafka confirms a commit before it writes the markers. So the last stable offset may be before records that are committed.
+    fn high_watermarks(&self) -> Result<BTreeMap<TopicPartition, Position>, KafkaError> {
+        let options = ConsumerOptions { read_committed: false, ..self.plan.settings.consumer.clone() };
+        let ends = Vec::from_iter(self.readings.keys().map(|partition| (partition.clone(), Start::Latest)));
+        find(&mut cluster(&self.plan.settings), &options, &ends)
     }
 
     /// Leaves a topic that is gone. Another one of its name has nothing to do with what was read, and is read from its beginning.
@@ -316,6 +313,16 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> K
     }
 }
 
+fn find(
+    cluster: &mut Cluster,
+    options: &ConsumerOptions,
+    starts: &[(TopicPartition, Start)],
+) -> Result<BTreeMap<TopicPartition, Position>, KafkaError> {
+    let mut found = BTreeMap::new();
+    cluster.persist(BROKER_PATIENCE, |cluster| find_positions(cluster, options, starts, &mut found))?;
+    Ok(found)
+}
+
 impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> Source<S::Output> for KafkaReader<D, S> {
     type Split = KafkaSplit;
 
@@ -347,8 +354,7 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> S
             if self.restored.is_none() && !context.task().is_forced_backfill() {
                 self.check_history()?;
             }
-            let ends = Vec::from_iter(self.readings.keys().map(|partition| (partition.clone(), Start::Latest)));
-            self.initial_ends = self.find(&mut cluster(&self.plan.settings), &ends).map_err(KafkaError::for_source)?;
+            self.initial_ends = self.high_watermarks().map_err(KafkaError::for_source)?;
         }
         Ok(())
     }

@@ -128,6 +128,51 @@ fn records_that_were_deleted_before_they_were_read_fail_the_job() {
     job.cancel().unwrap();
 }
 
+/// A consumer cannot tell an open transaction from a committed one whose marker is late.
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn a_backfill_waits_for_the_transactions_that_are_open_at_its_start() {
+    const TOPIC: &str = "backfilled";
+    let sink = || KafkaSink::new(&broker().address, TOPIC, Json::new());
+    let source = || KafkaSource::new(&broker().address, [TOPIC], Json::<Visit>::new());
+    let checkpointed = || {
+        let env = env(1);
+        // The sink rejects an interval near its transaction timeout.
+        env.enable_checkpointing(Duration::from_secs(600));
+        env
+    };
+    let first = env(1);
+    first.generate(visit).count(1).sink_to_kafka(sink());
+    first.execute("write").unwrap();
+
+    let writer = checkpointed();
+    let second = writer.generate(visit).rate(100.0).filter(|visit| visit.number == 1);
+    second.sink_to_kafka(sink().with_delivery_guarantee(DeliveryGuarantee::ExactlyOnce));
+    let writer = TestJob::start(&writer).unwrap();
+    let started = Instant::now();
+    while env(1).read_kafka(source().bounded()).execute_and_collect().unwrap().len() < 2 {
+        assert!(started.elapsed() < PATIENCE, "the open transaction has no record");
+    }
+
+    let (backfill, (read, has_read)) = (checkpointed(), channel());
+    backfill.set_option("pipeline.sql.backfill", "true");
+    let visits = backfill.read_kafka(source().with_property("isolation.level", "read_committed"));
+    let numbers = visits.map(move |visit| {
+        _ = read.send(());
+        visit.number
+    });
+    let numbers = numbers.collect();
+    let backfill = TestJob::start(&backfill).unwrap();
+    let commit = std::thread::spawn(move || {
+        has_read.recv_timeout(PATIENCE).unwrap();
+        writer.stop().unwrap();
+    });
+    backfill.checkpoint().unwrap();
+    assert!(numbers.take().contains(&1), "the first checkpoint lacks the transaction");
+    commit.join().unwrap();
+    backfill.cancel().unwrap();
+}
+
 #[test]
 #[ignore = "needs Apache Kafka; tests/run runs it"]
 fn a_misspelt_topic_fails_the_job_and_is_not_made() {
