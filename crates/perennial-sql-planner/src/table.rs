@@ -185,9 +185,9 @@ pub trait Connectors {
         true
     }
 
-    /// Asks the store of a sink whether it has rows. False without an answer.
-    fn has_rows(&self, _table: &Table) -> bool {
-        false
+    /// Asks the store of a sink whether it has rows. `None` without an answer.
+    fn has_rows(&self, _table: &Table) -> Option<bool> {
+        None
     }
 
     /// The generation for a rebuild at this version of the catalog. No earlier rebuild may have had it.

@@ -112,15 +112,15 @@ impl<T> ElasticsearchSink<T> {
         self
     }
 
-    /// Whether the indices with this name or wildcard have a document. False without an answer. For Perennial's SQL.
+    /// Whether the indices with this name or wildcard have a document. `None` without an answer. For Perennial's SQL.
     #[doc(hidden)]
-    pub fn has_documents(&self, indices: &str) -> bool {
+    pub fn has_documents(&self, indices: &str) -> Option<bool> {
         let count = |client: &Client| {
             let (.., body) = client.ask(None, &[]).ok()?;
             serde_json::from_slice::<serde_json::Value>(&body.ok()?).ok()?.get("count")?.as_u64()
         };
         let clients = self.settings.clients(&format!("{indices}/_count?terminate_after=1&ignore_unavailable=true"));
-        clients.iter().flatten().find_map(count).is_some_and(|count| count > 0)
+        clients.iter().flatten().find_map(count).map(|count| count > 0)
     }
 }
 

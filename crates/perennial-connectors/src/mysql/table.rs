@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::OnceLock;
 
 use super::Address;
 use super::column::Column;
@@ -120,12 +120,12 @@ impl Table {
         Session::check(&self.address, async |connection| self.readable_columns(connection).await.map(drop))
     }
 
-    /// Whether it has a row. False if the server does not tell at once.
-    pub fn has_rows(&self) -> bool {
-        let found = AtomicBool::new(false);
+    /// Whether it has a row. `None` if the server does not answer at once.
+    pub fn has_rows(&self) -> Option<bool> {
+        let found = OnceLock::new();
         _ = Session::check(&self.address, async |connection| {
             let rows = connection.rows(&format!("{} LIMIT 1", self.select(&[]))).await?;
-            found.store(!rows.is_empty(), Ordering::Relaxed);
+            _ = found.set(!rows.is_empty());
             Ok(())
         });
         found.into_inner()

@@ -131,9 +131,9 @@ pub(super) fn columns(table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
         .ok_or_else(|| error(format!("a column of the Iceberg table `{}` has no matching SQL type", table.name)))
 }
 
-/// False if the catalog does not answer.
-pub(super) fn has_rows(table: &Table) -> bool {
-    locate(table).is_ok_and(|located| located.has_records().unwrap_or(false))
+/// `None` if the catalog does not answer.
+pub(super) fn has_rows(table: &Table) -> Option<bool> {
+    locate(table).ok()?.has_records().ok()
 }
 
 fn declare(table: &Table) -> Result<IcebergTable, SqlError> {

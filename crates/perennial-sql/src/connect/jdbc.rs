@@ -153,10 +153,10 @@ impl Database {
         Self::with_columns(table, zone, &|_| true)
     }
 
-    /// False if the server does not tell.
-    pub(super) fn has_rows(&self) -> bool {
+    /// `None` if the server does not answer.
+    pub(super) fn has_rows(&self) -> Option<bool> {
         match &self.server {
-            Server::Postgres(address) => postgres_table_has_rows(address, &self.table).unwrap_or(false),
+            Server::Postgres(address) => postgres_table_has_rows(address, &self.table),
             Server::MySql(table) => table.has_rows(),
         }
     }

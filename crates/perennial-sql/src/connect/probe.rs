@@ -27,18 +27,17 @@ fn within<T: Send + 'static>(timeout: Duration, table: &Table, ask: fn(&Table, D
     answered.recv_timeout(timeout).ok()
 }
 
-pub(super) fn has_rows(table: &Table) -> bool {
-    let ask = |table: &Table, timeout| match table.value("connector") {
-        Some("filesystem") => table
-            .value("path")
-            .and_then(|path| local_path(path).ok())
-            .is_some_and(|path| has_files(path.as_ref(), DEPTH_MAX)),
-        Some("jdbc") => Database::of(table, &Zone::default()).is_ok_and(|database| database.has_rows()),
-        Some("kafka" | "upsert-kafka") => kafka::probe::has_records(table, timeout).unwrap_or(false),
-        Some("iceberg") => iceberg::has_rows(table),
-        _ => elasticsearch::is_index(table) && elasticsearch::has_rows(table, timeout).unwrap_or(false),
+/// `None` without an answer.
+pub(super) fn has_rows(table: &Table) -> Option<bool> {
+    let ask = |table: &Table, timeout| match table.value("connector")? {
+        "filesystem" => Some(has_files(local_path(table.value("path")?).ok()?.as_ref(), DEPTH_MAX)),
+        "jdbc" => Database::of(table, &Zone::default()).ok()?.has_rows(),
+        "kafka" | "upsert-kafka" => kafka::probe::has_records(table, timeout).ok(),
+        "iceberg" => iceberg::has_rows(table),
+        _ if elasticsearch::is_index(table) => elasticsearch::has_rows(table, timeout),
+        _ => None,
     };
-    within(ROWS_TIMEOUT, table, ask).unwrap_or(false)
+    within(ROWS_TIMEOUT, table, ask)?
 }
 
 pub(super) fn transaction_obstacle(table: &Table) -> Option<String> {

@@ -225,7 +225,7 @@ impl Connectors for Registry {
         version.saturating_add(perennial_base::unix_ms() / 1000)
     }
 
-    fn has_rows(&self, table: &Table) -> bool {
+    fn has_rows(&self, table: &Table) -> Option<bool> {
         probe::has_rows(table)
     }
 

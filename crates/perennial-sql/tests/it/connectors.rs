@@ -30,12 +30,12 @@ const ROWS: &str = r#"SELECT id, ok, t, sm, b, f, d, p, s, bin, dt, tm, ts, ltz,
         TIME '23:59:58' AS tm, TIMESTAMP '2025-03-30 01:59:59.125' AS ts, TO_TIMESTAMP_LTZ(1761442200001, 3) AS ltz,
         ARRAY['x"\', 'NULL', '{,}'] AS a)"#;
 
-/// Whether a new materialized table with these options would warn of existing rows.
-fn has_rows(options: &[(&str, &str)]) -> bool {
+/// Whether the output of a table with these options has rows, if its store answers.
+fn has_rows(options: &[(&str, &str)]) -> Option<bool> {
     let options = options.iter().map(|&(key, value)| TableOption::implied(key, value)).collect();
     let table = Table { options, ..Table::default() };
     // On a busy machine, a probe can time out.
-    (0..10).any(|_| Registry.has_rows(&table))
+    (0..10).find_map(|_| Registry.has_rows(&table))
 }
 
 /// Writes all types, and a row of nulls, to a table with these options, and reads them back.

@@ -220,15 +220,17 @@ pub(super) fn leftovers(subject: &Subject) -> Vec<String> {
     rows.into_iter().chain(slots).collect()
 }
 
+pub(super) fn unchecked_warning(subject: &Subject, output: &str) -> String {
+    format!("{output} is not checked for existing rows. If it has any, `{}` differs from its query", subject.name)
+}
+
 fn existing_rows_warning(subject: &Subject, sink: &Table, connectors: &dyn Connectors) -> Option<String> {
     let (output, name) = (sink.output()?, &subject.name);
     // Only TaskManagers have the credentials of an object store.
     if sink.value("path").is_some_and(|path| local_path(path).is_err()) {
-        return Some(format!(
-            "{output} is not checked for existing rows. If it has any, `{name}` differs from its query"
-        ));
+        return Some(unchecked_warning(subject, &output));
     }
-    connectors.has_rows(sink).then(|| {
+    connectors.has_rows(sink)?.then(|| {
         format!(
             "{output} has rows already. They stay, so `{name}` differs from its query unless the query overwrites them; \
              to replace them, use ALTER MATERIALIZED TABLE … REBUILD"

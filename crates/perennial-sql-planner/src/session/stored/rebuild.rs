@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use perennial_types::sql_catalog::{self as stored, Kind, Name};
 
 use super::dependents::Index;
-use super::materialized::{GUARANTEE, STARTUP, guarantee};
+use super::materialized::{GUARANTEE, STARTUP, guarantee, unchecked_warning};
 use super::{Action, Session, Subject, check_secrets};
 use crate::catalog::{Catalog, Saved, in_cluster, path_of};
 use crate::parse::statement::{Command, Object, parse};
@@ -84,6 +84,7 @@ impl Session {
         connectors: &dyn Connectors,
     ) -> Result<Planned, SqlError> {
         let (entry, job) = self.plan_table(subject, Materialized { rebuild: Some(rebuild), ..table }, connectors)?;
+        self.check_existing_rows(subject, rebuild, connectors)?;
         let name = &subject.name;
         for step in &job.plan.steps {
             let Operator::Source(Source { table, .. }) = &step.operator else { continue };
@@ -111,6 +112,32 @@ impl Session {
             _ => {}
         }
         Ok((entry, job))
+    }
+
+    /// A store that can neither replace its rows nor get a new generation has to be empty.
+    fn check_existing_rows(
+        &mut self,
+        subject: &Subject,
+        rebuild: Rebuild,
+        connectors: &dyn Connectors,
+    ) -> Result<(), SqlError> {
+        let sink = self.catalog.table(&subject.path).filter(|sink| keeps_old_rows(sink));
+        let Some((sink, output)) = sink.and_then(|sink| Some((sink, sink.output()?))) else { return Ok(()) };
+        // Servers are not compared, because one server has many addresses.
+        let is_same = subject.table.as_ref().is_some_and(|old| old.output_name() == sink.output_name());
+        let has_rows = if is_same { Some(true) } else { connectors.has_rows(sink) };
+        match has_rows {
+            Some(false) => {}
+            Some(true) => {
+                let problem = format!(
+                    "REBUILD cannot remove the rows that are in {output}, so `{}` would differ from its query",
+                    subject.name
+                );
+                self.refuse_unless_forced(subject, rebuild, problem, "name an empty table or index in WITH")?;
+            }
+            None => self.warnings.push(unchecked_warning(subject, &output)),
+        }
+        Ok(())
     }
 
     fn refuse_unless_forced(
@@ -142,7 +169,7 @@ impl Session {
         };
         let options = &mut table.declaration.options;
         let old = subject.table.as_deref();
-        if declared.value("url").is_some_and(|url| url.starts_with("jdbc:postgresql:")) {
+        if is_postgres(declared) {
             match guarantee(declared) {
                 None => options.push(TableOption::implied(GUARANTEE.0, GUARANTEE.1)),
                 Some(chosen) if table.rebuild.is_some() && !chosen.eq_ignore_ascii_case(GUARANTEE.1) => {
@@ -165,14 +192,6 @@ impl Session {
                 })?
                 .value = location;
             }
-        } else if let Some((rebuild, output)) = table.rebuild.zip(declared.output())
-            && is_in_use(declared, old, connectors)
-        {
-            let problem = format!(
-                "REBUILD cannot remove the rows that are in {output}, so `{}` would differ from its query",
-                subject.name
-            );
-            self.refuse_unless_forced(subject, rebuild, problem, "name an empty table or index in WITH")?;
         }
         Ok(Some(generation))
     }
@@ -221,9 +240,12 @@ fn location_of(table: &Table, generation: u64) -> Option<(&'static str, String)>
     }
 }
 
-/// Whether the declared output may have rows. Servers are not compared, because one server has many addresses.
-fn is_in_use(declared: &Table, old: Option<&Table>, connectors: &dyn Connectors) -> bool {
-    old.is_some_and(|old| old.output_name() == declared.output_name()) || connectors.has_rows(declared)
+fn is_postgres(table: &Table) -> bool {
+    table.value("url").is_some_and(|url| url.starts_with("jdbc:postgresql:"))
+}
+
+fn keeps_old_rows(table: &Table) -> bool {
+    !is_postgres(table) && location_of(table, 0).is_none()
 }
 
 /// The startup mode with which a source would read its earlier rows again, if it skips them.

@@ -179,8 +179,10 @@ impl Connectors for Stores {
         key != "urll"
     }
 
-    fn has_rows(&self, table: &Table) -> bool {
-        table.value("topic") == Some("used")
+    fn has_rows(&self, table: &Table) -> Option<bool> {
+        // Like the real probes, this one needs the table's columns and its implied options.
+        let is_reachable = table.value("uri") != Some("http://silent") && !table.columns.is_empty();
+        is_reachable.then(|| table.value("topic").or(table.value("catalog-table")) == Some("used"))
     }
 
     fn transaction_obstacle(&self, table: &Table) -> Option<String> {

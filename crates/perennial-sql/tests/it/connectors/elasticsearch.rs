@@ -45,8 +45,10 @@ fn existing_documents_are_found(server: &Server) {
     server.request("PUT", "empty", "{}");
     let hosts = format!("http://127.0.0.1:1;{}", server.url());
     for (index, expected) in [("used-2020", true), ("used-{now()|yyyy}", true), ("empty", false), ("missing", false)] {
-        assert_eq!(has_rows(&[("connector", "opensearch"), ("hosts", &hosts), ("index", index)]), expected, "{index}");
+        let found = has_rows(&[("connector", "opensearch"), ("hosts", &hosts), ("index", index)]);
+        assert_eq!(found, Some(expected), "{index}");
     }
+    assert_eq!(has_rows(&[("connector", "opensearch"), ("hosts", "http://127.0.0.1:1"), ("index", "empty")]), None);
 }
 
 fn changes_are_applied_by_key(server: &Server) {

@@ -58,7 +58,7 @@ fn an_existing_table_is_written_by_its_field_ids_or_refused() {
     let uri = catalog.uri();
     for (name, expected) in [("t", true), ("bucketed", false), ("missing", false)] {
         let options = [("connector", "iceberg"), ("uri", &uri), ("catalog-database", "db"), ("catalog-table", name)];
-        assert_eq!(has_rows(&options), expected, "{name}");
+        assert_eq!(has_rows(&options), Some(expected), "{name}");
     }
     catalog.require_token("granted");
     let start = format!("{NUMBERS} {}", lake(&catalog, ", 'credential' = 'id:secret'"));

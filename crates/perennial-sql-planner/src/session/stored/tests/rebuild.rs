@@ -55,6 +55,10 @@ fn a_rebuild_gets_an_unused_output_and_names_what_it_leaves_behind() {
     let again = |options: &str, clause| format!("{}; {}", with("t", options, ""), with("t", options, clause));
     let (postgres, mysql) =
         ("'url' = 'jdbc:postgresql://db/a', 'table-name' = 't'", "'url' = 'jdbc:mysql://db/a', 'table-name' = 't'");
+    let to_lake = |name, uri: &str| {
+        let lake = format!("'connector' = 'iceberg', 'catalog-type' = 'rest', 'uri' = '{uri}'");
+        format!("{}; {}", with(name, mysql, ""), with(name, &lake, "REBUILD"))
+    };
     let clicks = "CREATE TABLE clicks (total INT) WITH ('connector' = 'kafka', 'scan.startup.mode' = 'latest-offset')";
     for (script, expected) in [
         (REBUILD.to_owned(), "`b` keeps the old rows of `z`"),
@@ -75,6 +79,9 @@ fn a_rebuild_gets_an_unused_output_and_names_what_it_leaves_behind() {
         (again(&format!("{postgres}, 'sink.delivery-guarantee' = 'none'"), "REBUILD"), "needs an exactly-once sink"),
         (again(mysql, "REBUILD"), "name an empty table"),
         (again(mysql, "REBUILD FORCE"), "[t]"),
+        (to_lake("t", "http://lake"), "[t]"),
+        (to_lake("used", "http://lake"), "name an empty table"),
+        (to_lake("t", "http://silent"), "is not checked for existing rows"),
     ] {
         let shown = planned(&script);
         assert!(shown.contains(expected), "{script}: {shown}");
