@@ -16,7 +16,15 @@ pub(crate) fn fast_tier() -> MutexGuard<'static, ()> {
 /// A cluster for a test that counts restarts. An unoptimized process on a busy machine can be silent for seconds, and the failure
 /// detector would rightly move its tasks. A killed process is still noticed, by its closed connections.
 pub(crate) fn stall_tolerant_cluster() -> ClusterBuilder {
-    if is_optimized() { crate::cluster() } else { crate::cluster().config("heartbeat.timeout", "10 min") }
+    if is_optimized() {
+        return crate::cluster();
+    }
+    crate::cluster()
+        .config("heartbeat.timeout", "10 min")
+        // At the default rate, Raft's heartbeats alone can use all CPU time that three unoptimized JobManagers get.
+        .config("jobmanager.raft.heartbeat-interval", "400 ms")
+        .config("jobmanager.raft.election-timeout.min", "2 s")
+        .config("jobmanager.raft.election-timeout.max", "3 s")
 }
 
 /// Records per second for a job that must keep up with its source.
