@@ -134,7 +134,7 @@ fn a_directory_that_is_removed_under_a_job_comes_again() -> Result<()> {
 }
 
 /// A cleaner removes files of older checkpoints that the newest ones build on. No checkpoint of this job may fail, and it does not restart:
-/// its tasks write their state anew, and the log says why.
+/// its tasks write the files again, and the log says why.
 #[test]
 #[ignore = "slow: real processes"]
 fn files_that_a_cleaner_removes_stop_no_job() -> Result<()> {
@@ -143,10 +143,15 @@ fn files_that_a_cleaner_removes_stop_no_job() -> Result<()> {
     let place = format!("execution.checkpointing.dir={}", directory.display());
     let incremental = "execution.checkpointing.incremental=true";
     let options = ["-D", "execution.checkpointing.interval=200ms", "-D", &place, "-D", incremental];
-    let job = submit_with(&cluster, &out, &options, KEYS)?;
+    // At the usual rate, so many keys change that each checkpoint has all state.
+    let arguments = ["--keys", &KEYS.to_string(), "--rate", "2000", "--out", &out.display().to_string()];
+    let job = cluster.submit_with("exactly_once", 2, &options, &arguments)?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
-    more(&mut cluster, 4)?;
     let shared = directory.join(&job.job).join("shared");
+    wait_for("a file that later checkpoints build on", LIMIT, || {
+        ensure!(files(&shared).iter().any(|path| path.to_string_lossy().contains("-run")));
+        Ok(())
+    })?;
     let finished = |path: &&PathBuf| path.extension().is_some_and(|extension| extension == "state");
     let is_warned =
         |log: &str| log.lines().any(|line| line.contains("WARN") && line.contains("was deleted externally"));
@@ -155,12 +160,12 @@ fn files_that_a_cleaner_removes_stop_no_job() -> Result<()> {
         // One that is gone already was not needed any more.
         files(&shared).iter().filter(finished).for_each(|path| _ = fs::remove_file(path));
         more(&mut cluster, 2)?;
-        if is_warned(&cluster.jobmanager(0)?.log()) {
+        if is_warned(&cluster.taskmanager(0)?.log()) {
             break;
         }
     }
     never_restarted(&cluster, &job)?;
-    let log = cluster.jobmanager(0)?.log();
+    let log = cluster.taskmanager(0)?.log();
     ensure!(is_warned(&log), "{log}");
     kill_executor(&cluster)?;
     more(&mut cluster, 2)?;

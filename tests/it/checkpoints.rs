@@ -127,10 +127,9 @@ fn incremental_checkpoints_are_small_and_whole() -> Result<()> {
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     wait_for("checkpoints much smaller than others", LIMIT, || {
         let bytes = logged(&mut cluster, " bytes=")?;
-        // Each subtask decides by itself when it writes all its keys, which are half of all and have three bytes at least with the count.
-        // A later checkpoint has what changes in both, which is a small part of that.
-        let after = bytes.iter().skip_while(|bytes| **bytes < KEYS / 2 * 3);
-        ensure!(after.clone().any(|bytes| *bytes < KEYS / 4 * 3), "{bytes:?}");
+        // A subtask's first run has a fifth of all keys or more, with 18 bytes each. The changes of both subtasks are less than half of that.
+        let after = bytes.iter().skip_while(|bytes| **bytes < KEYS / 5 * 18);
+        ensure!(after.clone().any(|bytes| *bytes < KEYS / 10 * 18), "{bytes:?}");
         Ok(())
     })?;
     kill_executor(&cluster)?;
@@ -216,7 +215,7 @@ fn state_on_disk_goes_on_at_another_machine() -> Result<()> {
     judge_keys(&mut cluster, &job, &out, KEYS)
 }
 
-/// Watermarks and checkpoints come while the timers of a restore are still being read. So do a savepoint, a stop and the end of the input.
+/// Watermarks and checkpoints come while the timers of a restore are still being downloaded. So do a savepoint, a stop and the end of the input.
 #[test]
 #[ignore = "slow: real processes"]
 fn timers_and_sessions_on_disk_fire_once_through_restores() -> Result<()> {

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use perennial_exchange::ExchangeError;
-use perennial_state::{KeyedStore, Pages, StateFileError};
+use perennial_state::{KeyedStore, Pages, StateFileError, TimeQueue};
 use perennial_types::layout::Unreadable;
 use perennial_types::{CheckpointId, DecodeError, Key, Record};
 
@@ -95,7 +95,7 @@ impl TaskError {
     }
 }
 
-/// State that does not fit into memory cannot be written to the local disk, or read from there.
+/// State cannot be written to the local disk, or read from there.
 impl From<StateFileError> for TaskError {
     fn from(error: StateFileError) -> Self {
         Self::user("keyed state", error)
@@ -157,7 +157,7 @@ impl ChainEvent<'_> {
         store: &mut KeyedStore<K, V>,
     ) -> Result<(), TaskError> {
         match self {
-            Self::Snapshot(writer) => writer.keyed(of, name, store),
+            Self::Snapshot(writer) => writer.keyed(of, name, store)?,
             Self::Sweep(sweeping) => {
                 sweeping.more |= store.sweep(sweeping.until);
                 sweeping.load(&mut || store.continue_loading())?;
@@ -170,7 +170,17 @@ impl ChainEvent<'_> {
         Ok(())
     }
 
-    /// The same for the values of a job's function, and the pages of their large collections.
+    /// Does for a queue whatever the event asks of queues. Called after [`keyed`](Self::keyed) for its store, with the same name.
+    pub(crate) fn queue<K: Key>(
+        &mut self,
+        of: &StateContext,
+        name: &str,
+        queue: &mut TimeQueue<K>,
+    ) -> Result<(), TaskError> {
+        if let Self::Snapshot(writer) = self { writer.queue(of, name, queue) } else { Ok(()) }
+    }
+
+    /// Like [`keyed`](Self::keyed), for the values of a job's function, and the pages of their large collections.
     pub(crate) fn values<K: Key, V: Record>(
         &mut self,
         of: &StateContext,
@@ -190,7 +200,7 @@ impl ChainEvent<'_> {
         mut parts: impl Iterator<Item = (i64, &'t mut KeyedStore<K, V>)>,
     ) -> Result<(), TaskError> {
         match self {
-            Self::Snapshot(writer) => writer.keyed_parts(of, name, parts),
+            Self::Snapshot(writer) => writer.keyed_parts(of, name, parts)?,
             Self::Sweep(sweeping) => sweeping.sweep(parts.map(|(_, store)| store)),
             Self::Completed(_) => parts.try_for_each(|(_, store)| store.tidy())?,
             _ => {}
@@ -207,7 +217,10 @@ pub struct Sweeping {
 
 impl Sweeping {
     /// Does a step of a lazy restore. Its time is not taken from the snapshots of the stores that follow.
-    fn load(&mut self, step: &mut dyn FnMut() -> Result<bool, StateFileError>) -> Result<(), StateFileError> {
+    pub(crate) fn load(
+        &mut self,
+        step: &mut dyn FnMut() -> Result<bool, StateFileError>,
+    ) -> Result<(), StateFileError> {
         let begun = Instant::now();
         if step()? {
             (self.more, self.until) = (true, self.until + begun.elapsed());

@@ -2,6 +2,7 @@
 
 mod keyed;
 pub(crate) mod pages;
+mod queue;
 
 use std::io;
 use std::sync::Arc;

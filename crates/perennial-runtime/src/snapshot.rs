@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
 
-use perennial_state::{EntryBuffer, Freeze, Frozen, KeyedStore};
+use perennial_state::{EntryBuffer, Frozen, KeyedStore, TimeQueue, UNSORTED_BYTES_MAX};
 use perennial_types::{CheckpointId, Key, OperatorId, OperatorInfo, Record, SnapshotKind};
 
 use crate::{StateContext, TaskError, UserError};
@@ -21,11 +21,9 @@ pub type Flushing = Box<dyn FnMut() -> Result<bool, UserError> + Send>;
 pub struct SnapshotWriter {
     checkpoint: CheckpointId,
     kind: SnapshotKind,
-    /// What tables are frozen for.
-    freeze: Freeze,
+    /// What is left of [`UNSORTED_BYTES_MAX`].
+    unsorted_bytes: u64,
     finished: bool,
-    /// An operator [keeps a watermark back](crate::held_time) that came before the barrier.
-    pub(crate) overtakes_watermark: bool,
     pub(crate) parts: BTreeMap<OperatorId, SnapshotPart>,
     pub(crate) durable: Vec<Durable>,
     /// What ends of the chain that have threads of their own will add.
@@ -45,19 +43,13 @@ pub(crate) struct SnapshotPart {
 }
 
 impl SnapshotWriter {
-    /// An empty snapshot that will have all state.
+    /// An empty snapshot.
     pub fn new(checkpoint: CheckpointId, kind: SnapshotKind) -> Self {
-        Self::frozen_for(checkpoint, kind, Freeze::Whole)
-    }
-
-    /// An empty snapshot, for whose sake tables are frozen so.
-    pub(crate) fn frozen_for(checkpoint: CheckpointId, kind: SnapshotKind, freeze: Freeze) -> Self {
         Self {
             checkpoint,
             kind,
-            freeze,
+            unsorted_bytes: UNSORTED_BYTES_MAX,
             finished: false,
-            overtakes_watermark: false,
             parts: BTreeMap::new(),
             durable: Vec::new(),
             later: Vec::new(),
@@ -117,10 +109,29 @@ impl SnapshotWriter {
 
     /// Adds a store under a name that the operator has for it alone, as it is now. It is encoded later, piece by piece, with the
     /// operator's help: [`ChainEvent::keyed`](crate::ChainEvent::keyed) does both, and is the way here.
-    pub fn keyed<K: Key, V: Record>(&mut self, of: &StateContext, name: &str, store: &mut KeyedStore<K, V>) {
+    pub fn keyed<K: Key, V: Record>(
+        &mut self,
+        of: &StateContext,
+        name: &str,
+        store: &mut KeyedStore<K, V>,
+    ) -> Result<(), TaskError> {
         if !self.finished {
-            self.frozen(of, name, store.freeze(self.freeze));
+            let mut frozen = Frozen::whole(EntryBuffer::new::<K, V>());
+            store.freeze(&mut frozen, None, &mut self.unsorted_bytes)?;
+            self.frozen(of, name, frozen);
         }
+        Ok(())
+    }
+
+    /// Adds a queue to the state of this name, which has been added before.
+    pub(crate) fn queue<K: Key>(
+        &mut self,
+        of: &StateContext,
+        name: &str,
+        queue: &mut TimeQueue<K>,
+    ) -> Result<(), TaskError> {
+        let state = self.parts.get_mut(&of.info.id).and_then(|part| part.keyed.get_mut(name));
+        Ok(state.map_or(Ok(()), |state| queue.freeze(state))?)
     }
 
     /// Adds stores that make up one state, as they are now, each with the number of its part:
@@ -130,12 +141,15 @@ impl SnapshotWriter {
         of: &StateContext,
         name: &str,
         parts: impl Iterator<Item = (i64, &'t mut KeyedStore<K, V>)>,
-    ) {
+    ) -> Result<(), TaskError> {
         if !self.finished {
             let mut frozen = Frozen::whole(EntryBuffer::new::<K, (i64, V)>());
-            parts.for_each(|(part, store)| frozen.append(store.freeze_as_part(part)));
+            for (part, store) in parts {
+                store.freeze(&mut frozen, Some(part), &mut self.unsorted_bytes)?;
+            }
             self.frozen(of, name, frozen);
         }
+        Ok(())
     }
 
     fn frozen(&mut self, of: &StateContext, name: &str, frozen: Frozen) {
@@ -175,7 +189,6 @@ impl SnapshotWriter {
         let mut later = std::mem::take(&mut self.later);
         later.retain(|part| match part.try_recv() {
             Ok(part) => {
-                self.overtakes_watermark |= part.overtakes_watermark;
                 self.parts.extend(part.parts);
                 self.durable.extend(part.durable);
                 self.flushes.extend(part.flushes);

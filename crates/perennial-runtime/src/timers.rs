@@ -1,6 +1,6 @@
 //! Timers of keys: what is to happen for a key at a time.
 
-use perennial_state::{KeySelector, KeyedStore, TimeQueue};
+use perennial_state::{DueTimes, KeySelector, KeyedStore, TimeQueue};
 use perennial_types::Key;
 
 use crate::timeline::Timeline;
@@ -44,7 +44,7 @@ impl Timer {
 
 /// Timers of one operator in one subtask. Per key a timer exists once; they come out in the order of their times.
 ///
-/// The truth is a store of the keys' timers, which is what a checkpoint has; beside it lies a queue for each domain that says what
+/// The truth is a store of the keys' timers; beside it lies a queue for each domain that says what
 /// is due next. A timer that is deleted leaves its entry in the queue, which is skipped; many of those make it anew.
 pub struct Timers<K> {
     /// A key without timers has no entry.
@@ -57,16 +57,10 @@ impl<K: Key> Timers<K> {
     /// The timers that a checkpoint has of an operator.
     pub fn restore(of: &mut StateContext) -> Result<Self, TaskError> {
         let mut pending: KeyedStore<K, Times> = of.take_store(STATE)?;
-        // Checkpoints would wait for the queues in any case, and those are built faster from memory.
-        pending.finish_loading()?;
-        let event_time = TimeQueue::of(&pending, |(times, _), due| times.iter().copied().for_each(due))?;
-        let processing_time = TimeQueue::of(&pending, |(_, times), due| times.iter().copied().for_each(due))?;
+        let mut queue = |name, times: DueTimes<'_, Times>| of.take_queue(STATE, name, &mut pending, times);
+        let event_time = queue("event time", &|(times, _), due| times.iter().copied().for_each(due))?;
+        let processing_time = queue("processing time", &|(_, times), due| times.iter().copied().for_each(due))?;
         Ok(Self { pending, event_time, processing_time })
-    }
-
-    /// Whether restored timers are still being read. [`pop`](Self::pop) waits for them.
-    pub fn has_unread(&mut self) -> Result<bool, TaskError> {
-        Ok(self.event_time.has_unread()? | self.processing_time.has_unread()?)
     }
 
     /// Has the timers of the keys of these records at hand. Only timers of keys at hand are registered and deleted.
@@ -122,7 +116,9 @@ impl<K: Key> Timers<K> {
 
     /// Does its part in an event of the chain: the timers are in the snapshot of their operator.
     pub fn control(&mut self, of: &StateContext, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        event.keyed(of, STATE, &mut self.pending)
+        event.keyed(of, STATE, &mut self.pending)?;
+        event.queue(of, STATE, &mut self.event_time)?;
+        event.queue(of, STATE, &mut self.processing_time)
     }
 
     /// Removes a timer from what is pending.

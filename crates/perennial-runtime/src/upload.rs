@@ -20,9 +20,7 @@ use perennial_types::{
     VertexId,
 };
 
-use self::keyed::KeyedWriter;
 use crate::TaskContext;
-use crate::lineage::Link;
 use crate::snapshot::{SnapshotPart, SnapshotWriter};
 
 /// More subtasks share the threads, which bounds the memory for write buffers.
@@ -31,9 +29,6 @@ const THREADS_MAX: usize = 8;
 /// Snapshots that may wait for one thread: one of every task of a large executor. A checkpoint that finds no place here is
 /// declined, the next one may find it.
 const WAITING_MAX: usize = 1024;
-
-/// A checkpoint that comes before the timers of a restore are read is declined after this time, because the next one follows at once.
-const UNREAD_PAUSE: Duration = Duration::from_secs(1);
 
 /// Whose snapshot it is.
 #[derive(Debug, Clone, Copy)]
@@ -55,8 +50,8 @@ impl SnapshotOf {
 pub(crate) struct Taken {
     pub(crate) of: SnapshotOf,
     pub(crate) writer: SnapshotWriter,
-    /// Its place among incremental checkpoints.
-    pub(crate) link: Option<Link>,
+    /// Whether it may share files with other checkpoints.
+    pub(crate) is_incremental: bool,
     /// From the first barrier to the last.
     pub(crate) align: Duration,
     /// How long the task did nothing else.
@@ -193,7 +188,7 @@ fn run<E: From<Uploaded>>(
                 continue;
             }
         };
-        let (attempt, checkpoint, started) = (taken.of.attempt, taken.writer.checkpoint(), Instant::now());
+        let (attempt, checkpoint) = (taken.of.attempt, taken.writer.checkpoint());
         let is_given_up = given_up().contains(&checkpoint) && (refuses || taken.writer.kind().is_savepoint());
         // Code of sinks runs here, which may panic; that is a snapshot less, not a thread.
         let result = crate::panics::catch(|| {
@@ -212,9 +207,7 @@ fn run<E: From<Uploaded>>(
             Ok(upload(places, *taken, &directory))
         });
         let result = result.unwrap_or_else(|panic| Err(Declined::Failed(panic.to_string())));
-        // Checkpoints would pile up behind tasks that wait for their restore, one after the other.
-        let has_waited = result.is_err() && started.elapsed() >= UNREAD_PAUSE;
-        refuses = has_waited || matches!(result, Err(Declined::Failed(_)));
+        refuses = result.is_err();
         // The owner has gone: nobody wants to know.
         let _ = events.send(Uploaded { attempt, checkpoint, result }.into());
     }
@@ -244,38 +237,25 @@ struct NotShared {
 /// Makes a snapshot durable.
 pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<TaskSnapshot, Declined> {
     let started = Instant::now();
-    let Taken { of, writer, link, align, sync } = taken;
+    let Taken { of, writer, is_incremental, align, sync } = taken;
     let (checkpoint, finished) = (writer.checkpoint(), writer.is_finished());
     let kind = writer.kind();
     writer.durable.into_iter().try_for_each(|work| work())?;
-    if writer.overtakes_watermark {
-        std::thread::sleep(UNREAD_PAUSE);
-        return Err(Declined::BaseGone(
-            "the restored timers are still being read, so the task cannot take a checkpoint \
-            yet"
-            .to_owned(),
-        ));
-    }
     let (mut operators, mut keyed) = (Vec::new(), Vec::new());
     for (operator, part) in writer.parts {
         let SnapshotPart { of, keyed: states, list, union_list, broadcast } = part;
-        operators.push((operator, [list, union_list], broadcast, !states.is_empty()));
+        operators.push((operator, [list, union_list], broadcast));
         keyed.extend(states.into_iter().map(|(name, frozen)| {
             let declared = of.states.iter().find(|state| state.name == name);
             let layout = declared.and_then(|state| Some((state.key.clone()?, state.value.clone())));
             KeyedState { operator, uid: of.uid.clone(), name, version: of.state_version, layout, frozen }
         }));
     }
-    let elements = operators.iter().flat_map(|(_, lists, broadcast, _)| lists.iter().flatten().chain(broadcast));
-    let mut bytes: u64 = elements.map(|element| element.len() as u64).sum();
-    let mut files = Vec::new();
-    if !keyed.is_empty() {
-        let mut writer = KeyedWriter::open(places, of, (checkpoint, kind), link, directory, started)?;
-        files = writer.write(keyed)?;
-        bytes += writer.written_bytes;
-    }
-    let operators = operators.into_iter().map(|(operator, [list, union_list], broadcast, is_keyed)| {
-        let keyed = if is_keyed { files.clone() } else { Vec::new() };
+    let elements = operators.iter().flat_map(|(_, lists, broadcast)| lists.iter().flatten().chain(broadcast));
+    let mut files = keyed::write(places, of, (checkpoint, kind), is_incremental, directory, keyed)?;
+    let bytes = elements.map(|element| element.len() as u64).sum::<u64>() + files.written_bytes;
+    let operators = operators.into_iter().map(|(operator, [list, union_list], broadcast)| {
+        let keyed = files.by_operator.remove(&operator).unwrap_or_default();
         OperatorSnapshot { operator, keyed, list, union_list, broadcast }
     });
     Ok(TaskSnapshot {
@@ -306,7 +286,7 @@ mod tests {
         let mut table = KeyedStore::<u64, u64>::new(&StateHome::alone(u64::MAX));
         table.set(1, Some(1)).unwrap();
         let mut writer = SnapshotWriter::new(CheckpointId(checkpoint), kind);
-        writer.keyed(&StateContext::fresh(OperatorId::from_bytes([1; 16]), "count"), "count", &mut table);
+        writer.keyed(&StateContext::fresh(OperatorId::from_bytes([1; 16]), "count"), "count", &mut table).unwrap();
         while table.sweep(Instant::now() + PATIENCE) {}
         writer.durable(Box::new(move || {
             work();
@@ -315,7 +295,7 @@ mod tests {
         let attempt = ExecutionAttemptId { vertex: VertexId::from_bytes([1; 16]), subtask: 0, attempt: 0 };
         let (job, max_parallelism) = (JobId::from_bytes([2; 16]), MaxParallelism::default_for(1));
         let of = SnapshotOf { job, attempt, parallelism: 1, max_parallelism };
-        Taken { of, writer, link: None, align: Duration::ZERO, sync: Duration::ZERO }
+        Taken { of, writer, is_incremental: false, align: Duration::ZERO, sync: Duration::ZERO }
     }
 
     fn of_other_vertex(mut taken: Taken) -> Taken {
@@ -402,8 +382,8 @@ mod tests {
     /// A storage that cannot be reached may take long to say so, for each file. With those of a checkpoint that was given up the next one would wait
     /// too long as well.
     #[test]
-    fn what_was_given_up_is_written_unless_the_storage_refuses_files_or_a_restore_is_waited_for() {
-        for (refuses, overtakes_watermark) in [(false, false), (true, false), (false, true)] {
+    fn what_was_given_up_is_written_unless_the_storage_refuses_files() {
+        for refuses in [false, true] {
             let directory = tempfile::tempdir().unwrap();
             std::fs::write(directory.path().join("cluster-x"), "").unwrap();
             let place = directory.path().join("chk-1").display().to_string();
@@ -411,7 +391,6 @@ mod tests {
             let mut uploads = Uploads::new(events, Places::default());
             let (go_on, goes_on) = channel::<()>();
             let mut first = taken(1, SnapshotKind::Checkpoint, || {});
-            first.writer.overtakes_watermark = overtakes_watermark;
             first.writer.durable(Box::new(move || {
                 goes_on.recv_timeout(PATIENCE).unwrap();
                 if refuses { Err(io::Error::other("away")) } else { Ok(()) }
@@ -422,7 +401,7 @@ mod tests {
             uploads.give_up(CheckpointId(1), None);
             go_on.send(()).unwrap();
             let written: Vec<bool> = (0..2).map(|_| uploaded.recv_timeout(PATIENCE).unwrap().result.is_ok()).collect();
-            assert_eq!(written, [!refuses && !overtakes_watermark; 2]);
+            assert_eq!(written, [!refuses; 2]);
         }
     }
 

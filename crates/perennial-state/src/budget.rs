@@ -101,7 +101,7 @@ pub(crate) struct Account {
     pub(crate) home: StateHome,
     bytes: u64,
     disk_bytes: u64,
-    has_spilled: bool,
+    pub(crate) has_spilled: bool,
     /// Whether it may take more than a quarter of the budget before it spills.
     pub(crate) may_take_all: bool,
 }

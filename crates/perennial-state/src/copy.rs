@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -158,7 +159,7 @@ pub(crate) fn copy_file(
 }
 
 /// The same for a file that the storage cannot adopt.
-pub(crate) fn copy_bytes(
+fn copy_bytes(
     places: &Places,
     file: &StateFile,
     address: &str,
@@ -166,7 +167,7 @@ pub(crate) fn copy_bytes(
     go_on: &dyn Fn() -> bool,
 ) -> io::Result<()> {
     let (from, name) = places.open_file(file, address)?;
-    read_checked((&*from, name), file, address, go_on, |pieces| to.put(&file.name, pieces))
+    read_checked(&|range| from.get(name, Some(range)), file, address, go_on, |pieces| to.put(&file.name, pieces))
 }
 
 /// Makes sure that a storage has a file under its name, with its checksum. Errors name `address`.
@@ -176,7 +177,7 @@ pub(crate) fn check_file(
     address: &str,
     go_on: &dyn Fn() -> bool,
 ) -> io::Result<()> {
-    read_checked((at, &file.name), file, address, go_on, |pieces| {
+    read_checked(&|range| at.get(&file.name, Some(range)), file, address, go_on, |pieces| {
         pieces.for_each(drop);
         Ok(())
     })
@@ -187,8 +188,8 @@ fn given_up() -> io::Error {
 }
 
 /// Gives `take` the pieces of a file, and then compares its checksum.
-fn read_checked(
-    (from, name): (&dyn Storage, &str),
+pub(crate) fn read_checked(
+    read: &dyn Fn(Range<u64>) -> io::Result<Vec<u8>>,
     file: &StateFile,
     address: &str,
     go_on: &dyn Fn() -> bool,
@@ -200,7 +201,7 @@ fn read_checked(
         if at == end || failed.is_some() {
             return None;
         }
-        let piece = if go_on() { from.get(name, Some(at..end)) } else { Err(given_up()) };
+        let piece = if go_on() { read(at..end) } else { Err(given_up()) };
         at = end;
         let piece = piece.map_err(|error| failed = Some(error)).ok()?;
         crc.update(&piece);

@@ -177,6 +177,13 @@ impl<'a> Downgrade<'a> {
         pages: Option<&PageInliner>,
     ) -> Result<(), DowngradeError> {
         let mut writer = PlainFileWriter::new(self.scratch.spool());
+        // Entries that replace none in the runs are copied, which works for types without a layout too.
+        let is_disjoint = pages.is_none() && !newest.stores.is_empty();
+        for &(file, state) in layers.iter().filter(|_| is_disjoint) {
+            for block in file.blocks(state, self.groups) {
+                writer.copy_entries(&block?);
+            }
+        }
         let mut write = |group, key: &[u8], value: &[u8]| -> Result<(), DowngradeError> {
             self.check_cancelled()?;
             let inlined = pages.map(|pages| pages.inline(newest, value)).transpose()?;
@@ -185,7 +192,7 @@ impl<'a> Downgrade<'a> {
         // An entry of a state with parts is identified by its key and by the part number that starts its value.
         let part_bytes = if newest.runs.iter().any(|run| run.part.is_some()) { size_of::<i64>() } else { 0 };
         let mut superseded = HashSet::<Vec<u8>>::new();
-        for &(file, state) in layers.iter().rev() {
+        for &(file, state) in layers.iter().rev().filter(|_| !is_disjoint) {
             let (keys, values) = state.layout.as_ref().ok_or(DecodeError::Invalid("layout"))?;
             let (keys, values) = (Conversion::as_written(keys), Conversion::as_written(values));
             // Entries of one file never replace each other: without runs, nothing shows that equal keys are of different parts.

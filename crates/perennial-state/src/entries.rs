@@ -27,22 +27,31 @@ pub(crate) struct EntryLayout {
     pub(crate) value_type: &'static str,
     /// Bytes of every entry, when they are all the same.
     pub(crate) fixed: Option<usize>,
-    key_hash: fn(&[u8]) -> Result<u32, DecodeError>,
+    key_hash: fn(&mut &[u8]) -> Result<u32, DecodeError>,
 }
 
 impl EntryLayout {
-    fn of<K: Key, V: Record>() -> Self {
+    pub(crate) fn of<K: Key, V: Record>() -> Self {
         let fixed = match (K::FIXED_BYTES, V::FIXED_BYTES) {
             (Some(key), Some(value)) => Some(key + value).filter(|size| *size > 0),
             _ => None,
         };
-        let key_hash = |mut entry: &[u8]| K::decode(&mut entry).map(|key| key.key_hash());
+        let key_hash = |entry: &mut &[u8]| K::decode(entry).map(|key| key.key_hash());
         Self { key_type: type_name::<K>(), value_type: type_name::<V>(), fixed, key_hash }
+    }
+
+    /// The hash of an encoded entry's key, the key, and the value.
+    #[inline]
+    pub(crate) fn split<'e>(&self, entry: &'e [u8]) -> Result<(u32, &'e [u8], &'e [u8]), DecodeError> {
+        let mut rest = entry;
+        let hash = (self.key_hash)(&mut rest)?;
+        let (key, value) = entry.split_at(entry.len() - rest.len());
+        Ok((hash, key, value))
     }
 
     /// The key group of an encoded entry.
     pub(crate) fn key_group(&self, entry: &[u8], of: MaxParallelism) -> Result<KeyGroup, DecodeError> {
-        Ok(key_group((self.key_hash)(entry)?, of))
+        Ok(key_group(self.split(entry)?.0, of))
     }
 }
 
@@ -74,14 +83,14 @@ impl Chunk {
     ///
     /// Here, not where the file is written: what packs has just been written, so it is in the processor's cache, and stays there for
     /// the next entries when they are copied out of it. New memory is needed only for what is left of them.
-    fn take(&mut self, fixed: Option<usize>, spool: Option<&Arc<Spool>>) -> Piece {
+    fn take(&mut self, fixed: Option<usize>, packs: bool, spool: Option<&Arc<Spool>>) -> Piece {
         let (entries, bytes) = (fixed.map_or(self.ends.len(), |size| self.bytes.len() / size), self.bytes.len());
-        let payload = match packing::pack(&self.bytes, fixed) {
+        let payload = match packing::pack(&self.bytes, fixed.filter(|_| packs)) {
             Some(packed) => {
                 self.bytes.clear();
                 packed
             }
-            None => packing::leave(std::mem::replace(&mut self.bytes, Vec::with_capacity(bytes + 1))),
+            None => packing::leave(std::mem::replace(&mut self.bytes, Vec::with_capacity(bytes + bytes / 64))),
         };
         let ends = std::mem::take(&mut self.ends);
         self.ends.reserve(ends.len());
@@ -163,7 +172,7 @@ impl EntryBuffer {
     pub fn push_with<K: Key>(&mut self, key: &K, encode: impl FnOnce(&mut Vec<u8>)) {
         self.count += 1;
         if self.open.push(self.layout.fixed, key, encode) {
-            self.full.push(self.open.take(self.layout.fixed, None));
+            self.full.push(self.open.take(self.layout.fixed, true, None));
         }
     }
 
@@ -209,10 +218,6 @@ struct BrokenOff;
 struct Mispacked;
 
 impl Entries {
-    pub(crate) fn empty(layout: EntryLayout) -> Self {
-        Self { layout, there: Vec::new(), coming: Vec::new() }
-    }
-
     /// Adds others of the same types.
     pub(crate) fn append(&mut self, mut more: Self) {
         debug_assert_eq!(more.layout.value_type, self.layout.value_type);
@@ -222,7 +227,8 @@ impl Entries {
 
     /// Has the entries that are still to come wait in a spool.
     pub(crate) fn spool_to(&self, spool: &Arc<Spool>) {
-        self.coming.iter().for_each(|coming| _ = coming.spool.set(Arc::clone(spool)));
+        // Entries that were added earlier may have their spool already.
+        _ = self.coming.iter().rev().try_for_each(|coming| coming.spool.set(Arc::clone(spool)));
     }
 
     /// A spool in which some of them wait.
@@ -260,7 +266,7 @@ impl From<EntryBuffer> for Entries {
     fn from(buffer: EntryBuffer) -> Self {
         let EntryBuffer { layout, full: mut there, mut open, .. } = buffer;
         if !open.is_empty() {
-            there.push(open.take(layout.fixed, None));
+            there.push(open.take(layout.fixed, true, None));
         }
         Self { layout, there, coming: Vec::new() }
     }
@@ -272,23 +278,29 @@ pub(crate) struct Outlet {
     fixed: Option<usize>,
     /// What comes before each value, encoded; it is part of the value in the layout.
     common: Vec<u8>,
+    packs: bool,
     to: Box<dyn Fn(Swept) + Send + Sync>,
     spool: Arc<OnceLock<Arc<Spool>>>,
 }
 
 impl Outlet {
-    /// An outlet for entries that are of these types once `common` is before each value, and where they come out.
-    pub(crate) fn new<K: Key, V: Record>(common: Vec<u8>) -> (Self, Entries) {
-        Self::with(EntryLayout::of::<K, V>(), common)
+    /// An outlet for entries that will be sorted, and where they come out.
+    pub(crate) fn for_run<K: Key, V: Record>() -> (Self, Entries) {
+        Self::with(EntryLayout::of::<K, V>(), Vec::new(), false)
     }
 
-    fn with(layout: EntryLayout, common: Vec<u8>) -> (Self, Entries) {
+    /// An outlet for entries that have this layout once `part` is before each value. They come out packed.
+    pub(crate) fn for_state_file(layout: EntryLayout, part: Option<i64>) -> (Self, Entries) {
+        Self::with(layout, part.map_or_else(Vec::new, |part| part.to_le_bytes().to_vec()), true)
+    }
+
+    fn with(layout: EntryLayout, common: Vec<u8>, packs: bool) -> (Self, Entries) {
         let (to, coming) = channel();
         let to = Box::new(move |swept| {
             // Nobody wants them any more: the checkpoint has been given up.
             let _ = to.send(swept);
         });
-        let outlet = Self { open: Chunk::default(), fixed: layout.fixed, common, to, spool: Arc::default() };
+        let outlet = Self { open: Chunk::default(), fixed: layout.fixed, common, packs, to, spool: Arc::default() };
         let coming = Coming { pieces: Box::new(coming.into_iter()), spool: Arc::clone(&outlet.spool) };
         (outlet, Entries { layout, there: Vec::new(), coming: vec![coming] })
     }
@@ -340,7 +352,7 @@ impl Outlet {
     }
 
     fn hand_on(&mut self) {
-        let piece = self.open.take(self.fixed, self.spool.get());
+        let piece = self.open.take(self.fixed, self.packs, self.spool.get());
         (self.to)(Swept::Piece(piece));
     }
 }

@@ -16,13 +16,13 @@
 //!
 //! Version 2 may have blocks of group 65535, which is none: their entries are of any key group of the file, in the order in which a sweep
 //! found them. Sorting costs more than all the rest of a checkpoint, and is for nothing when the next one replaces it a second later.
-//! So the system's own checkpoints are written like that, and a subtask of another parallelism reads the files whole that overlap with
+//! So the entries that a periodic checkpoint has outside of runs are written like that, and a subtask of another parallelism reads the files whole that overlap with
 //! its key groups and keeps what is its own; savepoints and full checkpoints are sorted, in version 1. Flink draws the same line between its native
 //! and its canonical format.
 //!
 //! In version 3 the entries of such a block are packed (`packing.rs`).
 //!
-//! A file may hold, of each state, only what has changed since the subtask wrote its file before: entries that are new or different,
+//! A file of a release up to 0.1.4 may hold, of each state, only what has changed since the subtask wrote its file before: entries that are new or different,
 //! and behind them the keys that are gone, in blocks of their own. Read in order from the last file that has all of a state, such
 //! files are the state.
 //!
@@ -129,6 +129,34 @@ pub struct StateHeader {
     /// The memory that the state took, if it had not spilled although it has runs. A restore then loads them into memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
+    /// The stores that are written as runs. The entries of this file belong to other stores. Releases up to 0.1.4 do not say.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stores: Vec<StoreHeader>,
+    /// Its keys by the times at which they are due. A reader can also derive these queues from the entries.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub queues: Vec<QueueHeader>,
+}
+
+/// What a state file says about a store whose entries are all in runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StoreHeader {
+    /// The part of its runs.
+    pub part: Option<i64>,
+    /// The memory that it took, unless it had spilled.
+    pub memory_bytes: Option<u64>,
+    /// The number of its keys, if all were in memory.
+    pub live_entries: Option<u64>,
+}
+
+/// What a state file says about a [`TimeQueue`](crate::TimeQueue).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QueueHeader {
+    /// Its name, which includes the settings that its times depend on.
+    pub name: String,
+    /// Its runs, oldest first, each with the number of its first entries that are consumed.
+    pub runs: Vec<(RunHeader, u64)>,
 }
 
 /// What a state file says about a run of one of its states.

@@ -1,4 +1,4 @@
-//! State: keyed tables in memory, runs on the local disk for what does not fit there, and the files that checkpoints keep of both.
+//! State: keyed tables in memory, sorted runs for checkpoints and for what does not fit there, and the storage of checkpoints.
 //!
 //! Start with [`KeyedStore`], then [`write_state_file`] and [`StateFileReader`]. A [`Storage`] holds the files, and
 //! [`Places`] finds the storage at an address.
@@ -6,11 +6,11 @@
 
 mod background;
 mod budget;
-mod compaction;
 mod copy;
 mod downgrade;
 mod entries;
 mod format;
+mod frozen;
 mod kept;
 mod memory;
 mod metadata;
@@ -28,14 +28,14 @@ mod table_view;
 mod time_queue;
 
 pub use budget::{Budget, StateHome, StateMeter};
-pub use compaction::{Compactor, Flushed};
 pub use copy::{as_savepoint, copy_as_savepoint, copy_files, note_output, stand_alone};
 pub use downgrade::{Downgrade, DowngradeError, LegacyFormat};
 pub use entries::{Entries, EntryBuffer};
 pub use format::{
-    Block, EntryOrder, KeyedState, RunHeader, STATE_FILE_VERSION, StateFileError, StateFileHeader, StateFileReader,
-    StateHeader, WrittenFile, write_state_file,
+    Block, EntryOrder, KeyedState, QueueHeader, RunHeader, STATE_FILE_VERSION, StateFileError, StateFileHeader,
+    StateFileReader, StateHeader, StoreHeader, WrittenFile, write_state_file,
 };
+pub use frozen::Frozen;
 pub use kept::{Kept, delete_checkpoint, is_mark, shared_names};
 pub use memory::prefetch_slice;
 pub use metadata::{
@@ -44,7 +44,7 @@ pub use metadata::{
 };
 pub use pages::{PageStore, Pages};
 pub use purge::Purger;
-pub use run::{Run, read_runs};
+pub use run::{Destination, Run, RunUpload, read_runs};
 pub use selector::{ByOwned, ByRef, KeySelector};
 pub use spill_directory::SpillDirectory;
 #[cfg(feature = "s3")]
@@ -52,7 +52,7 @@ pub use storage::s3;
 pub use storage::{
     AtJobManager, CHECKPOINTS_PATH, ClusterFiles, LocalDirectory, Places, Storage, Uploader, marked_directory,
 };
-pub use store::{KeyedStore, ScanCursor, Visitor};
-pub use sweep::{Freeze, Frozen};
+pub use store::{KeyedStore, ScanCursor, UNSORTED_BYTES_MAX, Visitor};
+pub use sweep::Freeze;
 pub use table::KeyedTable;
-pub use time_queue::TimeQueue;
+pub use time_queue::{DueTimes, TimeQueue};

@@ -1,4 +1,4 @@
-//! A run: a sorted file of entries that never changes. What a store evicts, what a checkpoint has of that, and what a restore opens
+//! A run: a sorted file of entries that never changes. What a store flushes, what a checkpoint has, and what a restore opens
 //! are the same bytes.
 //!
 //! ```text
@@ -18,17 +18,20 @@ mod checkpoint;
 mod cursor;
 mod file;
 mod filter;
+mod flush;
 mod sample;
 mod search;
+mod sort;
 #[cfg(test)]
 mod tests;
+mod upload;
 mod write;
 
-use std::io;
 use std::ops::Range;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex};
+use std::{fmt, io};
 
-use perennial_types::{FileDigest, KeyGroup, KeyGroupRange, StateFile};
+use perennial_types::{KeyGroup, KeyGroupRange, StateFile};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::StateFileError;
@@ -38,8 +41,12 @@ pub use checkpoint::read_runs;
 pub(crate) use cursor::{Cursor, Merged};
 pub(crate) use file::RunFile;
 use filter::Filter;
+pub(crate) use flush::{Flush, FrozenRuns, RunAt, WriteRuns};
 pub(crate) use sample::{LiveEntry, SAMPLED_BYTES, sample_live};
 pub(crate) use search::{Each, Search};
+pub(crate) use sort::sort;
+use upload::Stored;
+pub use upload::{Destination, RunUpload};
 pub(crate) use write::{RunShape, RunSizes, RunWriter};
 
 /// The version that is written and read.
@@ -79,13 +86,11 @@ pub(crate) struct Entry<'a> {
 }
 
 /// A run on the local disk, with its index and filter in memory. The file goes with it.
-#[derive(Debug)]
 pub struct Run {
     /// After a rescale, the tasks of an executor share the file of a restored run.
     file: Arc<RunFile>,
     number: u64,
-    /// Set once the cluster's store is known to have the file.
-    digest: OnceLock<FileDigest>,
+    stored: Arc<Mutex<Stored>>,
     /// Entries of other key groups are out of date: another subtask has had these keys since.
     groups: KeyGroupRange,
     ranks: MappedVec<Rank>,
@@ -97,15 +102,28 @@ pub struct Run {
     crc: u32,
 }
 
+impl fmt::Debug for Run {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Run").field("file", &self.file).finish_non_exhaustive()
+    }
+}
+
 impl Run {
     /// No other run of the process has this number.
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// Its name in the cluster's store, if it was restored from there or uploaded ahead of a checkpoint.
-    pub fn digest(&self) -> Option<FileDigest> {
-        self.digest.get().copied()
+    /// The same run for checkpoints, which only name and copy it.
+    fn without_index(&self) -> Self {
+        let (ranks, offsets) = (MappedVec::new_in(Memory), MappedVec::new_in(Memory));
+        let (file, stored) = (Arc::clone(&self.file), Arc::clone(&self.stored));
+        Self { file, stored, ranks, offsets, filter: Filter::new(0), ..*self }
+    }
+
+    /// Fails if its local file is known to be damaged, or will never arrive.
+    pub(crate) fn check_usable(&self) -> io::Result<()> {
+        self.file.check_usable()
     }
 
     /// About so many of its entries are of the key groups that count.
@@ -150,8 +168,8 @@ impl Run {
             Tail::read(&named.name, named.bytes, &read)
         });
         let Tail { ranks, offsets, filter, entries } = tail?;
-        let (number, digest) = (file.place.directory.next_number(), OnceLock::new());
-        Ok(Self { file, number, digest, groups, ranks, offsets, filter, entries, bytes: named.bytes, crc: named.crc })
+        let (number, stored) = (file.place.directory.next_number(), Arc::default());
+        Ok(Self { file, number, stored, groups, ranks, offsets, filter, entries, bytes: named.bytes, crc: named.crc })
     }
 
     /// Whether its file is still being brought here.
@@ -219,6 +237,10 @@ impl Run {
 #[inline(always)]
 fn is_same(one: &[u8], other: &[u8]) -> bool {
     one.first() == other.first() && one.last() == other.last() && one == other
+}
+
+pub(crate) fn foreign_key() -> io::Error {
+    io::Error::other("a key does not belong to this subtask: the key selector is not deterministic")
 }
 
 fn damaged(path: &str, offset: u64, problem: &str) -> StateFileError {

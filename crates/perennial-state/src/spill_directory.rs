@@ -1,4 +1,4 @@
-//! The local directory for state that does not fit into memory. Nothing in it outlives its process: checkpoints have copies.
+//! The local directory for the runs of all stores and queues. Nothing in it outlives its process: checkpoints have copies.
 //!
 //! Its process holds a lock on it, which the kernel releases however the process ends. An unlocked directory is garbage.
 
@@ -144,8 +144,8 @@ pub(crate) struct SpillFile {
 impl SpillFile {
     pub(crate) fn cannot_write(&self, error: io::Error) -> io::Error {
         let text = format!(
-            "state does not fit into memory, and {} cannot be written: {error}; free up space on the disk of \
-             process.working-dir, or increase taskmanager.memory.managed.size",
+            "the local state file {} cannot be written: {error}; free up space on the disk of \
+             process.working-dir, or increase taskmanager.memory.managed.size if the state has spilled",
             self.path.display()
         );
         io::Error::new(error.kind(), text)

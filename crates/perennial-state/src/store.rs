@@ -8,6 +8,7 @@
 //! spilled   [ table ] ◄── [ old ] ◄── runs       once the budget does not let the table grow: spilled.rs
 //! loading   [ table ] ◄── runs                   restored state that fits into memory, until all of it is there: loading.rs
 //! ```
+//! In each case the store has one list of runs, to which snapshots add their changes: snapshot.rs.
 
 mod garbage;
 mod generation;
@@ -17,6 +18,7 @@ mod peek;
 mod runs;
 mod scan;
 mod sizes;
+mod snapshot;
 mod spilled;
 #[cfg(test)]
 mod tests;
@@ -29,15 +31,16 @@ use perennial_types::{Key, Record, murmur};
 
 use crate::background::drop_aside;
 use crate::budget::Account;
-use crate::compaction::{Origin, Residence};
 use crate::sweep::Change;
-use crate::{Freeze, Frozen, KeySelector, KeyedTable, Run, StateFileError, StateHome};
+use crate::{KeySelector, KeyedTable, StateFileError, StateHome};
 use generation::Generation;
 use loading::Loading;
 use next_table::NextTable;
-pub(crate) use runs::{FrozenRuns, JOINS_TIMES, first_to_merge, merge_runs};
+use runs::Runs;
+pub(crate) use runs::{JOINS_TIMES, first_to_merge};
 pub use scan::{ScanCursor, Visitor};
 use sizes::{Sizes, is_large};
+pub use snapshot::UNSORTED_BYTES_MAX;
 pub(crate) use spilled::decode;
 use spilled::{Means, Spilled};
 
@@ -88,24 +91,16 @@ fn means<'a, K>(account: &'a Account, sizes: &Sizes<K>, bucket_bytes: usize) -> 
     Means { home: &account.home, share: share - outlier_bytes.min(share / 2), owned_bytes, outlier_bytes, bucket_bytes }
 }
 
-/// Has the entries of a snapshot go to the disk if the budget has no memory for them.
-fn within_budget(frozen: Frozen, StateHome { budget, directory, .. }: &StateHome) -> Frozen {
-    if !budget.has_room_for_snapshot() {
-        let spool = directory.spool();
-        frozen.removed.iter().chain([&frozen.entries]).for_each(|entries| entries.spool_to(&spool));
-    }
-    frozen
-}
-
 /// A value for each key. A key has to be [begun](Self::begin) or [loaded](Self::load) before it is used, and is at hand until the next
 /// such call. Only these calls read files, and fail.
 pub struct KeyedStore<K, V> {
     table: KeyedTable<K, V>,
     behind: Behind<K, V>,
-    /// Restored runs that are not in the table yet. A store that has spilled has none.
+    /// Set while restored runs are not all in the table. A store that has spilled loads nothing.
     loading: Option<Box<Loading<K>>>,
-    /// The restored runs to which the table's changes are relative, until the first snapshot.
-    inherited: Option<FrozenRuns>,
+    runs: Box<Runs>,
+    /// Entries at the last snapshot.
+    frozen_len: usize,
     /// Keys that may come before the next look.
     credit: usize,
     /// The credit at the last look.
@@ -154,7 +149,8 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             table,
             behind: Behind::Nothing,
             loading: None,
-            inherited: None,
+            runs: Box::default(),
+            frozen_len: 0,
             credit: 0,
             granted: 0,
             batch_max: usize::MAX,
@@ -166,13 +162,18 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         }
     }
 
-    fn retire_if_large(&mut self) {
-        let behind = match &self.behind {
+    fn second_table(&self) -> Option<&KeyedTable<K, V>> {
+        match &self.behind {
             Behind::Spilled(spilled) => spilled.old().map(|old| &old.table),
             other => other.smaller(),
-        };
-        if self.table.len() + behind.map_or(0, KeyedTable::len) >= FREED_IN_BACKGROUND_MIN {
+        }
+    }
+
+    fn retire_if_large(&mut self) {
+        if self.table.len() + self.second_table().map_or(0, KeyedTable::len) >= FREED_IN_BACKGROUND_MIN {
             self.retire();
+        } else if self.runs.entries() >= FREED_IN_BACKGROUND_MIN as u64 {
+            self.runs.clear();
         }
     }
 
@@ -251,10 +252,13 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
 
     /// Removes a key and gives its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
-        let (key, value) = self.table.remove_entry(key)?;
         if let Behind::Spilled(spilled) = &mut self.behind {
+            let (key, value, _) = self.table.take_entry(key)?;
             spilled.gone.insert(key, ());
-        } else if let Some(loading) = &mut self.loading {
+            return Some(value);
+        }
+        let (key, value) = self.table.remove_entry(key)?;
+        if let Some(loading) = &mut self.loading {
             loading.gone.insert(key, ());
         }
         Some(value)
@@ -322,21 +326,9 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         self.credit = 0;
     }
 
-    /// Takes a run of a checkpoint as it is. Runs come oldest first, and before all entries that are newer than they.
-    pub fn adopt(&mut self, run: Run) {
-        if let Some(spilled) = self.spill() {
-            spilled.runs.push(run);
-        }
-    }
-
-    /// Whether runs of so many bytes are worth keeping as they are. The entries of smaller ones are better off in memory.
-    pub fn would_adopt(&self, bytes: u64) -> bool {
-        bytes.saturating_mul(8) >= self.account.share()
-    }
-
     /// All entries, in no order, unless some may be on disk.
     pub fn unspilled(&self) -> Option<impl Iterator<Item = (&K, &V)>> {
-        (!self.has_spilled() && self.loading.is_none()).then(|| self.in_memory())
+        self.is_in_memory().then(|| self.in_memory())
     }
 
     /// Whether the state has outgrown its memory.
@@ -345,15 +337,8 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         matches!(self.behind, Behind::Spilled(_))
     }
 
-    /// The tables in memory, and the runs behind them. A key may be in both, and then some of its values are out of date.
-    pub(crate) fn versions(&self) -> (Vec<&KeyedTable<K, V>>, Option<FrozenRuns>) {
-        let (other, runs) = match &self.behind {
-            Behind::Nothing | Behind::Larger(_) => (None, None),
-            Behind::Smaller(smaller, _) => (Some(&**smaller), None),
-            Behind::Spilled(spilled) => (spilled.old().map(|old| &old.table), Some(spilled.runs.freeze())),
-        };
-        let runs = runs.or_else(|| Some(self.loading.as_ref()?.runs.freeze()));
-        (other.map_or(vec![&self.table], |other| vec![&self.table, other]), runs)
+    fn is_in_memory(&self) -> bool {
+        !self.has_spilled() && self.loading.is_none()
     }
 
     pub(crate) fn home(&self) -> &StateHome {
@@ -361,13 +346,16 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     }
 
     fn in_memory(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.table.iter().chain(self.behind.smaller().into_iter().flat_map(|smaller| smaller.iter()))
+        self.table.iter().chain(self.second_table().into_iter().flat_map(|table| table.iter()))
     }
 
     /// Removes all entries. Returns whether the store is worth keeping for as many again: it has the room for them, and not much more.
     pub fn recycle(&mut self) -> bool {
-        let is_worth = matches!(self.behind, Behind::Nothing) && self.table.capacity() / 8 <= self.table.len();
+        let is_worth = matches!(self.behind, Behind::Nothing)
+            && self.loading.is_none()
+            && self.table.capacity() / 8 <= self.table.len();
         if is_worth {
+            self.runs.clear();
             self.table.clear()
         } else {
             self.retire()
@@ -380,7 +368,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     #[inline(never)]
     pub fn retire(&mut self) {
         self.table.retire();
-        self.inherited = None;
+        self.runs.clear();
         self.end_loading();
         match std::mem::replace(&mut self.behind, Behind::Nothing) {
             Behind::Smaller(mut smaller, _) => smaller.retire(),
@@ -388,55 +376,6 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             Behind::Nothing | Behind::Larger(_) => {}
         }
         self.credit = 0;
-    }
-
-    /// Freezes what the store holds now, or what has changed: see [`KeyedTable::freeze`].
-    pub fn freeze(&mut self, how: Freeze) -> Frozen {
-        let (mut frozen, residence) = match &mut self.behind {
-            Behind::Spilled(spilled) => {
-                (spilled.freeze(&mut self.table, how), Residence::Spilled { memtable_age: spilled.memtable_age() })
-            }
-            _ => (self.freeze_in_memory(how), self.residence_in_memory()),
-        };
-        frozen.origin = Some(Origin::of::<K, V>(self.home(), residence));
-        within_budget(frozen, self.home())
-    }
-
-    fn freeze_in_memory(&mut self, how: Freeze) -> Frozen {
-        let knows_changes = self.table.knows_changes() && self.behind.smaller().is_none_or(KeyedTable::knows_changes);
-        let inherited = self.inherited.take().filter(|_| knows_changes && how != Freeze::Whole);
-        let how = match how {
-            _ if inherited.is_some() => Freeze::Delta,
-            Freeze::Delta if !knows_changes => Freeze::Base,
-            how => how,
-        };
-        let mut frozen = self.table.freeze(how);
-        if let Behind::Smaller(smaller, _) = &mut self.behind {
-            frozen.append(smaller.freeze(how));
-        }
-        if let Some(runs) = inherited {
-            // Together with the restored runs, the changes are all of the state.
-            frozen.base = true;
-            frozen.runs.push((None, runs));
-        } else if let Some(loading) = self.loading.as_ref().filter(|_| frozen.base) {
-            loading.add_to(&mut frozen);
-        }
-        frozen
-    }
-
-    /// Freezes a store from which nothing is ever removed as one part of a state. Its entries come out with `part` before each value.
-    pub fn freeze_as_part(&mut self, part: i64) -> Frozen {
-        let mut frozen = self.table.freeze_with(&part);
-        let other = match &mut self.behind {
-            Behind::Nothing | Behind::Larger(_) => None,
-            Behind::Smaller(smaller, _) => Some(&mut **smaller),
-            Behind::Spilled(spilled) => {
-                frozen.runs.push((Some(part), spilled.runs.freeze()));
-                spilled.kept()
-            }
-        };
-        other.into_iter().for_each(|other| frozen.append(other.freeze_with(&part)));
-        within_budget(frozen, self.home())
     }
 
     /// Whether something is left of what was frozen last.
@@ -463,14 +402,14 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
 
     /// Keeps to the budget and takes the results of work beside the task, also while no records come. No key stays at hand.
     pub fn tidy(&mut self) -> Result<(), StateFileError> {
-        self.look(0)
+        self.grant(0)
     }
 
     /// [Tidies](Self::tidy), and compacts runs that are mostly garbage. That takes several calls, and no records.
     pub fn collect_garbage(&mut self) -> Result<(), StateFileError> {
         self.tidy()?;
         let Behind::Spilled(spilled) = &mut self.behind else { return Ok(()) };
-        spilled.collect_garbage(&self.table, means(&self.account, &self.sizes, Self::BUCKET_BYTES))
+        spilled.collect_garbage(&self.table, &mut self.runs, means(&self.account, &self.sizes, Self::BUCKET_BYTES))
     }
 
     /// Values have become much smaller than the store has learnt.
@@ -498,12 +437,12 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             Behind::Nothing | Behind::Larger(_) => None,
             Behind::Smaller(smaller, _) => smaller.take_entry(key),
             Behind::Spilled(spilled) => {
-                spilled.want(key, &self.account.home).map(|(key, value)| (key, value, Change::Created))
+                spilled.want(key, &mut self.runs, &self.account.home).map(|(key, value)| (key, value, Change::Created))
             }
         };
         match (found, &mut self.loading) {
             (Some((key, value, change)), _) => self.table.insert_as(key, value, change),
-            (None, Some(loading)) => loading.want(key, &self.account.home),
+            (None, Some(loading)) => loading.want(key, &mut self.runs, &self.account.home),
             (None, None) => {}
         }
     }
@@ -511,12 +450,8 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     /// Brings the wanted keys from the runs to the table.
     #[inline(never)]
     fn fetch(&mut self) -> Result<(), StateFileError> {
-        let Self { table, behind, loading, account, sizes, .. } = self;
-        let (runs, change) = match (behind, loading) {
-            (Behind::Spilled(spilled), _) => (&mut spilled.runs, Change::Created),
-            (_, Some(loading)) => (&mut loading.runs, Change::Unchanged),
-            _ => return Ok(()),
-        };
+        let change = if self.has_spilled() { Change::Created } else { Change::Unchanged };
+        let Self { table, runs, account, sizes, .. } = self;
         let share = account.share();
         runs.fetch(&account.home.meter, &mut |key, value| {
             let key = decode::<K, V, K>(key)?;
@@ -561,9 +496,12 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         self.sizes.is_resizing = self.behind.smaller().is_some();
         self.sizes.follow(&self.table, records, share, headroom);
         let room = match &mut self.behind {
-            Behind::Spilled(spilled) => {
-                spilled.make_room(&mut self.table, wanted, means(&self.account, &self.sizes, Self::BUCKET_BYTES))?
-            }
+            Behind::Spilled(spilled) => spilled.make_room(
+                &mut self.table,
+                &mut self.runs,
+                wanted,
+                means(&self.account, &self.sizes, Self::BUCKET_BYTES),
+            )?,
             _ => match self.grow(wanted, share)? {
                 Some(room) => room,
                 None => {
@@ -587,7 +525,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         self.granted = self.credit;
         self.has_new_keys = self.table.len().saturating_sub(self.last_len) > step / MANY_NEW_KEYS;
         self.last_len = self.table.len();
-        let disk_bytes = if let Behind::Spilled(spilled) = &self.behind { spilled.runs.sizes().disk_bytes } else { 0 };
+        let disk_bytes = if self.has_spilled() { self.runs.sizes().disk_bytes } else { 0 };
         self.account.set(self.memory_bytes(), disk_bytes);
         Ok(())
     }
@@ -597,7 +535,8 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         let owned_bytes = self.sizes.owned_bytes;
         self.table.bytes(owned_bytes)
             + self.sizes.outlier_bytes
-            + self.loading.as_ref().map_or(0, |loading| loading.memory_bytes())
+            + self.loading.as_ref().map_or(0, |loading| loading.gone.bytes(0))
+            + if self.is_in_memory() { 0 } else { self.runs.sizes().memory_bytes }
             + match &self.behind {
                 Behind::Nothing => 0,
                 Behind::Larger(_) => 2 * self.table.bytes(0),
@@ -655,25 +594,28 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
     /// From now on the store keeps to its share of the budget.
     #[cold]
     #[inline(never)]
-    fn spill(&mut self) -> Option<&mut Spilled<K, V>> {
-        if !self.has_spilled() {
-            if let Behind::Smaller(smaller, next) = &mut self.behind {
-                smaller.forget_buckets();
-                smaller.move_to(&mut self.table, next, usize::MAX);
-            }
-            self.account.spill();
-            let means = means(&self.account, &self.sizes, Self::BUCKET_BYTES);
-            let most = means.generation();
-            // The first young table is small, because the table before it may have most of the memory. A restore says what it needs.
-            // A table without heap memory stops at a power of two, and so leaves more.
-            let entries = if self.sizes.owned_bytes == 0 { most / 2 } else { most / 8 };
-            let young = KeyedTable::with_capacity(if self.table.is_empty() { 0 } else { entries });
-            let (runs, gone) = self.loading.take().map(|loading| (loading.runs, loading.gone)).unwrap_or_default();
-            let old = Generation { table: std::mem::replace(&mut self.table, young), gone };
-            self.behind = Behind::Spilled(Box::new(Spilled::new(old, runs, means)));
-            self.inherited = None;
-            self.credit = 0;
+    fn spill(&mut self) {
+        if let Behind::Smaller(smaller, next) = &mut self.behind {
+            smaller.finish_sweep();
+            smaller.move_to(&mut self.table, next, usize::MAX);
         }
-        if let Behind::Spilled(spilled) = &mut self.behind { Some(spilled) } else { None }
+        if self.loading.is_none() {
+            // These runs cannot be searched: they have no filters in memory, and no table has the keys that were removed since.
+            self.runs.clear();
+            self.table.forget_changes();
+        }
+        let gone = self.loading.take().map(|loading| loading.gone).unwrap_or_default();
+        // All these tombstones are written again, so the entries that have replaced some have to be written, too.
+        gone.iter().for_each(|(key, ())| _ = self.table.get_mut(key));
+        self.account.spill();
+        let means = means(&self.account, &self.sizes, Self::BUCKET_BYTES);
+        let most = means.generation();
+        // The first young table is small, because the table before it may have most of the memory. A restore says what it needs.
+        // A table without heap memory stops at a power of two, and so leaves more.
+        let entries = if self.sizes.owned_bytes == 0 { most / 2 } else { most / 8 };
+        let young = KeyedTable::with_capacity(if self.table.is_empty() { 0 } else { entries });
+        let old = Generation { table: std::mem::replace(&mut self.table, young), gone };
+        self.behind = Behind::Spilled(Box::new(Spilled::new(old, means)));
+        self.credit = 0;
     }
 }

@@ -12,17 +12,12 @@
 //! The same marks say what a delta has to hold: at the next barrier, the buckets that were written since this one. When a table
 //! grows, each entry takes its [`Change`] to its new bucket, so the next snapshot is still a delta.
 
-use std::io;
-use std::sync::Arc;
-
 use hashbrown::HashTable;
 use perennial_types::{Key, Record};
 
-use crate::compaction::Origin;
 use crate::entries::{Entries, Outlet};
 use crate::memory::TableMemory;
-use crate::store::FrozenRuns;
-use crate::{EntryBuffer, Run, RunHeader};
+use crate::{EntryBuffer, Frozen};
 
 /// Words of marks that a step of a sweep looks at: 1024 buckets.
 const STEP_WORDS: usize = 16;
@@ -42,76 +37,6 @@ pub enum Freeze {
     Base,
     /// What has changed since the last `Base` or `Delta`; all entries when the table does not know.
     Delta,
-}
-
-/// What a table held at a barrier, or what had changed in it. Its entries come while the table is swept.
-pub struct Frozen {
-    /// Whether it is everything; else it goes on top of what was frozen before.
-    pub(crate) base: bool,
-    /// Entries.
-    pub(crate) entries: Entries,
-    /// Keys that are gone, and were not when the table was frozen before. One that came again is among the entries, too.
-    pub(crate) removed: Option<Entries>,
-    /// The runs below all that, of each part if the state has parts. They are named when they are [stored](Self::store_runs).
-    pub(crate) runs: Vec<(Option<i64>, FrozenRuns)>,
-    pub(crate) named: Vec<RunHeader>,
-    /// The store that it is from, if deltas of that store may follow.
-    pub(crate) origin: Option<Origin>,
-}
-
-impl Frozen {
-    /// State that is all there.
-    pub fn whole(entries: EntryBuffer) -> Self {
-        Self::new(true, entries.into(), None)
-    }
-
-    fn new(base: bool, entries: Entries, removed: Option<Entries>) -> Self {
-        Self { base, entries, removed, runs: Vec::new(), named: Vec::new(), origin: None }
-    }
-
-    /// A base of the same types without entries.
-    pub(crate) fn empty_base(&self) -> Self {
-        Self::new(true, Entries::empty(self.entries.layout()), None)
-    }
-
-    /// Nothing yet, of a state on top of runs.
-    pub(crate) fn above_runs<K: Key, V: Record>(base: bool) -> Self {
-        Self::new(base, EntryBuffer::new::<K, V>().into(), Some(EntryBuffer::new::<K, ()>().into()))
-    }
-
-    /// Adds the entries of a table, and those of another one as keys that are gone.
-    pub(crate) fn add(&mut self, table: Self, gone: Self) {
-        self.entries.append(table.entries);
-        if let Some(removed) = &mut self.removed {
-            removed.append(gone.entries);
-        }
-    }
-
-    /// Has `store` make each run a part of the checkpoint and say its name there. Waits for runs that are still being written.
-    pub fn store_runs<E: From<io::Error>>(
-        &mut self,
-        store: &mut dyn FnMut(&Arc<Run>) -> Result<String, E>,
-    ) -> Result<(), E> {
-        for (part, runs) in std::mem::take(&mut self.runs) {
-            for run in runs.wait()? {
-                let (key_groups, entries, bytes) = (run.groups(), run.entries(), run.bytes());
-                self.named.push(RunHeader { name: store(&run)?, part, key_groups, entries, bytes });
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds what another table with other keys was frozen for. That table has recorded no removals.
-    pub fn append(&mut self, more: Self) {
-        debug_assert_eq!(self.base, more.base, "both tables are frozen for the same purpose");
-        self.entries.append(more.entries);
-        self.runs.extend(more.runs);
-    }
-
-    /// Whether it is everything.
-    pub fn is_base(&self) -> bool {
-        self.base
-    }
 }
 
 /// How an entry differs from the last snapshot.
@@ -166,7 +91,7 @@ pub(crate) struct Marks {
     /// Keys removed since that were there before.
     removed: EntryBuffer,
     /// Whether a delta may follow.
-    deltas: bool,
+    pub(crate) deltas: bool,
     sweep: Option<Sweep>,
 }
 
@@ -181,25 +106,17 @@ struct Sweep {
 
 impl Marks {
     /// Begins a sweep over a table of so many buckets; `before` is what was known of it.
-    pub(crate) fn freeze<K: Key, V: Record>(buckets: usize, how: Freeze, before: Option<Self>) -> (Self, Frozen) {
+    pub(crate) fn freeze<K: Key>(
+        buckets: usize,
+        how: Freeze,
+        before: Option<Self>,
+        (outlet, entries): (Outlet, Entries),
+    ) -> (Self, Frozen) {
         let delta = before.filter(|before| how == Freeze::Delta && before.deltas);
         let base = delta.is_none();
         let (wanted, removed) = delta.map(|before| (before.written, before.removed.into())).unzip();
-        let (outlet, entries) = Outlet::new::<K, V>(Vec::new());
-        (Self::swept::<K>(buckets, wanted, how != Freeze::Whole, outlet), Frozen::new(base, entries, removed))
-    }
-
-    /// Begins a sweep over all of a table of so many buckets; before each value comes what they have in common.
-    pub(crate) fn freeze_with<K: Key, P: Record, V: Record>(buckets: usize, common: &P) -> (Self, Frozen) {
-        let mut encoded = Vec::new();
-        common.encode(&mut encoded);
-        let (outlet, entries) = Outlet::new::<K, (P, V)>(encoded);
-        (Self::swept::<K>(buckets, None, false, outlet), Frozen::new(true, entries, None))
-    }
-
-    fn swept<K: Key>(buckets: usize, wanted: Option<Bits>, deltas: bool, outlet: Outlet) -> Self {
         let sweep = Some(Sweep { cursor: 0, words: buckets.div_ceil(64), wanted, outlet });
-        Self { sweep, ..Self::unchanged::<K>(buckets, deltas) }
+        (Self { sweep, ..Self::unchanged::<K>(buckets, how != Freeze::Whole) }, Frozen::new(base, entries, removed))
     }
 
     /// The marks of a table in which nothing has changed yet.
@@ -215,20 +132,20 @@ impl Marks {
         next
     }
 
-    /// Whether an entry that is still in the table was written since the last snapshot.
-    pub(crate) fn has_written<E>(&self, entries: &HashTable<E, TableMemory>) -> bool {
-        let mut words = self.written.0.iter().enumerate();
-        words.any(|(at, word)| *word != 0 && word & full_buckets(entries, at * 64) != 0)
+    /// At least the number of entries and tombstones of the next delta, if there can be one.
+    pub(crate) fn changed(&self) -> Option<usize> {
+        let written = self.written.0.iter().filter(|word| **word != 0).map(|word| word.count_ones() as usize);
+        self.deltas.then(|| written.sum::<usize>() + self.removed.len())
+    }
+
+    /// Whether the last snapshot is known to have the entry of a bucket.
+    pub(crate) fn is_unchanged(&self, bucket: usize) -> bool {
+        self.deltas && !self.written.is_set(bucket)
     }
 
     /// Whether a sweep goes on.
     pub(crate) fn is_swept(&self) -> bool {
         self.sweep.is_some()
-    }
-
-    /// Whether a delta may follow.
-    pub(crate) fn allows_delta(&self) -> bool {
-        self.deltas
     }
 
     /// Drops the marks of a table if no sweep runs and no delta may follow.

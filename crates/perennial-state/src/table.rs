@@ -22,6 +22,7 @@ use hashbrown::hash_table::{Entry, OccupiedEntry};
 use perennial_types::{Key, Record};
 
 use crate::background::drop_aside;
+use crate::entries::{Entries, Outlet};
 use crate::memory::{CACHE_LINE, Progress, TableMemory, prefetch};
 use crate::sweep::{Change, Marks, full_buckets};
 use crate::{Freeze, Frozen, KeySelector};
@@ -282,9 +283,15 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
 
     /// Puts an empty table in the place of this one, which is returned. Its entries are to be [moved](Self::move_to) back.
     pub(crate) fn replace_with(&mut self, mut next: Self) -> Self {
-        let tracked = self.marks.as_mut().filter(|marks| marks.allows_delta());
+        let tracked = self.marks.as_mut().filter(|marks| marks.deltas);
         next.marks = tracked.map(|marks| Box::new(marks.successor::<K>(next.bucket_count())));
         std::mem::replace(self, next)
+    }
+
+    /// Has all entries count as changed. A sweep continues.
+    pub(crate) fn forget_changes(&mut self) {
+        self.marks.iter_mut().for_each(|marks| marks.deltas = false);
+        self.drop_marks();
     }
 
     /// Has the next snapshot of an empty table be a delta.
@@ -292,9 +299,14 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
         self.marks = Some(Box::new(Marks::unchanged::<K>(self.bucket_count(), true)));
     }
 
-    /// Whether the last snapshot has all its entries.
-    pub(crate) fn is_in_snapshot(&self) -> bool {
-        self.marks.as_ref().is_some_and(|marks| marks.allows_delta() && !marks.has_written(&self.entries))
+    /// At least the number of entries and tombstones of the next delta, if there can be one.
+    pub(crate) fn changed(&self) -> Option<usize> {
+        self.marks.as_ref()?.changed()
+    }
+
+    /// Whether the last snapshot is known to have the entry of a bucket.
+    pub(crate) fn is_unchanged(&self, bucket: usize) -> bool {
+        self.marks.as_ref().is_some_and(|marks| marks.is_unchanged(bucket))
     }
 
     /// Number of buckets: a power of two.
@@ -371,28 +383,44 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     /// as long as a piece of a sweep, and a bit of memory per bucket.
     #[inline(never)]
     pub fn freeze(&mut self, how: Freeze) -> Frozen {
-        while self.step() {}
-        let before = self.marks.take().map(|marks| *marks);
-        let (marks, frozen) = Marks::freeze::<K, V>(self.entries.num_buckets(), how, before);
-        self.marks = Some(Box::new(marks));
+        let frozen = self.start_sweep(how, Outlet::for_run::<K, V>());
         self.step();
         frozen
     }
 
-    /// Freezes what the table holds now. Its entries come out with `common` before each value, as if both were a pair: so those of
-    /// several tables can be told apart in one state.
-    ///
-    /// Takes less than [`freeze`](Self::freeze), since there may be many tables. No delta follows.
-    pub fn freeze_with<P: Record>(&mut self, common: &P) -> Frozen {
-        while self.step() {}
-        let (marks, frozen) = Marks::freeze_with::<K, P, V>(self.entries.num_buckets(), common);
+    /// The same, unless it would be an empty delta. Adds about the number of its entries to `count`.
+    pub(crate) fn freeze_counted(&mut self, how: Freeze, count: &mut usize) -> Option<Frozen> {
+        let changed = self.changed().filter(|_| how == Freeze::Delta);
+        *count += changed.unwrap_or(self.len());
+        (changed != Some(0)).then(|| self.freeze(how))
+    }
+
+    /// Freezes all entries for a state file, and adds them to those of other tables. `part` comes before each value.
+    pub(crate) fn freeze_unsorted(&mut self, how: Freeze, part: Option<i64>, all: &mut Entries) {
+        all.append(self.start_sweep(how, Outlet::for_state_file(all.layout(), part)).entries);
+        // A state may have many parts.
+        if part.is_none() {
+            self.step();
+        }
+    }
+
+    #[inline(never)]
+    fn start_sweep(&mut self, how: Freeze, outlet: (Outlet, Entries)) -> Frozen {
+        self.finish_sweep();
+        let before = self.marks.take().map(|marks| *marks);
+        let (marks, frozen) = Marks::freeze::<K>(self.entries.num_buckets(), how, before, outlet);
         self.marks = Some(Box::new(marks));
         frozen
     }
 
+    /// Encodes all that is left of what was frozen last.
+    pub(crate) fn finish_sweep(&mut self) {
+        while self.step() {}
+    }
+
     /// Whether a delta would have the changes alone.
     pub(crate) fn knows_changes(&self) -> bool {
-        self.marks.as_ref().is_some_and(|marks| marks.allows_delta())
+        self.marks.as_ref().is_some_and(|marks| marks.deltas)
     }
 
     /// Whether something is left of what was frozen last.
@@ -439,7 +467,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     #[cold]
     #[inline(never)]
     fn before_rehash(&mut self, more: usize) {
-        while self.step() {}
+        self.finish_sweep();
         if !self.knows_changes() {
             return self.forget_buckets();
         }
@@ -454,7 +482,7 @@ impl<K: Key, V: Record> KeyedTable<K, V> {
     #[cold]
     #[inline(never)]
     pub(crate) fn forget_buckets(&mut self) {
-        while self.step() {}
+        self.finish_sweep();
         self.marks = None;
     }
 }
@@ -712,7 +740,7 @@ mod tests {
             prop_assert!(!table.sweep(later));
             let mut chain = HashMap::new();
             for (how, frozen, expected) in frozen {
-                let base = frozen.is_base();
+                let base = frozen.base;
                 prop_assert!(base || how == Freeze::Delta);
                 let (entries, removed) = thaw(frozen);
                 if base {
@@ -756,7 +784,7 @@ mod tests {
         ];
         while table.sweep(Instant::now()) {}
         let [base, delta, nothing] = frozen;
-        assert!(base.is_base() && !delta.is_base() && !nothing.is_base());
+        assert!(base.base && !delta.base && !nothing.base);
         assert_eq!(thaw(base).0.len(), 10_000);
         let (entries, mut removed) = thaw(delta);
         let expected = [0, 1, 2, 3, 4, 8, 9].map(|key| (key, 2)).into_iter().chain([(7, 9)]);
@@ -771,7 +799,7 @@ mod tests {
     fn after_a_whole_snapshot_a_delta_is_a_base() {
         let mut table = filled(100);
         let hows = [Freeze::Base, Freeze::Whole, Freeze::Delta, Freeze::Delta, Freeze::Base];
-        assert_eq!(hows.map(|how| table.freeze(how).is_base()), [true, true, true, false, true]);
+        assert_eq!(hows.map(|how| table.freeze(how).base), [true, true, true, false, true]);
     }
 
     /// Marks that would take more than the table are given up.
@@ -782,7 +810,7 @@ mod tests {
         while table.sweep(Instant::now()) {}
         assert!((0..20_000).all(|key| table.remove(&key).is_some()));
         assert!(table.marks.is_none());
-        assert!(table.freeze(Freeze::Delta).is_base());
+        assert!(table.freeze(Freeze::Delta).base);
     }
 
     #[test]

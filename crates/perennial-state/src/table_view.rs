@@ -18,6 +18,9 @@ pub(crate) trait TableView<K> {
     /// The key in a bucket, unless the bucket is free.
     fn key(&self, bucket: usize) -> Option<&K>;
 
+    /// The same, unless the last snapshot is known to have the entry.
+    fn changed_key(&self, bucket: usize) -> Option<&K>;
+
     /// The bucket that holds a key.
     fn find(&self, key: &K) -> Option<usize>;
 
@@ -39,6 +42,10 @@ impl<K: Key, V: Record> TableView<K> for KeyedTable<K, V> {
 
     fn key(&self, bucket: usize) -> Option<&K> {
         Some(&self.bucket(bucket)?.0)
+    }
+
+    fn changed_key(&self, bucket: usize) -> Option<&K> {
+        self.key(bucket).filter(|_| !self.is_unchanged(bucket))
     }
 
     fn find(&self, key: &K) -> Option<usize> {

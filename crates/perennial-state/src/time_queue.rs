@@ -1,23 +1,26 @@
 //! Keys by the time at which something is due for them, however many there are.
 //!
-//! A queue holds hints. The truth is in a store, and whoever takes a key from the queue looks there first. So no checkpoint has a queue: a
-//! restore makes it anew.
+//! A queue holds hints. The truth is in a store, and whoever takes a key from the queue looks there first.
+//!
+//! A snapshot writes the new entries as a file, and names all files with the positions of their cursors. A restore reads one block of each.
 
 mod files;
-mod restore;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::sync::Arc;
 
-use perennial_types::Key;
 use perennial_types::heap::owned_by;
+use perennial_types::{Key, Record};
 
 use crate::background::{Background, Patience};
 use crate::budget::Account;
+use crate::entries::EntryLayout;
 use crate::purge::release_freed;
+use crate::run::{Flush, FrozenRuns};
 use crate::store::decode;
-use crate::{Run, StateFileError, StateHome};
-use files::{Files, Writer};
+use crate::{Frozen, KeyedStore, Run, StateFileError, StateHome};
+use files::{Files, Keyspace, Writer};
 
 /// Stale entries from which on a queue is worth making anew, if they are more than half of it.
 const STALE_MIN: usize = 1024;
@@ -36,8 +39,20 @@ const LIST_MIN: u64 = 4;
 
 type Keys<K> = BTreeMap<i64, VecDeque<K>>;
 
+/// Reports each time at which something is due for a value.
+pub type DueTimes<'a, V> = &'a dyn Fn(&V, &mut dyn FnMut(i64));
+
+/// When the entries in memory are written to a file.
+#[derive(PartialEq, Eq)]
+enum Evict {
+    IfFull,
+    Always,
+}
+
 /// Gives keys back in the order of their times, and those of one time in the order in which they came.
 pub struct TimeQueue<K> {
+    /// Its name in snapshots.
+    name: String,
     newest: Keys<K>,
     in_memory: usize,
     evicted: Option<Evicted>,
@@ -45,10 +60,6 @@ pub struct TimeQueue<K> {
     len: usize,
     stale: usize,
     next_look: usize,
-    /// Another thread makes a queue of the runs of a restored store.
-    unread: Option<Background<Result<Self, StateFileError>>>,
-    /// The result of `unread`, until it is empty. Its entries came before all others.
-    restored: Option<Box<Self>>,
     account: Account,
 }
 
@@ -56,24 +67,60 @@ pub struct TimeQueue<K> {
 struct Evicted {
     first: i64,
     bytes: u64,
-    run: Background<io::Result<Run>>,
+    flush: Arc<Flush>,
+    runs: Background<io::Result<Vec<Arc<Run>>>>,
 }
 
 impl<K: Key> TimeQueue<K> {
     /// An empty queue.
-    fn new(home: &StateHome) -> Self {
+    fn new(name: &str, home: &StateHome) -> Self {
         Self {
+            name: name.to_owned(),
             newest: Keys::new(),
             in_memory: 0,
             evicted: None,
-            files: Files::default(),
+            files: Files::new(EntryLayout::of::<K, ()>(), home.max_parallelism),
             len: 0,
             stale: 0,
             next_look: LOOK_EVERY,
-            unread: None,
-            restored: None,
             account: Account::open(home),
         }
+    }
+
+    /// The queue of a snapshot: its runs, oldest first, each with the number of its consumed entries.
+    pub fn open(name: &str, home: &StateHome, runs: Vec<(Run, u64)>) -> Result<Self, StateFileError> {
+        let mut queue = Self::new(name, home);
+        for (run, consumed) in runs {
+            queue.len += run.entries().saturating_sub(consumed) as usize;
+            queue.files.push(Arc::new(run), consumed, Keyspace::Any)?;
+        }
+        Ok(queue)
+    }
+
+    /// Reads a whole store for its queue. `times` tells each time at which something is due for a value.
+    pub fn of<V: Record>(name: &str, store: &KeyedStore<K, V>, times: DueTimes<'_, V>) -> Result<Self, StateFileError> {
+        let mut queue = Self::new(name, store.home());
+        store.scan(|key, value| {
+            times(value, &mut |time| queue.push(time, key));
+            queue.tidy()
+        })?;
+        Ok(queue)
+    }
+
+    /// Adds the queue to the snapshot of its store, if that is in runs. A restore reads any other store whole.
+    #[inline(never)]
+    pub fn freeze(&mut self, state: &mut Frozen) -> Result<(), StateFileError> {
+        if state.stores.is_empty() {
+            return Ok(());
+        }
+        self.look(Evict::Always)?;
+        let flushes = self.evicted.iter().map(|evicted| Arc::clone(&evicted.flush)).collect();
+        let written = self.files.positions();
+        // A restore can do without the queue, so a damaged file must not fail checkpoints.
+        if written.iter().all(|(run, _)| run.check_usable().is_ok()) {
+            state.queue_runs.push((self.name.clone(), FrozenRuns { written, flushes }));
+        }
+        Ok(())
     }
 
     /// Adds a key. It stays in memory until the next [`tidy`](Self::tidy) at least.
@@ -93,24 +140,17 @@ impl<K: Key> TimeQueue<K> {
         self.len == 0
     }
 
-    /// Time of the first entry, without those that are still [unread](Self::has_unread).
+    /// Time of the first entry.
     pub fn first(&self) -> Option<i64> {
         let in_memory = self.newest.first_key_value().map(|(time, _)| *time);
-        let restored = self.restored.as_ref().and_then(|restored| restored.first());
         let evicted = self.evicted.as_ref().map(|evicted| evicted.first);
-        [restored, self.files.first(), evicted, in_memory].into_iter().flatten().min()
+        [self.files.first(), evicted, in_memory].into_iter().flatten().min()
     }
 
-    /// Takes the first entry, if it is due at `until`. Waits for [unread](Self::has_unread) entries.
+    /// Takes the first entry, if it is due at `until`.
     pub fn pop(&mut self, until: i64) -> Result<Option<(i64, K)>, StateFileError> {
-        self.take_unread(Patience::Endless)?;
         let Some(time) = self.first().filter(|time| *time <= until) else { return Ok(None) };
         self.len -= 1;
-        if let Some(mut restored) = self.restored.take_if(|restored| restored.first() == Some(time)) {
-            let first = restored.tidy().and_then(|()| restored.pop(time));
-            self.restored = Some(restored).filter(|restored| !restored.is_empty());
-            return first;
-        }
         if self.evicted.as_ref().is_some_and(|evicted| evicted.first == time) {
             self.take_evicted(Patience::Endless)?;
         }
@@ -140,18 +180,17 @@ impl<K: Key> TimeQueue<K> {
 
     /// Removes all entries.
     pub fn clear(&mut self) {
-        *self = Self::new(&self.account.home);
+        *self = Self::new(&self.name, &self.account.home);
     }
 
     /// Keeps to the budget.
     #[inline]
     pub fn tidy(&mut self) -> Result<(), StateFileError> {
         let has_changed = self.in_memory >= self.next_look || self.in_memory + 2 * LOOK_EVERY < self.next_look;
-        if has_changed { self.look() } else { Ok(()) }
+        if has_changed { self.look(Evict::IfFull) } else { Ok(()) }
     }
 
-    fn look(&mut self) -> Result<(), StateFileError> {
-        self.restored.as_mut().map_or(Ok(()), |restored| restored.look())?;
+    fn look(&mut self, evict: Evict) -> Result<(), StateFileError> {
         let last_keys = self.newest.values().rev().flat_map(|keys| keys.iter().rev()).take(SAMPLED_KEYS);
         let key_bytes = owned_by(last_keys) / self.in_memory.clamp(1, SAMPLED_KEYS);
         // Lists have room to spare.
@@ -161,31 +200,37 @@ impl<K: Key> TimeQueue<K> {
         // As much again may be on its way to the disk. The files take some memory, too.
         let most = (self.account.share_at_once() / 2).saturating_sub(self.files.memory_bytes());
         let is_full = bytes > most.max(self.account.share() / 16) && self.in_memory >= LOOK_EVERY;
-        self.take_evicted(if is_full { Patience::Endless } else { Patience::NONE })?;
+        let is_due = is_full || evict == Evict::Always;
+        self.take_evicted(if is_due { Patience::Endless } else { Patience::NONE })?;
         self.files.merge(&self.account.home)?;
         let evicted = self.evicted.as_ref().map_or(0, |evicted| evicted.bytes);
-        self.account.set(bytes + evicted + self.files.memory_bytes(), self.files.disk_bytes());
-        if let Some(first) = self.newest.keys().next().copied().filter(|_| is_full) {
-            self.account.spill();
+        // Files that only snapshots need are not reported as spilled state.
+        let disk_bytes = if self.account.has_spilled { self.files.disk_bytes() } else { 0 };
+        self.account.set(bytes + evicted + self.files.memory_bytes(), disk_bytes);
+        if let Some(first) = self.newest.keys().next().copied().filter(|_| is_due) {
+            if is_full {
+                self.account.spill();
+            }
             let (keys, home) = (std::mem::take(&mut self.newest), self.account.home.clone());
-            let run = Background::start(std::mem::take(&mut self.in_memory), move || {
-                write(keys, home).inspect(|_| release_freed(bytes))
-            });
-            self.evicted = Some(Evicted { first, bytes, run: run.map_err(StateFileError::Write)? });
+            let flush = Flush::new(Box::new(move || Ok(vec![write(keys, &home).inspect(|_| release_freed(bytes))?])));
+            let (effort, writer) = (if is_full { self.in_memory } else { usize::MAX }, Arc::clone(&flush));
+            let runs = Background::start(effort, move || writer.finish()).map_err(StateFileError::Write)?;
+            self.evicted = Some(Evicted { first, bytes, flush, runs });
+            self.in_memory = 0;
         }
         self.next_look = self.in_memory + LOOK_EVERY;
         Ok(())
     }
 
     fn take_evicted(&mut self, patience: Patience) -> Result<(), StateFileError> {
-        let Some(run) = self.evicted.as_mut().and_then(|evicted| evicted.run.take(patience)) else { return Ok(()) };
+        let Some(runs) = self.evicted.as_mut().and_then(|evicted| evicted.runs.take(patience)) else { return Ok(()) };
         self.evicted = None;
-        self.files.push(run.map_err(StateFileError::Write)?)
+        runs.map_err(StateFileError::Write)?.into_iter().try_for_each(|run| self.files.push(run, 0, Keyspace::Own))
     }
 }
 
 /// Frees the entries as it writes them.
-fn write<K: Key>(keys: Keys<K>, home: StateHome) -> io::Result<Run> {
+fn write<K: Key>(keys: Keys<K>, home: &StateHome) -> io::Result<Run> {
     let (mut writer, mut bytes) = (Writer::new(home)?, Vec::new());
     for (time, key) in keys.into_iter().flat_map(|(time, keys)| keys.into_iter().map(move |key| (time, key))) {
         bytes.clear();
@@ -213,7 +258,7 @@ mod tests {
             steps in prop::collection::vec((0u64..3000, 1u64..300, -100i64..200), 1..12),
         ) {
             let home = StateHome::alone(budget);
-            let (mut queue, mut model, mut keys) = (TimeQueue::new(&home), BTreeSet::new(), 0u64..);
+            let (mut queue, mut model, mut keys) = (TimeQueue::new("queue", &home), BTreeSet::new(), 0u64..);
             for (count, spread, until) in steps.into_iter().chain([(0, 1, i64::MAX)]) {
                 for key in keys.by_ref().take(count as usize) {
                     let time = (key * 7919 % spread) as i64 - 100;
@@ -235,7 +280,7 @@ mod tests {
     #[test]
     fn files_stay_few_and_their_merges_lose_no_key() {
         let home = StateHome::alone(0);
-        let (mut queue, mut model, mut most) = (TimeQueue::new(&home), BTreeSet::new(), 0);
+        let (mut queue, mut model, mut most) = (TimeQueue::new("queue", &home), BTreeSet::new(), 0);
         for key in 0..150_000u64 {
             let time = (key * 7919 % 1000) as i64;
             queue.push(time, &key);

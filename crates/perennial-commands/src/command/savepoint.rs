@@ -148,10 +148,13 @@ impl Shown {
         for header in headers {
             self.entries += header.entries;
             self.bytes += header.bytes;
-            self.entries_is_upper_bound |= !header.base || !header.runs.is_empty();
+            let live_entries: Option<u64> = header.stores.iter().map(|store| store.live_entries).sum();
+            let live_entries = live_entries.filter(|_| !header.stores.is_empty());
+            self.entries += live_entries.unwrap_or(0);
+            self.entries_is_upper_bound |= !header.base || (!header.runs.is_empty() && live_entries.is_none());
             for run in &header.runs {
                 if checksums.get(run.name.as_str()).is_some_and(|crc| counted.insert((run.part, run.bytes, *crc))) {
-                    self.entries += run.entries;
+                    self.entries += if live_entries.is_none() { run.entries } else { 0 };
                     self.bytes += run.bytes;
                 }
             }
@@ -355,5 +358,8 @@ mod tests {
         };
         assert_eq!(sum(&[header(&[]), header(&[])]), (2, false, 32));
         assert_eq!(sum(&[header(&["a", "compacted"]), header(&["same-as-a", "b"])]), (22, true, 2032));
+        let mut in_memory = header(&["a", "b"]);
+        in_memory.stores = serde_json::from_str(r#"[{"live_entries": 15}]"#).unwrap();
+        assert_eq!(sum(&[in_memory]), (16, false, 2016));
     }
 }

@@ -8,7 +8,6 @@ use super::keyed_context::{KeyContext, KeyState};
 use super::lifecycle::{Lifecycle, Operator, OperatorParts};
 use super::outputs::Outputs;
 use super::ttl::{StateTtlConfig, Ttl};
-use crate::held_time::HeldTime;
 use crate::pacing::{self, Burst, Firing};
 use crate::timers::{TimeDomain, Timer, Timers};
 use crate::windows::progress;
@@ -39,7 +38,6 @@ pub(super) struct KeyedCore<K, S, U> {
     of: StateContext,
     table: KeyedStore<K, S>,
     scope: CallScope<K, U>,
-    held: HeldTime,
     firing: Firing,
     lifecycle: Lifecycle,
 }
@@ -93,13 +91,12 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
     /// With what the checkpoint has of it.
     pub(super) fn new(parts: OperatorParts<U>, ttl: Option<StateTtlConfig>) -> Result<Self, TaskError> {
         let OperatorParts { mut of, clock, tick_interval, outputs } = parts;
-        let ((table, pages), mut timers) = (of.take_values()?, Timers::restore(&mut of)?);
+        let ((table, pages), timers) = (of.take_values()?, Timers::restore(&mut of)?);
         let ttl = ttl.map(|config| Ttl::restore(&mut of, config, clock.clone(), &table)).transpose()?;
-        let held = HeldTime::new(&clock, timers.has_unread()?);
         let lifecycle = Lifecycle::new(clock.clone(), tick_interval);
         let watermark = progress::restore_if_saved(&mut of);
         let scope = CallScope { pages, timers, ttl, clock, watermark, late_records: 0, outputs };
-        let core = Self { of, table, scope, held, firing: Firing::default(), lifecycle };
+        let core = Self { of, table, scope, firing: Firing::default(), lifecycle };
         core.ask_for_time();
         Ok(core)
     }
@@ -214,22 +211,7 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         operator: &mut O,
         mut on_timer: impl OnTimer<O, K, S, U>,
     ) -> Result<(), TaskError> {
-        if self.held.keeps(event, self.scope.timers.has_unread()?) {
-            return Ok(());
-        }
-        while let Some(mut earlier) = self.held.release() {
-            self.sequence(&mut earlier, operator, &mut on_timer)?;
-        }
-        self.sequence(event, operator, &mut on_timer)
-    }
-
-    fn sequence<O: Operator<U>>(
-        &mut self,
-        event: &mut ChainEvent<'_>,
-        operator: &mut O,
-        on_timer: &mut impl OnTimer<O, K, S, U>,
-    ) -> Result<(), TaskError> {
-        Firing::sequence(self, |core| &mut core.firing, event, |core, event| core.act(event, operator, on_timer))
+        Firing::sequence(self, |core| &mut core.firing, event, |core, event| core.act(event, operator, &mut on_timer))
     }
 
     fn act<O: Operator<U>>(
@@ -249,7 +231,7 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
                 // The clock may have been due in the meantime.
                 self.ask_for_time();
             }
-            ChainEvent::Time(now_ms) if !self.held.is_held() && !self.firing.is_stopped() => {
+            ChainEvent::Time(now_ms) if !self.firing.is_stopped() => {
                 if self.fire(TimeDomain::ProcessingTime, *now_ms, operator, on_timer)? {
                     self.ask_for_time();
                 } else {

@@ -80,9 +80,10 @@ impl<K: Key> Ttl<K> {
         if used.unspilled().is_some_and(|mut all| all.next().is_none()) {
             values.scan(|key, _| used.set(key.clone(), Some((now_ms, now_ms.saturating_add(ttl_ms)))))?;
         }
-        let queue = TimeQueue::of(&used, move |used, due| entries(*used, ttl_ms).for_each(due))?;
-        let mut ttl = Self { ttl_ms, update: config.update, used, queue, clock, now_ms };
-        ttl.ask_for_time()?;
+        let name = format!("expiry after {ttl_ms} ms");
+        let queue = of.take_queue(STATE, &name, &mut used, &|used, due| entries(*used, ttl_ms).for_each(due))?;
+        let ttl = Self { ttl_ms, update: config.update, used, queue, clock, now_ms };
+        ttl.ask_for_time();
         Ok(ttl)
     }
 
@@ -133,9 +134,9 @@ impl<K: Key> Ttl<K> {
         }
     }
 
-    /// Removes expired keys, some at a time. Expired keys are never returned, so they can stay while the queue is being read.
+    /// Removes expired keys, some at a time. Expired keys are never returned, so they can stay while lookups are remote.
     fn sweep<S: Record>(&mut self, values: &mut KeyedStore<K, S>, pages: &mut Pages) -> Result<(), TaskError> {
-        if self.queue.has_unread()? {
+        if self.used.is_downloading() {
             return Ok(());
         }
         for _ in 0..SWEEP_MAX {
@@ -161,7 +162,8 @@ impl<K: Key> Ttl<K> {
     /// A batch has ended.
     pub(super) fn end<S: Record>(&mut self, values: &mut KeyedStore<K, S>, pages: &mut Pages) -> Result<(), TaskError> {
         self.sweep(values, pages)?;
-        self.ask_for_time()
+        self.ask_for_time();
+        Ok(())
     }
 
     /// Does its part in an event of the chain: what has expired goes before a snapshot, as much as with a batch, and when there is
@@ -184,18 +186,18 @@ impl<K: Key> Ttl<K> {
             }
             _ => {}
         }
-        event.keyed(of, STATE, &mut self.used)
+        event.keyed(of, STATE, &mut self.used)?;
+        event.queue(of, STATE, &mut self.queue)
     }
 
-    fn ask_for_time(&mut self) -> Result<(), TaskError> {
+    fn ask_for_time(&self) {
         let after_pause = self.now_ms.saturating_add(SWEEP_PAUSE_MS);
-        if self.queue.has_unread()? {
+        if self.used.is_downloading() {
             self.clock.wake_at(after_pause);
         } else if let Some(due) = self.queue.first() {
             // With a pause after each sweep, an idle task would need hours to remove a large state.
             self.clock.wake_at(if due <= self.now_ms { self.now_ms.saturating_add(1) } else { due.max(after_pause) });
         }
-        Ok(())
     }
 }
 

@@ -1,4 +1,5 @@
-//! Keyed state out of a checkpoint. Of each subtask that wrote it come the runs, then the newest file that has all the rest, then the changes since.
+//! Keyed state out of a checkpoint. Its runs are opened, or read whole if their entries need a conversion. The entries of state
+//! files go on top: those of small stores, and the changes that releases up to 0.1.4 kept outside of runs.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +9,12 @@ use perennial_state::{
 use perennial_types::layout::{Conversion, type_name};
 use perennial_types::{Key, KeyGroupRange, Record};
 
-use super::{OperatorState, Restored, StateContext};
+use super::{OperatorState, Restored, StateContext, hint_if_missing};
 use crate::TaskError;
 use crate::keyed::STATE;
+
+/// Smaller runs are loaded before the task starts, which takes no longer than the first remote lookups would.
+const LAZY_BYTES_MIN: u64 = 2 << 20;
 
 /// A file, what it says of one state, and how that is read.
 pub(super) struct StateOfFile<'a> {
@@ -19,18 +23,23 @@ pub(super) struct StateOfFile<'a> {
     pub(super) conversion: Option<Conversion>,
 }
 
+impl StateOfFile<'_> {
+    /// The memory that these key groups of a store took, unless it had spilled.
+    fn memory_bytes(&self, part: Option<i64>, groups: KeyGroupRange) -> Option<u64> {
+        let store = self.header.stores.iter().find(|store| store.part == part);
+        let bytes = store.map_or(self.header.memory_bytes, |store| store.memory_bytes)?;
+        Some((bytes / self.file.header().key_groups.count() as u64).saturating_mul(self.file.shared_groups(groups)))
+    }
+}
+
 /// Where restored entries go. The trait names no type of the state, so the code that walks a checkpoint is compiled once.
 pub(super) trait Target {
     fn expect(&mut self, entries: u64, bytes: u64);
 
-    /// Takes runs as they are, or gives them back to be read.
-    fn adopt(&mut self, part: Option<i64>, runs: Vec<Run>, bytes: u64) -> Option<Vec<Run>>;
+    /// Takes all runs of a store, before any entry: see [`KeyedStore::open`].
+    fn open(&mut self, part: Option<i64>, runs: Vec<Run>, memory_bytes: Option<u64>) -> Read;
 
-    /// Whether it can load runs lazily into so much memory.
-    fn can_inherit(&self, memory_bytes: u64) -> bool;
-
-    /// Takes all runs of the state, before any entry.
-    fn inherit(&mut self, runs: Vec<Run>, memory_bytes: u64);
+    fn finish_loading(&mut self) -> Read;
 
     fn read_runs(&mut self, runs: Vec<Run>, part: Option<i64>, conversion: Option<&Conversion>) -> Read;
 
@@ -64,22 +73,17 @@ impl<K: Key, V: Record> Target for KeyedStore<K, V> {
         self.expect(entries, bytes);
     }
 
-    fn adopt(&mut self, part: Option<i64>, runs: Vec<Run>, bytes: u64) -> Option<Vec<Run>> {
-        if part.is_some() || !self.would_adopt(bytes) {
-            return Some(runs);
+    fn open(&mut self, part: Option<i64>, runs: Vec<Run>, memory_bytes: Option<u64>) -> Read {
+        if part.is_some() {
+            return self.read_runs(runs, part, None);
         }
-        for run in runs {
-            KeyedStore::adopt(self, run);
-        }
-        None
+        self.open(runs, memory_bytes);
+        // A run tells keys apart by their encodings, and a table by their equality.
+        if K::has_unique_encoding() || self.has_spilled() { Ok(()) } else { self.detach_from_runs() }
     }
 
-    fn can_inherit(&self, memory_bytes: u64) -> bool {
-        self.fits(memory_bytes)
-    }
-
-    fn inherit(&mut self, runs: Vec<Run>, memory_bytes: u64) {
-        self.inherit(runs, memory_bytes);
+    fn finish_loading(&mut self) -> Read {
+        self.finish_loading()
     }
 
     fn read_runs(&mut self, runs: Vec<Run>, part: Option<i64>, conversion: Option<&Conversion>) -> Read {
@@ -141,19 +145,16 @@ impl<'a, K: Key, V: Record> Parts<'a, K, V> {
 impl<K: Key, V: Record> Target for Parts<'_, K, V> {
     fn expect(&mut self, _entries: u64, _bytes: u64) {}
 
-    fn adopt(&mut self, part: Option<i64>, runs: Vec<Run>, bytes: u64) -> Option<Vec<Run>> {
+    fn open(&mut self, part: Option<i64>, runs: Vec<Run>, memory_bytes: Option<u64>) -> Read {
         match part {
-            Some(part) => Target::adopt(self.store(part), None, runs, bytes),
-            None => Some(runs),
+            Some(part) => Target::open(self.store(part), None, runs, memory_bytes),
+            None => self.read_runs(runs, None, None),
         }
     }
 
-    /// Parts have no deltas, and so no runs unless they have spilled.
-    fn can_inherit(&self, _memory_bytes: u64) -> bool {
-        false
+    fn finish_loading(&mut self) -> Read {
+        self.stores.iter_mut().flatten().try_for_each(KeyedStore::finish_loading)
     }
-
-    fn inherit(&mut self, _runs: Vec<Run>, _memory_bytes: u64) {}
 
     fn read_runs(&mut self, runs: Vec<Run>, part: Option<i64>, conversion: Option<&Conversion>) -> Read {
         read_runs(runs, part, conversion, &mut |key, value| self.set(key, value))
@@ -183,7 +184,6 @@ impl StateContext {
     pub(super) fn store<K: Key, V: Record>(&self, name: &str) -> Result<KeyedStore<K, V>, TaskError> {
         let mut store = KeyedStore::new(&self.home);
         self.restore(name, &mut store, type_names::<K, V>)?;
-        store.start_loading().map_err(|error| self.error(error))?;
         Ok(store)
     }
 
@@ -210,63 +210,74 @@ impl StateContext {
         self.meters.has_keyed_state(&self.home);
         let Restored::From(state) = &self.restored else { return Ok(()) };
         let subtasks = self.files_of(state, name)?;
-        let restored = match memory_if_lazy(&subtasks, state.groups).filter(|bytes| target.can_inherit(*bytes)) {
-            Some(memory_bytes) => self.restore_lazily(state, &subtasks, memory_bytes, target),
-            None => subtasks.iter().try_for_each(|files| self.restore_subtask(state, files, target)),
+        let restored = if subtasks.iter().flatten().any(|file| file.conversion.is_some()) {
+            subtasks.iter().try_for_each(|files| self.read_subtask(state, files, target))
+        } else {
+            self.open_runs(state, &subtasks, target)
         };
         restored.map_err(|error| self.error(error))
     }
 
-    /// Decodes only the files that are newer than the runs. Former subtasks have no key group in common, so their order does not matter.
-    fn restore_lazily(
-        &self,
-        state: &OperatorState,
-        subtasks: &[Vec<StateOfFile<'_>>],
-        memory_bytes: u64,
-        target: &mut dyn Target,
-    ) -> Read {
-        let mut runs = Vec::new();
+    /// Former subtasks have no key group in common, so the order among their runs does not matter.
+    fn open_runs(&self, state: &OperatorState, subtasks: &[Vec<StateOfFile<'_>>], target: &mut dyn Target) -> Read {
+        let mut stores = BTreeMap::<Option<i64>, (Vec<Run>, Option<u64>)>::new();
+        let mut disk_bytes = 0;
         for newest in subtasks.iter().filter_map(|files| files.last()) {
-            runs.extend(self.restore_runs(state, &newest.header.runs)?);
+            disk_bytes += newest.header.runs.iter().map(|run| run.bytes).sum::<u64>();
+            for (part, runs) in self.restore_runs(state, newest.header)? {
+                let (all, memory_bytes) = stores.entry(part).or_insert((Vec::new(), Some(0)));
+                all.extend(runs);
+                let more = newest.memory_bytes(part, state.groups);
+                *memory_bytes = memory_bytes.zip(more).map(|(sum, more)| sum.saturating_add(more));
+            }
         }
-        target.inherit(runs, memory_bytes);
-        subtasks.iter().try_for_each(|files| read_files(files, state.groups, target))
+        stores.into_iter().try_for_each(|(part, (runs, memory_bytes))| target.open(part, runs, memory_bytes))?;
+        subtasks.iter().try_for_each(|files| read_files(files, state.groups, target))?;
+        if disk_bytes < LAZY_BYTES_MIN { target.finish_loading() } else { Ok(()) }
     }
 
-    pub(super) fn restore_subtask(
+    /// Decodes all that one former subtask has of a state.
+    pub(super) fn read_subtask(
         &self,
         state: &OperatorState,
         files: &[StateOfFile<'_>],
         target: &mut dyn Target,
-    ) -> Result<(), StateFileError> {
+    ) -> Read {
         let Some(StateOfFile { header, conversion, .. }) = files.last() else { return Ok(()) };
-        for named in header.runs.chunk_by(|one, next| one.part == next.part) {
-            let (part, bytes) = (named.first().and_then(|run| run.part), named.iter().map(|run| run.bytes).sum());
-            let runs = self.restore_runs(state, named)?;
-            let unread = if conversion.is_some() { Some(runs) } else { target.adopt(part, runs, bytes) };
-            target.read_runs(unread.unwrap_or_default(), part, conversion.as_ref())?;
+        for (part, runs) in self.restore_runs(state, header)? {
+            target.read_runs(runs, part, conversion.as_ref())?;
         }
         read_files(files, state.groups, target)
     }
 
-    /// Brings runs to the local disk, as far as they have key groups of this subtask.
-    fn restore_runs(&self, state: &OperatorState, named: &[RunHeader]) -> Result<Vec<Run>, StateFileError> {
-        let mut runs = Vec::new();
-        for RunHeader { name, key_groups, .. } in named {
-            let groups = KeyGroupRange {
-                first: key_groups.first.max(state.groups.first),
-                last: key_groups.last.min(state.groups.last),
-            };
-            if groups.first > groups.last {
-                continue;
+    /// The runs of a state by their parts, oldest first.
+    fn restore_runs(
+        &self,
+        state: &OperatorState,
+        header: &StateHeader,
+    ) -> Result<BTreeMap<Option<i64>, Vec<Run>>, StateFileError> {
+        let mut parts = BTreeMap::<_, Vec<Run>>::new();
+        for named in &header.runs {
+            if let Some(run) = self.restore_run(state, named)? {
+                parts.entry(named.part).or_default().push(run);
             }
-            let Some((address, file)) = state.runs.iter().find(|(_, file)| file.name == *name) else {
-                let problem = "the checkpoint does not have this state file".to_owned();
-                return Err(StateFileError::Damaged { path: name.clone(), offset: 0, problem });
-            };
-            runs.push(Run::restore(&state.places, file, address, &self.home.directory, groups)?);
         }
-        Ok(runs)
+        Ok(parts)
+    }
+
+    /// Opens a run and starts its download, if it has key groups of this subtask.
+    pub(super) fn restore_run(&self, state: &OperatorState, named: &RunHeader) -> Result<Option<Run>, StateFileError> {
+        let RunHeader { name, key_groups, .. } = named;
+        let (first, last) = (key_groups.first.max(state.groups.first), key_groups.last.min(state.groups.last));
+        if first > last {
+            return Ok(None);
+        }
+        let Some((address, file)) = state.runs.iter().find(|(_, file)| file.name == *name) else {
+            let problem = "the checkpoint does not have this state file".to_owned();
+            return Err(StateFileError::Damaged { path: name.clone(), offset: 0, problem });
+        };
+        let run = Run::restore(&state.places, file, address, &self.home.directory, KeyGroupRange { first, last });
+        run.map(Some).map_err(hint_if_missing)
     }
 
     /// Whether a state is of the types that the operator declares, if it declares any.
@@ -301,7 +312,9 @@ impl StateContext {
 
 fn read_files(files: &[StateOfFile<'_>], groups: KeyGroupRange, target: &mut dyn Target) -> Read {
     for StateOfFile { file, header, conversion } in files {
-        target.expect(file.entries(header, groups), header.bytes);
+        if header.entries > 0 {
+            target.expect(file.entries(header, groups), header.bytes);
+        }
         for block in file.removed(header, groups) {
             target.read_removed(&block?)?;
         }
@@ -310,20 +323,6 @@ fn read_files(files: &[StateOfFile<'_>], groups: KeyGroupRange, target: &mut dyn
         }
     }
     Ok(())
-}
-
-/// The memory that these key groups took, if the state has runs, had not spilled, and needs no conversion.
-fn memory_if_lazy(subtasks: &[Vec<StateOfFile<'_>>], groups: KeyGroupRange) -> Option<u64> {
-    if subtasks.iter().flatten().any(|file| file.conversion.is_some()) {
-        return None;
-    }
-    let newest = subtasks.iter().filter_map(|files| files.last());
-    let mut total = None;
-    for StateOfFile { file, header, .. } in newest.filter(|newest| !newest.header.runs.is_empty()) {
-        let per_group = header.memory_bytes? / file.header().key_groups.count() as u64;
-        total = Some(per_group.saturating_mul(file.shared_groups(groups)).saturating_add(total.unwrap_or(0)));
-    }
-    total
 }
 
 fn type_names<K: Key, V: Record>() -> (String, String) {

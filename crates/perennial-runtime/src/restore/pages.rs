@@ -151,9 +151,8 @@ impl StateContext {
             let (_, layout) = header.layout.as_ref().ok_or_else(|| self.error(DecodeError::Invalid("layout")))?;
             // Files also have values that newer ones replace, and those of other subtasks. Their pages may be gone, so they are sorted out first.
             files.iter_mut().for_each(|file| file.conversion = Some(Conversion::as_written(layout)));
-            let restore = |target: &mut dyn Target| {
-                self.restore_subtask(state, &files, target).map_err(|error| self.error(error))
-            };
+            let restore =
+                |target: &mut dyn Target| self.read_subtask(state, &files, target).map_err(|error| self.error(error));
             let join = |value: &[u8]| {
                 let whole = layout.joined(value, pages)?;
                 match &conversion {

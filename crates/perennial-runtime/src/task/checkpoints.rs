@@ -4,14 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_exchange::{Barrier, Cork};
-use perennial_state::Freeze;
 use perennial_types::{CheckpointId, Declined, SnapshotKind};
 
 use super::{Input, Stage, Task};
 use crate::align::{Aligner, Step};
 use crate::chain_thread::Decided;
 use crate::leaving::Undecided;
-use crate::lineage::Lineage;
 use crate::mailbox::{Mailbox, TaskCommand};
 use crate::pacing::Unsliced;
 use crate::presence::Presence;
@@ -36,8 +34,7 @@ pub(crate) struct Checkpointing {
     pub(crate) is_backfilling: bool,
     /// The pending checkpoints of that backfill, with the times of their triggers.
     backfill_triggers: Vec<(CheckpointId, Instant)>,
-    /// The files of incremental checkpoints, if they are.
-    lineage: Option<Arc<Lineage>>,
+    is_incremental: bool,
     /// Tables are being encoded for the last snapshot.
     pub(crate) sweeping: bool,
     /// Snapshots that the owner of the slot is to be given, oldest first.
@@ -76,7 +73,7 @@ impl Checkpointing {
     }
 
     /// Of a task that reads `input` and is told of checkpoints through `mailbox`.
-    pub(crate) fn new(of: SnapshotOf, mailbox: Arc<Mailbox>, input: &Input, incremental: bool) -> Self {
+    pub(crate) fn new(of: SnapshotOf, mailbox: Arc<Mailbox>, input: &Input, is_incremental: bool) -> Self {
         let undecided = Undecided::new(Arc::clone(&mailbox));
         Self {
             of,
@@ -86,7 +83,7 @@ impl Checkpointing {
             deferred: Vec::new(),
             is_backfilling: false,
             backfill_triggers: Vec::new(),
-            lineage: incremental.then(Arc::default),
+            is_incremental,
             sweeping: false,
             cuts: Vec::new(),
             declined: Vec::new(),
@@ -246,14 +243,12 @@ impl Task {
         }
         let aligned = align.map(|since| started.saturating_duration_since(since)).unwrap_or_default();
         self.meters.cut(barrier.triggered_ms, aligned);
-        let (mut writer, link) = if let Stage::Waiting { taken, .. } = &mut self.stage {
+        let mut writer = if let Stage::Waiting { taken, .. } = &mut self.stage {
             let (first, newest) = taken.unwrap_or((barrier.checkpoint, barrier.checkpoint));
             *taken = Some((first, newest.max(barrier.checkpoint)));
-            (SnapshotWriter::of_finished(barrier.checkpoint, barrier.kind), None)
+            SnapshotWriter::of_finished(barrier.checkpoint, barrier.kind)
         } else {
-            let lineage = self.checkpointing.lineage.as_ref();
-            let (freeze, link) = lineage.map_or((Freeze::Whole, None), |lineage| lineage.link(barrier.kind));
-            (SnapshotWriter::frozen_for(barrier.checkpoint, barrier.kind, freeze), link)
+            SnapshotWriter::new(barrier.checkpoint, barrier.kind)
         };
         self.head.control(&mut ChainEvent::Snapshot(&mut writer))?;
         self.write(|exchange| exchange.barrier(barrier))?;
@@ -266,7 +261,7 @@ impl Task {
         self.checkpointing.cuts.push(Taken {
             of: self.checkpointing.of,
             writer,
-            link,
+            is_incremental: self.checkpointing.is_incremental,
             align: aligned,
             sync: started.elapsed(),
         });

@@ -1,4 +1,4 @@
-//! Operators with timers take records while their files are still on the way. All that is due comes afterwards, once.
+//! Operators with timers take records and fire, once, while their files are still on the way.
 
 use std::fs::File;
 use std::io;
@@ -96,7 +96,11 @@ fn checkpoint<T>(operator: &mut dyn Output<T>, location: &str) -> Result<TaskSna
     let attempt = ExecutionAttemptId { vertex: VertexId::from_bytes([2; 16]), subtask: 0, attempt: 0 };
     let (job, max_parallelism) = (JobId::from_bytes([3; 16]), MaxParallelism::default_for(1));
     let of = SnapshotOf { job, attempt, parallelism: 1, max_parallelism };
-    upload(&Places::default(), Taken { of, writer, link: None, align: Duration::ZERO, sync: Duration::ZERO }, location)
+    upload(
+        &Places::default(),
+        Taken { of, writer, is_incremental: false, align: Duration::ZERO, sync: Duration::ZERO },
+        location,
+    )
 }
 
 /// An operator whose runs are behind a gate.
@@ -105,6 +109,12 @@ struct Arriving<T> {
     clock: TaskClock,
     results: Results,
     gate: Arc<AtomicBool>,
+}
+
+impl<T> Drop for Arriving<T> {
+    fn drop(&mut self) {
+        self.gate.store(true, Ordering::Relaxed);
+    }
 }
 
 impl<T> Arriving<T> {
@@ -145,18 +155,6 @@ impl<T> Arriving<T> {
 
     fn tell_time(&mut self) {
         self.clock.take_due().into_iter().for_each(|now| self.operator.control(&mut ChainEvent::Time(now)).unwrap());
-    }
-
-    /// Opens the gate. Returns the results that come with no more input than the times that the operator asks for.
-    fn arrive(&mut self) -> Vec<Event> {
-        self.gate.store(true, Ordering::Relaxed);
-        let end = Instant::now() + 5 * PATIENCE;
-        while self.results.0.lock().unwrap().is_empty() {
-            assert!(Instant::now() < end, "time does not go on");
-            std::thread::sleep(Duration::from_millis(1));
-            self.tell_time();
-        }
-        self.results.take()
     }
 }
 
@@ -210,10 +208,10 @@ fn counts() -> Arriving<Event> {
 
 #[test]
 #[ignore = "slow: takes several CPU-seconds"]
-fn a_function_with_timers_and_a_time_to_live_answers_records_and_holds_the_watermark() {
+fn a_function_with_timers_and_a_time_to_live_answers_records_and_fires() {
     let mut count = counts();
-    assert_eq!(count.answer((7, 10), 20), [(7, 2)]);
-    let mut results = count.arrive();
+    let mut results = count.answer((7, 10), 20);
+    assert_eq!(results.remove(0), (7, 2));
     let (event_time, rest) = results.split_at_mut(KEYS as usize);
     assert!(event_time.is_sorted_by_key(|(_, time)| *time) && has_all(event_time, |key| 10 + key as i64 % 7));
     assert!(rest[0] == (WATERMARK, 20) && has_all(&mut rest[1..], |_| 1));
@@ -221,9 +219,10 @@ fn a_function_with_timers_and_a_time_to_live_answers_records_and_holds_the_water
 
 #[test]
 #[ignore = "slow: takes several CPU-seconds"]
-fn the_end_of_the_input_waits_for_the_timers_of_both_times() {
+fn overdue_timers_of_both_times_fire_before_the_end_of_the_input() {
     let mut count = counts();
-    count.gate.store(true, Ordering::Relaxed);
+    // A task does this before it reads its input.
+    count.tell_time();
     count.operator.control(&mut ChainEvent::Watermark(i64::MAX)).unwrap();
     let mut results = count.results.take();
     assert_eq!(results.pop(), Some((WATERMARK, i64::MAX)));
@@ -233,7 +232,7 @@ fn the_end_of_the_input_waits_for_the_timers_of_both_times() {
 
 #[test]
 #[ignore = "slow: takes several CPU-seconds"]
-fn sessions_take_records_and_hold_the_watermark() {
+fn sessions_take_records_and_fire() {
     let build = |of, clock, results| -> Box<dyn Output<Event>> {
         let timestamps = Some(Arc::new(|event: &Event| event.1) as _);
         let setup = WindowSetup { of, timestamps, clock, allowed_lateness: 0, late: None };
@@ -248,10 +247,7 @@ fn sessions_take_records_and_hold_the_watermark() {
         )
     };
     let mut sessions = Arriving::new(|key| (key, 10), build);
-    assert_eq!(sessions.answer((7, 12), 20), []);
-    let declined = checkpoint(&mut *sessions.operator, tempfile::tempdir().unwrap().path().to_str().unwrap());
-    assert!(matches!(declined, Err(Declined::BaseGone(reason)) if reason.contains("timers")));
-    let mut results = sessions.arrive();
+    let mut results = sessions.answer((7, 12), 20);
     assert_eq!(results.pop(), Some((WATERMARK, 20)));
     assert!(has_all(&mut results, |key| 1 + i64::from(key == 7)));
 }
@@ -273,5 +269,4 @@ fn an_interval_join_finds_pairs_and_passes_the_watermark_on() {
     let right = |key, time| Sided { time, side: Side::Right(key) };
     assert_eq!(join.answer(right(7, 12), 20), [(7, 10), (WATERMARK, 20)]);
     assert_eq!(join.answer(right(8, 21), 30), [(WATERMARK, 30)]);
-    join.gate.store(true, Ordering::Relaxed);
 }

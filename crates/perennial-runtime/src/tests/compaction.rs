@@ -1,4 +1,4 @@
-//! Large state in the cluster's store: checkpoints stay small, and restores are lazy and complete.
+//! Large state, in the cluster's store and on external storage: checkpoints stay small, and restores are lazy and complete.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -8,7 +8,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use perennial_state::{ClusterFiles, KeyedStore, Places, StateHome};
+use perennial_state::{ClusterFiles, Kept, KeyedStore, LocalDirectory, Places, StateHome};
 use perennial_types::{
     CheckpointId, DecodeError, ExecutionAttemptId, FileDigest, JobId, Key, KeyGroupRange, MaxParallelism, OperatorId,
     OperatorRestore, Record, SnapshotKind, StateFile, VertexId, key_group,
@@ -16,7 +16,6 @@ use perennial_types::{
 use tempfile::TempDir;
 
 use super::PATIENCE;
-use crate::lineage::Lineage;
 use crate::upload::{SnapshotOf, Taken, upload};
 use crate::{ChainEvent, OperatorState, Restored, SnapshotWriter, StateContext, Sweeping, TaskError};
 
@@ -68,11 +67,20 @@ struct Subtask {
     of: SnapshotOf,
     context: StateContext,
     table: KeyedStore<u64, String>,
-    lineage: Arc<Lineage>,
 }
 
-/// The subtasks of one operator, their TaskManager's part in a checkpoint, and what their state should be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Storage {
+    Cluster,
+    External { is_incremental: bool },
+}
+
+const STORAGES: [Storage; 3] =
+    [Storage::Cluster, Storage::External { is_incremental: true }, Storage::External { is_incremental: false }];
+
+/// The subtasks of one operator, their TaskManager's and leader's part in a checkpoint, and what their state should be.
 struct Job {
+    storage: Storage,
     store: Store,
     directory: TempDir,
     subtasks: Vec<Subtask>,
@@ -88,9 +96,13 @@ fn max_parallelism() -> MaxParallelism {
 
 impl Job {
     fn new(budget: u64) -> Self {
+        Self::with(Storage::Cluster, budget)
+    }
+
+    fn with(storage: Storage, budget: u64) -> Self {
         let (store, directory) = (Store::default(), TempDir::new().unwrap());
         let (subtasks, model, files) = Default::default();
-        let mut job = Self { store, directory, subtasks, model, checkpoint: 0, files };
+        let mut job = Self { storage, store, directory, subtasks, model, checkpoint: 0, files };
         job.restore(1, budget);
         job
     }
@@ -100,20 +112,30 @@ impl Job {
         let mut job = Self::new(UNLIMITED);
         job.write(0..20_000);
         job.checkpoint(SnapshotKind::Checkpoint);
-        job.compact();
         job
     }
 
     fn places(&self) -> Places {
+        if self.storage != Storage::Cluster {
+            return Places::default();
+        }
         let store = self.store.clone();
         let places = Places::default().with_carried(Some(self.directory.path().to_owned()));
         places.with_cluster(self.store.clone()).with_uploader(Arc::new(move |path, _, _| store.add(path)))
     }
 
+    fn checkpoint_directory(&self) -> String {
+        format!("{}/chk-{}", self.directory.path().display(), self.checkpoint)
+    }
+
     /// Starts again from the last checkpoint, on a machine that has none of its files.
     fn restore(&mut self, parallelism: u32, budget: u64) {
         self.subtasks.clear();
-        self.directory = TempDir::new().unwrap();
+        let mut location = self.checkpoint_directory();
+        if self.storage == Storage::Cluster {
+            self.directory = TempDir::new().unwrap();
+            location = "cluster:/job/chk".to_owned();
+        }
         let directory = StateHome::alone(budget).directory;
         for subtask in 0..parallelism {
             let groups = KeyGroupRange::of_subtask(subtask, max_parallelism(), parallelism);
@@ -122,8 +144,7 @@ impl Job {
             let overlaps = |file: &&StateFile| {
                 file.key_groups.is_some_and(|own| own.first <= groups.last && groups.first <= own.last)
             };
-            let keyed =
-                self.files.iter().filter(overlaps).map(|file| (file.location("cluster:/job/chk"), file.clone()));
+            let keyed = self.files.iter().filter(overlaps).map(|file| (file.location(&location), file.clone()));
             let restore = OperatorRestore {
                 operator: context.info.id,
                 taken: None,
@@ -134,7 +155,8 @@ impl Job {
             };
             let state = OperatorState::open(&self.places(), &restore, CheckpointId(self.checkpoint), groups);
             context.restored = Restored::From(state.unwrap());
-            let attempt = ExecutionAttemptId { vertex: VertexId::from_bytes([1; 16]), subtask, attempt: 0 };
+            let attempt =
+                ExecutionAttemptId { vertex: VertexId::from_bytes([1; 16]), subtask, attempt: self.checkpoint as u32 };
             let of = SnapshotOf {
                 job: JobId::from_bytes([2; 16]),
                 attempt,
@@ -142,7 +164,7 @@ impl Job {
                 max_parallelism: max_parallelism(),
             };
             let table = context.take_store("state").unwrap();
-            self.subtasks.push(Subtask { of, context, table, lineage: Arc::default() });
+            self.subtasks.push(Subtask { of, context, table });
         }
     }
 
@@ -187,26 +209,41 @@ impl Job {
     fn checkpoint(&mut self, kind: SnapshotKind) -> u64 {
         self.checkpoint += 1;
         let (places, mut bytes) = (self.places(), 0);
-        let directory = format!("{}/chk-{}", self.directory.path().display(), self.checkpoint);
+        let directory = self.checkpoint_directory();
+        let is_incremental = self.storage != Storage::External { is_incremental: false };
         self.files.clear();
-        for Subtask { of, context, table, lineage } in &mut self.subtasks {
-            let (freeze, link) = lineage.link(kind);
-            let mut writer = SnapshotWriter::frozen_for(CheckpointId(self.checkpoint), kind, freeze);
+        for Subtask { of, context, table } in &mut self.subtasks {
+            let mut writer = SnapshotWriter::new(CheckpointId(self.checkpoint), kind);
             ChainEvent::Snapshot(&mut writer).keyed(context, "state", table).unwrap();
-            while table.is_swept() {
-                ChainEvent::Sweep(&mut Sweeping::new(Instant::now())).keyed(context, "state", table).unwrap();
+            for _ in 0..4 {
+                ChainEvent::Sweep(&mut Sweeping::new(Instant::now() + PATIENCE))
+                    .keyed(context, "state", table)
+                    .unwrap();
             }
-            let taken = Taken { of: *of, writer, link, align: Duration::ZERO, sync: Duration::ZERO };
+            let taken = Taken { of: *of, writer, is_incremental, align: Duration::ZERO, sync: Duration::ZERO };
             let mut snapshot = upload(&places, taken, &directory).unwrap();
             ChainEvent::Completed(CheckpointId(self.checkpoint)).keyed(context, "state", table).unwrap();
             bytes += snapshot.bytes;
             for mut file in snapshot.operators.remove(0).keyed {
                 let path = file.location(&directory);
-                file.digest = file.digest.or_else(|| Some(self.store.add(Path::new(&path)).unwrap()));
+                if self.storage == Storage::Cluster && file.digest.is_none() {
+                    file.digest = Some(self.store.add(Path::new(&path)).unwrap());
+                }
                 self.files.push(file);
             }
         }
+        let (newest, shared) =
+            (CheckpointId(self.checkpoint), self.files.iter().map(|file| file.name.clone()).collect());
+        let kept = Kept { checkpoints: [newest].into(), shared, newest };
+        kept.delete_orphans(&LocalDirectory::new(self.directory.path())).unwrap();
         bytes
+    }
+
+    /// Takes a snapshot that is never uploaded, and whose sweep continues while the state changes.
+    fn lose_snapshot(&mut self) {
+        for Subtask { context, table, .. } in &mut self.subtasks {
+            SnapshotWriter::new(CheckpointId(0), SnapshotKind::Checkpoint).keyed(context, "state", table).unwrap();
+        }
     }
 
     /// Takes checkpoints until the condition holds, and returns the bytes of the largest.
@@ -222,10 +259,6 @@ impl Job {
 
     fn bytes(&self, of_runs: bool) -> u64 {
         self.files.iter().filter(|file| file.is_run() == of_runs).map(|file| file.bytes).sum()
-    }
-
-    fn compact(&mut self) -> u64 {
-        self.checkpoint_until("the files become runs", |job| job.bytes(false) < 100_000)
     }
 
     fn is_loaded(&self) -> bool {
@@ -253,7 +286,7 @@ fn no_checkpoint_writes_all_of_a_large_state_again_even_while_its_table_grows() 
     let mut job = Job::new(UNLIMITED);
     job.write(0..20_000);
     assert!(job.checkpoint(SnapshotKind::Checkpoint) > 4_000_000);
-    assert!(job.compact() < 10_000);
+    assert!(job.bytes(false) < 10_000);
     for first in (20_000..70_000).step_by(1000) {
         job.write(first..first + 1000);
         job.remove(first - 20_000..first - 19_990);
@@ -281,6 +314,26 @@ fn a_restored_subtask_works_and_takes_small_checkpoints_before_its_runs_are_down
     job.verify();
     job.restore(1, UNLIMITED);
     job.verify();
+}
+
+#[test]
+fn a_restore_right_after_a_bulk_load_or_a_savepoint_writes_nothing_again() {
+    let stop = SnapshotKind::Suspend { drain: false };
+    for (storage, kind) in
+        [(STORAGES[0], SnapshotKind::FullCheckpoint), (STORAGES[0], stop), (STORAGES[1], SnapshotKind::FullCheckpoint)]
+    {
+        let mut job = Job::with(storage, UNLIMITED);
+        job.write(0..12_000);
+        job.checkpoint(SnapshotKind::Checkpoint);
+        job.restore(1, UNLIMITED);
+        assert!(job.checkpoint(SnapshotKind::Checkpoint) < 2000, "{storage:?}");
+        assert_eq!(job.checkpoint(kind) < 2000, storage == Storage::Cluster);
+        for parallelism in [3, 2] {
+            job.restore(parallelism, UNLIMITED);
+            assert!(job.checkpoint(SnapshotKind::Checkpoint) < 5000, "{storage:?} after {kind:?}");
+        }
+        job.verify();
+    }
 }
 
 #[test]
@@ -350,7 +403,7 @@ fn play_random_changes(seeds: usize) {
         };
         println!("seed {seed}");
         let budgets = [UNLIMITED, UNLIMITED, 8 << 20, 2 << 20];
-        let mut job = Job::new(budgets[seed % 4]);
+        let mut job = Job::with(STORAGES[seed % 3], budgets[seed % 4]);
         job.write(0..16_000);
         for _ in 0..120 {
             for _ in 0..below(4) {
@@ -361,6 +414,9 @@ fn play_random_changes(seeds: usize) {
                     2 => job.set(keys, None),
                     3 => job.set(keys, Some("set")),
                     _ => job.write(keys),
+                }
+                if below(8) == 0 {
+                    job.lose_snapshot();
                 }
             }
             job.checkpoint(if below(60) == 0 { SnapshotKind::FullCheckpoint } else { SnapshotKind::Checkpoint });
@@ -378,19 +434,32 @@ fn play_random_changes(seeds: usize) {
 }
 
 #[test]
-fn keys_that_may_be_equal_with_different_encodings_never_become_runs() {
-    #[derive(Clone, PartialEq, Eq, Hash)]
-    struct Manual(u64);
+fn keys_that_may_be_equal_with_different_encodings_are_never_searched_in_runs() {
+    /// Only the first field counts. Decoding changes the second, as it may change the order of a hash set.
+    #[derive(Clone, Eq)]
+    struct Manual(u64, u8);
+
+    impl PartialEq for Manual {
+        fn eq(&self, other: &Self) -> bool {
+            self.0 == other.0
+        }
+    }
+
+    impl Hash for Manual {
+        fn hash<H: Hasher>(&self, hasher: &mut H) {
+            self.0.hash(hasher);
+        }
+    }
 
     impl Record for Manual {
         const FIXED_BYTES: Option<usize> = None;
 
         fn encode(&self, out: &mut Vec<u8>) {
-            self.0.encode(out);
+            (self.0, self.1).encode(out);
         }
 
         fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
-            u64::decode(input).map(Self)
+            <(u64, u8)>::decode(input).map(|(id, variant)| Self(id, variant + 1))
         }
     }
 
@@ -402,19 +471,22 @@ fn keys_that_may_be_equal_with_different_encodings_never_become_runs() {
 
     assert!(<(u64, Option<String>, Vec<u8>)>::has_unique_encoding() && !<(u64, Option<Manual>)>::has_unique_encoding());
     let mut job = Job::new(UNLIMITED);
-    let places = job.places();
-    let Subtask { of, context, lineage, .. } = &mut job.subtasks[0];
+    let (Subtask { of, mut context, .. }, directory) = (job.subtasks.remove(0), job.checkpoint_directory());
     let mut table = KeyedStore::new(&context.home);
-    (0..10_000).for_each(|key| table.set(Manual(key), Some("v".repeat(VALUE_BYTES))).unwrap());
-    let mut counts = Vec::new();
-    for checkpoint in 1..=12 {
-        let (freeze, link) = lineage.link(SnapshotKind::Checkpoint);
-        let mut writer = SnapshotWriter::frozen_for(CheckpointId(checkpoint), SnapshotKind::Checkpoint, freeze);
-        ChainEvent::Snapshot(&mut writer).keyed(context, "state", &mut table).unwrap();
+    (0..12_000).for_each(|key| table.set(Manual(key, 0), Some("v".repeat(VALUE_BYTES))).unwrap());
+    for checkpoint in 1..=6 {
+        table.load(&Manual(checkpoint, 99)).unwrap();
+        assert!(table.remove(&Manual(checkpoint, 99)).is_some());
+        let mut writer = SnapshotWriter::new(CheckpointId(checkpoint), SnapshotKind::Checkpoint);
+        ChainEvent::Snapshot(&mut writer).keyed(&context, "state", &mut table).unwrap();
         assert!(!table.sweep(Instant::now() + PATIENCE));
-        let taken = Taken { of: *of, writer, link, align: Duration::ZERO, sync: Duration::ZERO };
-        let directory = format!("{}/chk-{checkpoint}", job.directory.path().display());
-        counts.push(upload(&places, taken, &directory).unwrap().operators[0].keyed.len());
+        let taken = Taken { of, writer, is_incremental: true, align: Duration::ZERO, sync: Duration::ZERO };
+        let snapshot = upload(&Places::default(), taken, &directory).unwrap();
+        if checkpoint % 2 == 0 {
+            assert!(snapshot.bytes < 2000, "checkpoints between restores are incremental");
+            context = super::incremental::restoring(&snapshot.operators[0].keyed, &directory, 0, 1, UNLIMITED);
+            table = context.take_store("state").unwrap();
+            assert_eq!(table.unspilled().unwrap().count() as u64, 12_000 - checkpoint);
+        }
     }
-    assert_eq!(counts, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 1, 2], "a new base takes the place of compaction");
 }

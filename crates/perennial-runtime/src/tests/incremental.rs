@@ -1,7 +1,6 @@
-//! Incremental checkpoints: what is restored from a base and what has changed since is what there was.
+//! Incremental checkpoints: what is restored from their runs is what there was.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_state::{KeyedStore, StateHome};
@@ -11,7 +10,6 @@ use perennial_types::{
 };
 use proptest::prelude::*;
 
-use crate::lineage::Lineage;
 use crate::upload::{SnapshotOf, Taken, upload};
 use crate::{ChainEvent, OperatorState, Restored, SnapshotWriter, StateContext, Sweeping};
 
@@ -30,7 +28,6 @@ struct Subtask {
     state: StateContext,
     table: KeyedStore<u64, u64>,
     model: BTreeMap<u64, u64>,
-    lineage: Arc<Lineage>,
 }
 
 impl Subtask {
@@ -43,14 +40,13 @@ impl Subtask {
         let max_parallelism = MaxParallelism::new(MAX_PARALLELISM).unwrap();
         let of = SnapshotOf { job: JobId::from_bytes([2; 16]), attempt, parallelism, max_parallelism };
         let table = state.take_store("state").unwrap();
-        Self { of, state, table, model: BTreeMap::new(), lineage: Arc::default() }
+        Self { of, state, table, model: BTreeMap::new() }
     }
 
     fn take(&mut self, checkpoint: u64, kind: SnapshotKind) -> Taken {
-        let (freeze, link) = self.lineage.link(kind);
-        let mut writer = SnapshotWriter::frozen_for(CheckpointId(checkpoint), kind, freeze);
+        let mut writer = SnapshotWriter::new(CheckpointId(checkpoint), kind);
         ChainEvent::Snapshot(&mut writer).keyed(&self.state, "state", &mut self.table).unwrap();
-        Taken { of: self.of, writer, link, align: Duration::ZERO, sync: Duration::ZERO }
+        Taken { of: self.of, writer, is_incremental: true, align: Duration::ZERO, sync: Duration::ZERO }
     }
 
     fn write(&mut self, key: u64, value: u64) {
@@ -77,7 +73,13 @@ impl Subtask {
 }
 
 /// A subtask of several that goes on from these files.
-fn restoring(files: &[StateFile], directory: &str, subtask: u32, parallelism: u32, budget: u64) -> StateContext {
+pub(super) fn restoring(
+    files: &[StateFile],
+    directory: &str,
+    subtask: u32,
+    parallelism: u32,
+    budget: u64,
+) -> StateContext {
     let of = context(subtask, parallelism, budget);
     let keyed = files.iter().map(|file| (file.location(directory), file.clone())).collect();
     let (list, union_list) = (Vec::new(), Vec::new());
@@ -212,29 +214,35 @@ fn runs_are_stored_once() {
     assert_eq!(restored(&take(3).operators[0].keyed, &chk, 1).len(), 4_000);
 }
 
-/// Somebody removes the first file. The checkpoint that builds on it is declined for that reason, and so is one that was taken before the
-/// task heard of it. The next one has all state.
+/// The file is removed, with or without the local copy. Or both are damaged, which a full checkpoint finds. No task has to restart.
 #[test]
-fn after_a_file_was_removed_the_next_checkpoint_is_whole() {
-    let directory = tempfile::tempdir().unwrap();
-    let chk = directory.path().join("chk-1").display().to_string();
-    let mut subtask = Subtask::new(0, 1);
-    (0..100).for_each(|key| subtask.write(key, key));
-    let mut take = |checkpoint| {
-        subtask.write(7, checkpoint);
-        let taken = subtask.take(checkpoint, SnapshotKind::Checkpoint);
-        subtask.sweep();
-        taken
-    };
-    let first = upload(&Default::default(), take(1), &chk).unwrap();
-    std::fs::remove_file(first.operators[0].keyed[0].location(&chk)).unwrap();
-    for declined in [take(2), take(3)] {
-        let result = upload(&Default::default(), declined, &chk);
-        assert!(matches!(result, Err(Declined::BaseGone(_))), "{result:?}");
+fn after_a_file_was_removed_or_damaged_the_next_checkpoint_is_whole() {
+    for (keys, removes_local, damages) in
+        [(100, false, false), (10_000, false, false), (10_000, true, false), (10_000, false, true)]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let chk = directory.path().join("chk-1").display().to_string();
+        let mut subtask = Subtask::new(0, 1);
+        let local = subtask.state.home.directory.path().to_owned();
+        (0..keys).for_each(|key| subtask.write(key, key));
+        let mut checkpoint = |checkpoint, kind| {
+            subtask.write(7, checkpoint);
+            let taken = subtask.take(checkpoint, kind);
+            subtask.sweep();
+            upload(&Default::default(), taken, &chk).map(|mut snapshot| snapshot.operators.remove(0).keyed)
+        };
+        let path = checkpoint(1, SnapshotKind::Checkpoint).unwrap()[0].location(&chk);
+        if damages { std::fs::write(path, "damaged") } else { std::fs::remove_file(path) }.unwrap();
+        if removes_local {
+            std::fs::remove_dir_all(local).unwrap();
+        }
+        if removes_local || damages {
+            let result = checkpoint(2, if damages { SnapshotKind::FullCheckpoint } else { SnapshotKind::Checkpoint });
+            assert!(matches!(result, Err(Declined::BaseGone(_))), "{result:?}");
+        }
+        let files = checkpoint(3, SnapshotKind::Checkpoint).unwrap();
+        assert!(restored(&files, &chk, 1) == subtask.model);
     }
-    let whole = upload(&Default::default(), take(4), &chk).unwrap();
-    let files = &whole.operators[0].keyed;
-    assert_eq!((files.len(), restored(files, &chk, 1).len()), (1, 100));
 }
 
 /// A checkpoint writes as much as has changed, and its files are few however many there were.
@@ -245,19 +253,30 @@ fn bytes_follow_the_change() {
     let mut subtask = Subtask::new(0, 1);
     subtask.table.expect(100_000, 0);
     (0..50_000).for_each(|key| subtask.write(key, key));
-    let mut bytes = Vec::new();
-    for checkpoint in 1..=40u64 {
-        let taken = subtask.take(checkpoint, SnapshotKind::Checkpoint);
-        subtask.sweep();
-        let snapshot = upload(&Default::default(), taken, chk.to_str().unwrap()).unwrap();
-        bytes.push(snapshot.bytes);
-        let files = &snapshot.operators[0].keyed;
-        assert!(files.len() <= 10 && files.iter().all(|file| file.shared));
-        (0..500).for_each(|n| subtask.write((checkpoint * 500 + n) % 50_000, checkpoint));
+    let (mut checkpoint, mut bytes, begun) = (0, Vec::new(), Instant::now());
+    for round in 1..=40u64 {
+        let mut written = 0;
+        // Compactions take their time.
+        loop {
+            checkpoint += 1;
+            let taken = subtask.take(checkpoint, SnapshotKind::Checkpoint);
+            subtask.sweep();
+            let snapshot = upload(&Default::default(), taken, chk.to_str().unwrap()).unwrap();
+            let files = &snapshot.operators[0].keyed;
+            written += snapshot.bytes - files.last().unwrap().bytes;
+            assert!(files.iter().all(|file| file.shared) && begun.elapsed() < super::PATIENCE);
+            if files.len() <= 10 {
+                break;
+            }
+        }
+        bytes.push(written);
+        (0..500).for_each(|n| subtask.write((round * 500 + n) % 50_000, round));
     }
-    // Two bytes of a key and two of its value; and what every file has.
-    let (entry, frame) = (4, 1_000);
-    let (whole, changes): (Vec<u64>, Vec<u64>) = bytes.iter().partition(|bytes| **bytes > 50_000 * entry);
-    assert_eq!((bytes[0], whole.len()), (whole[0], 4), "{bytes:?}");
-    assert!(changes.iter().all(|bytes| *bytes < 500 * entry + frame), "{changes:?}");
+    // An entry with its lengths and its bits in the filter; and a block for each key group.
+    let (entry, frame) = (20, 128 * 20);
+    let (whole, changes) = bytes.split_first().unwrap();
+    assert!(changes[..2].iter().all(|bytes| *bytes < 500 * entry + frame), "{changes:?}");
+    // Later checkpoints also write the results of compactions, but never all state.
+    assert!(*whole > 50_000 * 16 && changes.iter().all(|bytes| *bytes < whole / 2), "{bytes:?}");
+    assert!(changes.iter().sum::<u64>() < 5 * 39 * (500 * entry + frame), "{changes:?}");
 }

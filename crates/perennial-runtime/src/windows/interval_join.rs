@@ -114,9 +114,12 @@ where
         next: Box<dyn Output<U>>,
     ) -> Result<Self, TaskError> {
         let watermark = progress::restore(&mut setup.of)?;
-        let (table, pages) = setup.of.take_buffers::<Sel::Key, Waiting<A, B>>(RECORDS, true)?;
+        let (mut table, pages) = setup.of.take_buffers::<Sel::Key, Waiting<A, B>>(RECORDS, true)?;
         let bounds = (setup.lower, setup.upper);
-        let looks = TimeQueue::of(&table, move |waiting, due| waiting.next_look(bounds).into_iter().for_each(due))?;
+        let name = format!("expiry of pairs from {} to {} ms", setup.lower, setup.upper);
+        let looks = setup.of.take_queue(RECORDS, &name, &mut table, &|waiting, due| {
+            waiting.next_look(bounds).into_iter().for_each(due)
+        })?;
         let results = Results::new(&setup.of, sides, next);
         Ok(Self { setup, selector, function, table, pages, looks, watermark, results })
     }
@@ -159,10 +162,10 @@ where
         Ok(())
     }
 
-    /// Drops records for which none can come any more. Such records make no pairs, so they can stay while the queue is being read.
+    /// Drops records for which none can come any more. Such records make no pairs, so they can stay while lookups are remote.
     fn advance(&mut self, watermark: i64) -> Result<(), TaskError> {
         self.watermark = watermark;
-        if watermark < i64::MAX && self.looks.has_unread()? {
+        if watermark < i64::MAX && self.table.is_downloading() {
             return Ok(());
         }
         let (lower, upper) = (self.setup.lower, self.setup.upper);
@@ -225,6 +228,7 @@ where
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         event.keyed(&self.setup.of, RECORDS, &mut self.table)?;
+        event.queue(&self.setup.of, RECORDS, &mut self.looks)?;
         self.pages.control(&self.setup.of, event)?;
         match event {
             ChainEvent::Watermark(time) if *time > self.watermark => self.advance(*time)?,

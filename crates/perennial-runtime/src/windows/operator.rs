@@ -15,10 +15,9 @@ use super::results::{Results, WindowContext, WindowSetup};
 use super::trigger::{Both, Domain, Timers, Trigger, TriggerContext, TriggerResult};
 use super::{AggregateFunction, progress};
 use crate::batch::push_in_parts;
-use crate::held_time::HeldTime;
 use crate::operators::{Collector, SideOutputs};
 use crate::pacing::{self, Burst, Firing};
-use crate::{ChainEvent, Output, TaskError, UserError, cancellation};
+use crate::{ChainEvent, Output, StateContext, TaskError, UserError, cancellation};
 
 /// Name of the state that holds the open windows of each key.
 const WINDOWS: &str = "windows";
@@ -58,7 +57,6 @@ pub struct WindowOperator<T, Sel: KeySelector<T>, A: AggregateFunction<T>, Tr: T
     table: KeyedStore<Sel::Key, KeyWindows<A::Accumulator, Tr::State>>,
     /// Keys by the times when they are looked at, in event and in processing time. Some have been put off since.
     looks: Both<TimeQueue<Sel::Key>>,
-    held: HeldTime,
     firing: Firing,
     times: Vec<i64>,
     core: Core<T, A, Tr, E, U>,
@@ -101,14 +99,10 @@ where
         let ends = Ends { is_event_time: setup.is_event_time(), allowed_lateness: setup.allowed_lateness };
         let (mut table, pages) =
             setup.of.take_buffers::<Sel::Key, KeyWindows<A::Accumulator, Tr::State>>(WINDOWS, A::BUFFERS_RECORDS)?;
-        // No window can fire before the ends of all are known.
-        table.finish_loading()?;
+        let mut queue = |domain| restore_queue(&setup.of, &mut table, ends, domain);
+        let looks = Both { event: queue(Domain::Event)?, processing: queue(Domain::Processing)? };
         let core = Core { setup, ends, pages, aggregate, trigger, emit, watermark, now_ms, results };
-        let mut looks =
-            Both { event: queue(&table, ends, Domain::Event)?, processing: queue(&table, ends, Domain::Processing)? };
-        let held = HeldTime::new(&core.setup.clock, has_unread(&mut looks)?);
-        let operator =
-            Self { windows, selector, table, looks, held, firing: Firing::default(), times: Vec::new(), core };
+        let operator = Self { windows, selector, table, looks, firing: Firing::default(), times: Vec::new(), core };
         operator.schedule();
         Ok(operator)
     }
@@ -157,6 +151,8 @@ where
     #[inline(never)]
     fn act(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         event.keyed(&self.core.setup.of, WINDOWS, &mut self.table)?;
+        event.queue(&self.core.setup.of, WINDOWS, &mut self.looks.event)?;
+        event.queue(&self.core.setup.of, WINDOWS, &mut self.looks.processing)?;
         self.core.pages.control(&self.core.setup.of, event)?;
         match event {
             ChainEvent::Watermark(time) if *time >= self.core.watermark => {
@@ -171,7 +167,7 @@ where
                     return Ok(());
                 }
             }
-            ChainEvent::Time(now_ms) if !self.held.is_held() && !self.firing.is_stopped() => {
+            ChainEvent::Time(now_ms) if !self.firing.is_stopped() => {
                 self.core.now_ms = self.core.now_ms.max(*now_ms);
                 let is_done = self.advance(Domain::Processing, self.core.now_ms)?;
                 self.fired(is_done, event)?;
@@ -191,11 +187,6 @@ where
             self.firing.stopped(event)
         }
         Ok(())
-    }
-
-    #[inline(never)]
-    fn sequence(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        Firing::sequence(self, |operator| &mut operator.firing, event, Self::act)
     }
 
     /// Time has come to `until`: asks the triggers of all timers up to there, and drops the windows that are over. Returns false if the
@@ -240,21 +231,21 @@ where
 
 /// The keys of a restored store, by the time at which each has a timer or a window is over.
 #[inline(never)]
-fn queue<K: Key, A: Record, S: Record>(
-    table: &KeyedStore<K, KeyWindows<A, S>>,
+fn restore_queue<K: Key, A: Record, S: Record>(
+    of: &StateContext,
+    table: &mut KeyedStore<K, KeyWindows<A, S>>,
     ends: Ends,
     domain: Domain,
 ) -> Result<TimeQueue<K>, TaskError> {
-    Ok(TimeQueue::of(table, move |of_key, due| {
+    let time = |is_event_time| if is_event_time { "event" } else { "processing" };
+    let (timers, windows) = (time(domain == Domain::Event), time(ends.is_event_time));
+    let name = format!("{timers} time of {windows}-time windows with a lateness of {} ms", ends.allowed_lateness);
+    of.take_queue(WINDOWS, &name, table, &|of_key, due| {
         let next = *of_key.next_looks(ends).of(domain);
         if next < i64::MAX {
             due(next);
         }
-    })?)
-}
-
-fn has_unread<K: Key>(looks: &mut Both<TimeQueue<K>>) -> Result<bool, TaskError> {
-    Ok(looks.event.has_unread()? | looks.processing.has_unread()?)
+    })
 }
 
 /// Has both queues keep to the budget.
@@ -504,13 +495,7 @@ where
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
-        if self.held.keeps(event, has_unread(&mut self.looks)?) {
-            return Ok(());
-        }
-        while let Some(mut earlier) = self.held.release() {
-            self.sequence(&mut earlier)?;
-        }
-        self.sequence(event)
+        Firing::sequence(self, |operator| &mut operator.firing, event, Self::act)
     }
 
     fn finish(&mut self) -> Result<(), TaskError> {

@@ -4,7 +4,7 @@ use std::mem;
 use std::ops::ControlFlow;
 use std::vec::Drain;
 
-use perennial_state::{KeySelector, KeyedStore, ScanCursor, StateHome, Visitor};
+use perennial_state::{KeySelector, KeyedStore, ScanCursor, StateFileError, StateHome, Visitor};
 use perennial_types::layout::{Shape, StateLayout, kept};
 use perennial_types::{Key, Record};
 
@@ -146,14 +146,17 @@ where
     fn keep(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         let Self { setup, panes, leaving, spare, pages, scan, deletion, .. } = self;
         pages.control(&setup.of, event)?;
-        if (scan.is_some() || deletion.is_some()) && matches!(event, ChainEvent::Completed(_) | ChainEvent::Maintenance)
-        {
-            // Tidying would move entries past the cursor.
+        // Tidying and loading would move entries past the cursor.
+        let is_scanning = scan.is_some() || deletion.is_some();
+        if is_scanning && matches!(event, ChainEvent::Completed(_) | ChainEvent::Maintenance) {
             return Ok(());
         }
         if let ChainEvent::Sweep(sweeping) = event {
             sweeping.sweep(leaving.iter_mut());
             leaving.extract_if(.., |table| !table.is_swept()).for_each(|table| recycle(table, spare));
+            if !is_scanning {
+                sweeping.load(&mut || continue_loading(panes))?;
+            }
         }
         event.keyed_parts(&setup.of, PANES, panes.iter_mut().map(|(pane, table)| (pane.start, table)))
     }
@@ -362,6 +365,17 @@ fn open<'a, K: Key, V: Record>(
     }
     #[expect(clippy::indexing_slicing, reason = "found or inserted at this index")]
     Ok(&mut panes[at].1)
+}
+
+/// Does a step of the lazy restore of the first pane that has one. Returns whether there was one.
+#[inline(never)]
+fn continue_loading<K: Key, V: Record>(panes: &mut [Open<K, V>]) -> Result<bool, StateFileError> {
+    for (_, store) in panes {
+        if store.continue_loading()? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Adds so many records to the accumulators of their keys. In a function of its own, the loop has the registers for itself.

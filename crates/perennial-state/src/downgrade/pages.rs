@@ -38,9 +38,7 @@ impl PageInliner {
             max_parallelism,
             meter: Arc::default(),
         });
-        for run in downgrade.open_runs(&newest.runs)? {
-            store.adopt(run);
-        }
+        store.open(downgrade.open_runs(&newest.runs)?, None);
         let mut changes = Vec::new();
         for &(file, state) in layers {
             for block in file.removed(state, groups) {

@@ -91,6 +91,8 @@ impl PlainFileWriter {
             removed_rows: u32::try_from(removed.blocks.len()).map_err(io::Error::other)?,
             runs: Vec::new(),
             memory_bytes: None,
+            stores: Vec::new(),
+            queues: Vec::new(),
             ..state
         };
         let header = StateFileHeader { states: vec![state], ..*header };

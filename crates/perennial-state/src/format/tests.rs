@@ -11,7 +11,7 @@ use perennial_types::{JobId, Key, KeyGroupRange, MaxParallelism, OperatorId, Rec
 use proptest::prelude::*;
 
 use super::*;
-use crate::{EntryBuffer, Freeze, Frozen, KeyedStore, StateHome, Storage};
+use crate::{EntryBuffer, Frozen, KeyedStore, StateHome, Storage};
 
 /// Files in memory, and how often they were read.
 #[derive(Default)]
@@ -134,12 +134,15 @@ fn a_snapshot_waits_on_disk_when_the_budget_has_no_room_for_it() {
         let mut store = KeyedStore::new(&home);
         all.iter().for_each(|(key, value)| store.set(*key, Some(value.clone())).unwrap());
         let spool = home.directory.spool();
-        let state = KeyedState { frozen: store.freeze(Freeze::Whole), ..part::<u64, String>(WORDS, "words", &[]) };
+        let mut state = part::<u64, (i64, String)>(WORDS, "words", &[]);
+        // A new pane is written unsorted.
+        store.freeze(&mut state.frozen, Some(7), &mut { crate::UNSORTED_BYTES_MAX }).unwrap();
         while store.sweep(Instant::now()) {}
         assert!(store.unspilled().is_some());
         assert_eq!(spool.is_empty(), budget == u64::MAX);
         let file = open(&write([state], order)).unwrap();
-        assert!(read::<u64, String>(&file, (WORDS, "words"), ALL).unwrap() == all);
+        let found = read::<u64, (i64, String)>(&file, (WORDS, "words"), ALL).unwrap();
+        assert!(found.into_iter().eq(all.iter().map(|(key, value)| (*key, (7, value.clone())))));
     }
 }
 
@@ -338,6 +341,8 @@ proptest! {
         strange.key_groups = KeyGroupRange { first, last };
         strange.states = vec![StateHeader {
             memory_bytes: None,
+            stores: Vec::new(),
+            queues: Vec::new(),
             operator: COUNTS,
             uid: String::new(),
             name: "counts".to_owned(),

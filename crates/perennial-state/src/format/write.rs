@@ -60,8 +60,6 @@ pub struct WrittenFile {
     pub bytes: u64,
     /// CRC-32 of all its bytes.
     pub crc: u32,
-    /// Entries of all its states.
-    pub entries: u64,
 }
 
 /// Writes the state of a subtask to `path`: durable when it returns. Waits for the sweeps of its tables.
@@ -81,7 +79,7 @@ pub fn write_state_file(
     };
     let mut blocks = VecDeque::new();
     for KeyedState { operator, uid, name, version, layout, frozen } in states {
-        let Frozen { base, entries, removed, runs: unnamed, named: runs, origin } = frozen;
+        let Frozen { base, entries, removed, runs: unnamed, named: runs, queues, stores, memory_bytes, .. } = frozen;
         if !unnamed.is_empty() {
             return Err(io::Error::other(format!(
                 "internal error: the state files of operator `{uid}` are not in the \
@@ -107,7 +105,9 @@ pub fn write_state_file(
             rows_at,
             rows: u32::try_from(entries.blocks.len()).map_err(io::Error::other)?,
             removed_rows: u32::try_from(removed.blocks.len()).map_err(io::Error::other)?,
-            memory_bytes: origin.and_then(|origin| origin.memory_bytes()).filter(|_| !runs.is_empty()),
+            memory_bytes,
+            stores,
+            queues,
             runs,
         });
         blocks.extend(entries.blocks);
@@ -126,7 +126,6 @@ pub(super) fn write_blocks(
     version: u32,
     mut blocks: VecDeque<GroupBlock>,
 ) -> io::Result<WrittenFile> {
-    let entries = header.states.iter().map(|state| state.entries).sum();
     let seam = encode_header(header, version)?;
     let mut file = Pieces { version, bytes: 0, crc: crc32fast::Hasher::new(), index: Vec::new(), seam };
     let (mut payload, mut ended, mut failed) = (None, false, None);
@@ -160,7 +159,7 @@ pub(super) fn write_blocks(
         Some(piece)
     });
     storage.put(path, &mut pieces.fuse())?;
-    failed.map_or(Ok(WrittenFile { bytes: file.bytes, crc: file.crc.finalize(), entries }), Err)
+    failed.map_or(Ok(WrittenFile { bytes: file.bytes, crc: file.crc.finalize() }), Err)
 }
 
 fn encode_header(header: &StateFileHeader, version: u32) -> io::Result<Vec<u8>> {

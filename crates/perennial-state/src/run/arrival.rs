@@ -1,10 +1,11 @@
 //! A run on its way from a checkpoint to the local disk. Until it is here, single blocks are read where the checkpoint has them.
 //!
-//! A run has arrived when all its bytes are here and have its checksum. So no later checkpoint takes over a damaged file.
+//! A run has arrived when all its bytes are here and have its checksum. Only then is the local copy put into a checkpoint.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::Thread;
 use std::time::Duration;
 use std::{fmt, io};
@@ -12,21 +13,21 @@ use std::{fmt, io};
 use perennial_types::{StateFile, error_chain};
 
 use crate::background::thread;
-use crate::copy::{check_file, copy_bytes};
+use crate::copy::{check_file, read_checked};
 use crate::spill_directory::SpillFile;
 use crate::{LocalDirectory, Places, Storage};
 
 /// A smaller run has arrived before its task begins.
 const ASIDE_BYTES_MIN: u64 = 256 << 10;
 
-/// The copy of a run with so many bytes begins after a head start for the task, whose first reads would queue behind it.
+/// The copy or check of a run with so many bytes begins after a head start for the task, whose first reads would queue behind it.
 const LARGE_BYTES_MIN: u64 = 16 << 20;
 const HEAD_START: Duration = Duration::from_secs(1);
 
 /// Dropped, it stops its thread.
 pub(super) struct Arrival {
-    /// The storage that has the file, and its name there. None if the file only got a second name, and is being checked.
-    origin: Option<(Arc<dyn Storage>, String)>,
+    /// Whether the file only got a second name, and is being checked.
+    is_linked: bool,
     progress: Arc<Progress>,
     /// Unparked, it ends the head start.
     thread: Option<Thread>,
@@ -36,6 +37,30 @@ pub(super) struct Arrival {
 struct Progress {
     outcome: OnceLock<Result<(), String>>,
     is_unwanted: AtomicBool,
+    /// Oldest first. One of them belongs to the latest completed checkpoint.
+    sources: Mutex<VecDeque<Arc<Source>>>,
+}
+
+/// A storage that has the file, and its name there.
+type Source = (Arc<dyn Storage>, String);
+
+impl Progress {
+    fn sources(&self) -> MutexGuard<'_, VecDeque<Arc<Source>>> {
+        self.sources.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads from the oldest source that still has the file.
+    fn get(&self, range: Range<u64>) -> io::Result<Vec<u8>> {
+        loop {
+            let source = self.sources().front().cloned().ok_or(io::ErrorKind::NotFound)?;
+            let read = source.0.get(&source.1, Some(range.clone()));
+            let mut sources = self.sources();
+            if read.is_ok() || sources.back().is_some_and(|newest| Arc::ptr_eq(newest, &source)) {
+                return read;
+            }
+            sources.pop_front_if(|oldest| Arc::ptr_eq(oldest, &source));
+        }
+    }
 }
 
 impl Arrival {
@@ -44,20 +69,20 @@ impl Arrival {
         let here = LocalDirectory::of_copies(place.directory.path());
         let file = StateFile { name: place.number.to_string(), ..file.clone() };
         let (is_small, is_linked) = (file.bytes < ASIDE_BYTES_MIN, here.adopt(&file.name, address, file.bytes)?);
-        let origin = (!is_linked && !is_small).then(|| places.open_file(&file, address)).transpose()?;
-        let origin = origin.map(|(storage, name)| (storage, name.to_owned()));
-        let mut arrival = Self { origin, progress: Arc::default(), thread: None };
-        let (places, address, progress, place) =
-            (places.clone(), address.to_owned(), Arc::clone(&arrival.progress), Arc::clone(place));
+        let mut arrival = Self { is_linked, progress: Arc::default(), thread: None };
+        arrival.add_source(places, &file, address)?;
+        let (address, progress, place) = (address.to_owned(), Arc::clone(&arrival.progress), Arc::clone(place));
         let bring = move || {
             let go_on = || !progress.is_unwanted.load(Ordering::Relaxed);
-            if !is_linked && file.bytes >= LARGE_BYTES_MIN {
+            if file.bytes >= LARGE_BYTES_MIN {
                 std::thread::park_timeout(HEAD_START);
             }
             let turn = (!is_small).then(|| place.directory.turn());
             let brought = match is_linked {
                 true => check_file(&here, &file, &address, &go_on),
-                false => copy_bytes(&places, &file, &address, &here, &go_on),
+                false => read_checked(&|range| progress.get(range), &file, &address, &go_on, |pieces| {
+                    here.put(&file.name, pieces)
+                }),
             };
             drop(turn);
             // The run may be gone by now. Its file goes with the last owner of the place.
@@ -69,6 +94,14 @@ impl Arrival {
             false => arrival.thread = Some(thread().spawn(bring)?.thread().clone()),
         }
         arrival.is_under_way().map(|_| arrival)
+    }
+
+    pub(super) fn add_source(&self, places: &Places, file: &StateFile, address: &str) -> io::Result<()> {
+        if !self.is_linked {
+            let (storage, name) = places.open_file(file, address)?;
+            self.progress.sources().push_back(Arc::new((storage, name.to_owned())));
+        }
+        Ok(())
     }
 
     /// Fails if the run will never arrive.
@@ -83,8 +116,10 @@ impl Arrival {
 
     /// Reads where the checkpoint has the file. None says that the bytes are here.
     pub(super) fn get(&self, range: Range<u64>) -> io::Result<Option<Vec<u8>>> {
-        let (true, Some((storage, name))) = (self.is_under_way()?, &self.origin) else { return Ok(None) };
-        match storage.get(name, Some(range)) {
+        if !self.is_under_way()? || self.is_linked {
+            return Ok(None);
+        }
+        match self.progress.get(range) {
             Err(_) if !self.is_under_way()? => Ok(None),
             read => read.map(Some),
         }

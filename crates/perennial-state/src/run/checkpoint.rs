@@ -1,48 +1,50 @@
 //! Runs on their way into a checkpoint and back. Within one file system no byte is copied: the file gets a second name.
 
+use std::io;
 use std::sync::Arc;
-use std::{io, thread};
 
 use perennial_types::layout::{Conversion, decoded};
 use perennial_types::{CheckpointId, DecodeError, Home, Key, KeyGroupRange, Record, StateFile};
 
+use super::upload::{LARGE_BYTES_MIN, StoredCopy};
 use super::{Arrival, Entry, Footer, Merged, Run, RunFile};
-use crate::copy::copy_file;
-use crate::{Places, SpillDirectory, StateFileError, Storage, Uploader};
-
-/// Concurrent syncs share a flush of the disk. In sequence, a checkpoint would wait for a slow disk once for each run.
-const CONCURRENT_SYNCS: usize = 16;
-
-/// A smaller run is uploaded with the checkpoint that first names it, in a pack.
-const UNPACKED_BYTES_MIN: u64 = 256 << 10;
+use crate::copy::{check_file, copy_file};
+use crate::{LocalDirectory, Places, SpillDirectory, StateFileError, Storage};
 
 impl Run {
     /// The file as a checkpoint names it. `owner` tells the attempt from all others of the job.
-    pub fn as_file(&self, owner: &str, checkpoint: CheckpointId, shared: bool) -> StateFile {
+    pub(crate) fn as_file(&self, owner: &str, checkpoint: CheckpointId, shared: bool) -> StateFile {
         let name = format!("{owner}{}{}-{checkpoint}.state", StateFile::RUN, self.number());
         let Self { bytes, crc, groups, .. } = *self;
         StateFile { name, shared, bytes, crc, key_groups: Some(groups), digest: None, inline: None, packed: None }
     }
 
     /// Makes it a file of a checkpoint. The name is durable with the next file that is put beside it. Blocks.
-    pub fn store(&self, file: &StateFile, to: &dyn Storage) -> io::Result<()> {
-        if to.is_durable() { self.file.sync() } else { self.file.wait_until_usable() }?;
-        let address = std::path::absolute(&self.file.place.path)?;
-        copy_file(&Places::default(), file, &address.to_string_lossy(), to, &|| true)
+    pub(crate) fn store(&self, file: &StateFile, to: &dyn Storage) -> io::Result<()> {
+        self.store_while(file, to, &|| true)
     }
 
-    /// Does what [`store`](Self::store) does for several runs, which it syncs concurrently. Blocks.
-    pub fn store_all(runs: &[(Arc<Self>, StateFile)], to: &dyn Storage) -> io::Result<()> {
-        for group in runs.chunks(CONCURRENT_SYNCS) {
-            thread::scope(|scope| {
-                for (run, _) in group.iter().skip(1).filter(|_| to.is_durable()) {
-                    // `store` gets the result of this sync, or does it itself.
-                    _ = thread::Builder::new().spawn_scoped(scope, || run.file.sync());
-                }
-                group.iter().try_for_each(|(run, file)| run.store(file, to))
-            })?;
+    pub(super) fn store_while(
+        &self,
+        file: &StateFile,
+        to: &dyn Storage,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> io::Result<()> {
+        if to.is_durable() { self.file.sync() } else { self.file.wait_until_usable() }?;
+        let address = std::path::absolute(&self.file.place.path)?;
+        copy_file(&Places::default(), file, &address.to_string_lossy(), to, is_wanted)
+    }
+
+    /// Reads the local file. If that fails, or the checksum is wrong, the run is never used again. Blocks.
+    pub(super) fn verify(&self) -> io::Result<()> {
+        self.file.wait_until_usable()?;
+        let place = &self.file.place;
+        let file = StateFile { name: place.number.to_string(), ..self.as_file("", CheckpointId(0), false) };
+        let here = LocalDirectory::of_copies(place.directory.path());
+        if let Err(error) = check_file(&here, &file, &place.path.to_string_lossy(), &|| true) {
+            _ = self.file.damage.set(place.cannot_read(error));
         }
-        Ok(())
+        self.check_usable()
     }
 
     /// Opens the run at an address, and brings it here. A large run is read where it is until it has arrived. Only the entries of these key
@@ -59,23 +61,18 @@ impl Run {
             let arrival = Arrival::begin(places, file, address, &place).map_err(StateFileError::Read)?;
             Ok(Arc::new(RunFile::new(place, Some(arrival))))
         };
-        let digest = file.digest.filter(|_| file.packed.is_none() && file.bytes >= UNPACKED_BYTES_MIN);
+        let digest = file.digest.filter(|_| file.packed.is_none() && file.bytes >= LARGE_BYTES_MIN);
         let local = match digest {
             Some(digest) if Home::of(address) == Home::Cluster => directory.download(digest, &begin),
             _ => begin(),
         };
         let run = Self::open(local?, file, groups)?;
-        digest.inspect(|digest| _ = run.digest.set(*digest));
-        Ok(run)
-    }
-
-    /// Uploads a large run to the cluster's store, so that no checkpoint has to wait for that. Blocks.
-    pub(crate) fn upload(&self, uploader: &Uploader) -> io::Result<()> {
-        if self.bytes >= UNPACKED_BYTES_MIN && self.digest().is_none() {
-            self.file.wait_until_usable()?;
-            _ = self.digest.set(uploader(&std::path::absolute(&self.file.place.path)?, self.bytes, self.crc)?);
+        if Home::of(address) == Home::Cluster || places.is_carried(address) {
+            run.stored().digest = digest;
+        } else if file.inline.is_none() {
+            run.stored().copy = Some(StoredCopy::new(address.to_owned()));
         }
-        Ok(())
+        Ok(run)
     }
 
     /// Makes sure that a run in a storage has its beginning and its end.

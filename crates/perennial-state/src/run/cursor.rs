@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use perennial_types::KeyGroup;
 
-use super::{Entry, Located, Rank, Run};
+use super::{Entry, Located, Rank, Run, RunFile};
 use crate::StateFileError;
 
 /// Blocks are read together up to this size.
@@ -25,6 +25,8 @@ pub(crate) struct Cursor {
     group: KeyGroup,
     rank: Rank,
     at: Located,
+    /// Whether it waits for a restored run to be downloaded and verified.
+    waits: bool,
 }
 
 impl Cursor {
@@ -32,20 +34,19 @@ impl Cursor {
     pub(crate) fn new(run: Arc<Run>) -> Self {
         let blocks = run.own_blocks();
         let (buffer, at) = (Vec::new(), Located::default());
-        Self { run, blocks, buffer, buffered: 0..0, left: 0..0, group: KeyGroup(0), rank: Rank(0), at }
+        Self { run, blocks, buffer, buffered: 0..0, left: 0..0, group: KeyGroup(0), rank: Rank(0), at, waits: true }
     }
 
-    /// A cursor in front of the entry with this number, in a run whose entries have their numbers as ranks.
+    /// A cursor in front of the entry with this number, in a run whose entries have their numbers as ranks. It waits for no download.
     pub(crate) fn before(run: Arc<Run>, number: u64) -> Result<Self, StateFileError> {
         let block = run.ranks.partition_point(|first| *first <= Rank(number)).saturating_sub(1);
         let Rank(first) = run.ranks.get(block).copied().unwrap_or(Rank(number));
-        let mut cursor = Self::new(run);
-        cursor.blocks.start = block;
+        let mut cursor = Self { blocks: block..run.ranks.len(), waits: false, ..Self::new(run) };
         (first..number).try_for_each(|_| cursor.advance().map(drop))?;
         Ok(cursor)
     }
 
-    pub(crate) fn run(&self) -> &Run {
+    pub(crate) fn run(&self) -> &Arc<Run> {
         &self.run
     }
 
@@ -70,10 +71,14 @@ impl Cursor {
             let ends = self.blocks.clone().map(|next| self.run.extent(next..next + 1).end);
             let end = ends.take_while(|end| end - extent.start <= READ_BYTES).last().unwrap_or(extent.end);
             self.buffered = extent.start..end;
-            self.run.file.read_in_order(self.buffered.clone(), &mut self.buffer).map_err(StateFileError::Read)?;
+            let read = if self.waits { RunFile::read_in_order } else { RunFile::read_in_order_now };
+            read(&self.run.file, self.buffered.clone(), &mut self.buffer).map_err(StateFileError::Read)?;
         }
         let [start, end] = [extent.start, extent.end].map(|offset| (offset - self.buffered.start) as usize);
-        let payload = self.run.checked(self.buffer.get(start..end).unwrap_or_default(), extent.start)?;
+        let payload = self.run.checked(self.buffer.get(start..end).unwrap_or_default(), extent.start);
+        // The checksum of the whole file tells a bad format from a damaged copy, which the next attempt may bypass.
+        let payload =
+            payload.map_err(|error| self.run.file.wait_until_here().map_or_else(StateFileError::Read, |()| error))?;
         self.left = start..start + payload.len();
         self.group = self.run.ranks.get(block).map_or(self.group, |rank| rank.group());
         Ok(true)

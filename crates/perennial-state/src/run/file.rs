@@ -6,9 +6,11 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, OnceLock};
 
+use perennial_types::StateFile;
 use rustix::fs::{OFlags, fcntl_setfl};
 
 use super::Arrival;
+use crate::Places;
 use crate::spill_directory::SpillFile;
 
 #[derive(Debug)]
@@ -20,11 +22,13 @@ pub(crate) struct RunFile {
     file: OnceLock<File>,
     /// The result of its only sync. Linux reports lost writes once and then drops them, so after a failure the file is never used again.
     synced: OnceLock<io::Result<()>>,
+    /// What a verification has found.
+    pub(super) damage: OnceLock<io::Error>,
 }
 
 impl RunFile {
     pub(super) fn new(place: Arc<SpillFile>, arrival: Option<Arrival>) -> Self {
-        Self { place, arrival, file: OnceLock::new(), synced: OnceLock::new() }
+        Self { place, arrival, file: OnceLock::new(), synced: OnceLock::new(), damage: OnceLock::new() }
     }
 
     pub(super) fn is_under_way(&self) -> bool {
@@ -52,10 +56,16 @@ impl RunFile {
         self.read_from(&self.open()?, range, buffer)
     }
 
+    /// The same without waiting for the file.
+    pub(super) fn read_in_order_now(&self, range: Range<u64>, buffer: &mut Vec<u8>) -> io::Result<()> {
+        if self.is_under_way() { self.read(range, buffer) } else { self.read_in_order(range, buffer) }
+    }
+
     /// Waits until the file is here, and on the disk.
     pub(super) fn sync(&self) -> io::Result<()> {
         self.wait_until_here()?;
-        let file = self.local()?;
+        // A file that is never searched does not stay open.
+        let file = self.file.get().map_or_else(|| self.open(), File::try_clone)?;
         self.synced.get_or_init(|| file.sync_data().map_err(|error| self.place.cannot_write(error)));
         self.check_usable()
     }
@@ -65,11 +75,18 @@ impl RunFile {
         self.check_usable()
     }
 
-    fn check_usable(&self) -> io::Result<()> {
-        match self.synced.get() {
-            Some(Err(failure)) => Err(io::Error::new(failure.kind(), failure.to_string())),
+    pub(super) fn check_usable(&self) -> io::Result<()> {
+        self.arrival.as_ref().map(Arrival::is_under_way).transpose()?;
+        match (self.synced.get(), self.damage.get()) {
+            (Some(Err(failure)), _) | (_, Some(failure)) => Err(io::Error::new(failure.kind(), failure.to_string())),
             _ => Ok(()),
         }
+    }
+
+    /// A newer checkpoint has the file at this address. The restored one may be deleted before the download ends.
+    pub(super) fn add_source(&self, places: &Places, file: &StateFile, address: &str) -> io::Result<()> {
+        let arrival = self.arrival.as_ref().filter(|_| self.is_under_way());
+        arrival.map_or(Ok(()), |arrival| arrival.add_source(places, file, address))
     }
 
     pub(super) fn wait_until_here(&self) -> io::Result<()> {

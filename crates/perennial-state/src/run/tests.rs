@@ -184,6 +184,22 @@ fn keys_are_found_before_the_file_is_here_and_a_checkpoint_waits_for_it() {
 }
 
 #[test]
+fn a_download_continues_from_a_newer_checkpoint_when_the_restored_one_is_deleted() {
+    let (home, entries, newer) = (StateHome::alone(0), sample(5000), tempfile::tempdir().unwrap());
+    let written = write(&home, &entries);
+    let (bytes, file) = (fs::read(&written.file.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
+    let (gate, address) = (Arc::new(OnceLock::new()), format!("cluster:/{}", FileDigest::from_bytes([1; 32])));
+    let places = Places::default().with_cluster(Slow(bytes.clone(), Arc::clone(&gate), Arc::default()));
+    let run = Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap();
+    fs::write(newer.path().join("completed"), bytes).unwrap();
+    for name in ["aborted", "completed"] {
+        run.file.add_source(&places, &file, newer.path().join(name).to_str().unwrap()).unwrap();
+    }
+    gate.set(false).unwrap();
+    run.verify().unwrap();
+}
+
+#[test]
 fn a_damaged_run_of_this_disk_gets_into_no_checkpoint() {
     let (home, next) = (StateHome::alone(0), tempfile::tempdir().unwrap());
     let written = write(&home, &sample(5000));

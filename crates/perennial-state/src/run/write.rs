@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use perennial_types::KeyGroupRange;
 
@@ -53,6 +53,11 @@ impl RunShape {
         Self { block_bytes, filter_bytes_max }
     }
 
+    /// For so many bytes of a store that is in memory. A restore reads the index before its task starts, so large runs have larger blocks.
+    pub(crate) fn for_restore(home: &StateHome, bytes: u64) -> Self {
+        Self { block_bytes: (bytes >> 12).clamp(BLOCK_BYTES_MIN, 8 << 10), filter_bytes_max: home.budget.limit() / 32 }
+    }
+
     /// Bytes of the filter of a run with so many entries.
     pub(crate) fn filter_bytes(self, entries: u64) -> u64 {
         Filter::bytes_for(entries, self.filter_bytes_max)
@@ -101,7 +106,8 @@ impl RunWriter {
         })
     }
 
-    pub(crate) fn push(&mut self, Entry { rank, key, value }: Entry<'_>) -> io::Result<()> {
+    pub(crate) fn push(&mut self, entry: Entry<'_>) -> io::Result<()> {
+        let rank = entry.rank;
         debug_assert!(self.last <= rank, "entries come in their order");
         let is_full = self.block_at.is_some_and(|at| self.buffer.len() - at >= self.block_bytes);
         if (is_full && rank != self.last) || rank.group() != self.last.group() {
@@ -112,10 +118,7 @@ impl RunWriter {
             self.ranks.push(rank);
             self.offsets.push(self.written + self.buffer.len() as u64);
         }
-        put_length(key.len(), &mut self.buffer);
-        put_length(value.map_or(0, |value| value.len() + 1), &mut self.buffer);
-        self.buffer.extend_from_slice(key);
-        self.buffer.extend_from_slice(value.unwrap_or_default());
+        entry.encode(&mut self.buffer);
         self.filter.add(rank);
         (self.entries, self.last) = (self.entries + 1, rank);
         Ok(())
@@ -163,9 +166,20 @@ impl RunWriter {
         ranks.shrink_to_fit();
         offsets.shrink_to_fit();
         let Self { place, groups, entries, written: bytes, crc, .. } = self;
-        let (number, digest) = (place.number, OnceLock::new());
+        let (number, stored) = (place.number, Arc::default());
         let file = Arc::new(RunFile::new(place.into(), None));
-        Ok(Run { file, number, digest, groups, ranks, offsets, filter, entries, bytes, crc: crc.finalize() })
+        Ok(Run { file, number, stored, groups, ranks, offsets, filter, entries, bytes, crc: crc.finalize() })
+    }
+}
+
+impl Entry<'_> {
+    /// Appends the entry as a block has it.
+    #[inline(always)]
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        put_length(self.key.len(), out);
+        put_length(self.value.map_or(0, |value| value.len() + 1), out);
+        out.extend_from_slice(self.key);
+        out.extend_from_slice(self.value.unwrap_or_default());
     }
 }
 

@@ -76,7 +76,7 @@ impl Places {
         self.uploader.as_ref().filter(|_| self.is_carried(directory))
     }
 
-    fn is_carried(&self, path: &str) -> bool {
+    pub(crate) fn is_carried(&self, path: &str) -> bool {
         self.carried.as_ref().is_some_and(|carried| Path::new(path).starts_with(carried))
     }
 

@@ -26,7 +26,8 @@ pub(super) enum Cleanup {
 /// What is known of the garbage in the runs since their last compaction.
 #[derive(Default)]
 pub(super) struct Garbage {
-    sampled_runs: usize,
+    /// The highest number among the sampled runs.
+    sampled: Option<u64>,
     sample: Option<Background<Result<Vec<LiveEntry>, StateFileError>>>,
     live: Vec<LiveEntry>,
 }
@@ -47,8 +48,9 @@ impl Garbage {
         if runs.iter().map(|run| run.foreign_bytes()).sum::<u64>() > RunSizes::of(runs).disk_bytes / FOREIGN_PART {
             return Ok(Some(Cleanup::Compact));
         }
-        if self.sample.is_none() && self.sampled_runs != runs.len() {
-            self.sampled_runs = runs.len();
+        let newest = runs.iter().map(|run| run.number()).max();
+        if self.sample.is_none() && self.sampled != newest {
+            self.sampled = newest;
             let runs = runs.to_vec();
             self.sample =
                 Some(Background::start(usize::MAX, move || sample_live(&runs)).map_err(StateFileError::Write)?);

@@ -5,7 +5,7 @@ use std::io;
 use perennial_types::{Key, KeyGroup, Record, key_group};
 
 use crate::memory::{MappedVec, Memory};
-use crate::run::{Entry, Rank, RunShape, RunWriter};
+use crate::run::{Entry, Rank, RunShape, RunWriter, foreign_key};
 use crate::table_view::TableView;
 use crate::{KeyedTable, Run, StateHome};
 
@@ -24,7 +24,7 @@ impl<K: Key, V: Record> Generation<K, V> {
         Self { table: KeyedTable::new(), gone: KeyedTable::new() }
     }
 
-    /// Writes a run for each so many entries. They have no key in common.
+    /// Writes a run for each so many entries that no snapshot has flushed. They have no key in common.
     pub(super) fn write(&self, home: &StateHome, shape: RunShape, at_once: usize) -> io::Result<Vec<Run>> {
         write(&self.table, &self.gone, home, shape, at_once)
     }
@@ -37,8 +37,8 @@ fn write<K: Key>(
     shape: RunShape,
     at_once: usize,
 ) -> io::Result<Vec<Run>> {
-    let entries = (0..table.bucket_count()).filter_map(|bucket| Some((bucket << 1, table.key(bucket)?)));
-    let removed = (0..gone.bucket_count()).filter_map(|bucket| Some((bucket << 1 | 1, gone.key(bucket)?)));
+    let entries = (0..table.bucket_count()).filter_map(|bucket| Some((bucket << 1, table.changed_key(bucket)?)));
+    let removed = (0..gone.bucket_count()).filter_map(|bucket| Some((bucket << 1 | 1, gone.changed_key(bucket)?)));
     let mut all = entries.chain(removed.filter(|(_, key)| table.find(key).is_none())).peekable();
     let encode = |place: usize, out: &mut Vec<u8>| {
         let (bucket, is_removed) = (place >> 1, place & 1 == 1);
@@ -90,9 +90,7 @@ impl Order {
             });
         }
         if !self.words.iter().all(|word| home.groups.contains(group(*word))) {
-            return Err(io::Error::other(
-                "a key does not belong to this subtask: the key selector is not deterministic",
-            ));
+            return Err(foreign_key());
         }
         let (mut writer, mut bytes) = (RunWriter::new(home, self.words.len() as u64, shape)?, Vec::new());
         for word in &self.words {

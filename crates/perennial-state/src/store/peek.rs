@@ -8,7 +8,7 @@ use crate::StateFileError;
 impl<K: Key, V: Record> KeyedStore<K, V> {
     /// Calls `each` for those of the distinct `keys` that have a value, in no order. Loaded keys and scan cursors stay valid.
     pub fn peek(&mut self, keys: &[K], mut each: impl FnMut(&K, &V)) -> Result<(), StateFileError> {
-        let Self { table, behind, loading, account, .. } = self;
+        let Self { table, behind, loading, runs, account, .. } = self;
         for key in keys {
             if let Some(value) = table.get(key).or_else(|| behind.smaller()?.get(key)) {
                 each(key, value);
@@ -20,18 +20,13 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
                         each(key, value);
                     } else if spilled.old().is_none_or(|old| old.gone.get(key).is_none()) {
                         let group = key_group(key.key_hash(), account.home.max_parallelism);
-                        spilled.runs.search.add(group, |out| key.encode(out));
+                        runs.search.add(group, |out| key.encode(out));
                     }
                 }
-                (_, Some(loading)) => loading.want(key, &account.home),
+                (_, Some(loading)) => loading.want(key, runs, &account.home),
                 _ => {}
             }
         }
-        let runs = match (behind, loading) {
-            (Behind::Spilled(spilled), _) => &mut spilled.runs,
-            (_, Some(loading)) => &mut loading.runs,
-            _ => return Ok(()),
-        };
         runs.fetch(&account.home.meter, &mut |key, value| {
             each(&decode::<K, V, K>(key)?, &decode::<K, V, V>(value)?);
             Ok(())

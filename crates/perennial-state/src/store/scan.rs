@@ -57,7 +57,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             }
             let Some(loading) = &self.loading else { return Ok(ControlFlow::Continue(())) };
             let is_loaded = |key: &K| self.table.get(key).or_else(|| smaller?.get(key)).is_some();
-            return scan_runs(&loading.runs, &|key| is_loaded(key) || loading.gone.get(key).is_some(), cursor, each);
+            return scan_runs(&self.runs, &|key| is_loaded(key) || loading.gone.get(key).is_some(), cursor, each);
         };
         let is_young = |key: &K| self.table.get(key).is_some() || spilled.gone.get(key).is_some();
         let is_old =
@@ -69,7 +69,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         {
             return Ok(ControlFlow::Break(()));
         }
-        scan_runs(&spilled.runs, &|key| is_young(key) || is_old(key), cursor, each)
+        scan_runs(&self.runs, &|key| is_young(key) || is_old(key), cursor, each)
     }
 }
 

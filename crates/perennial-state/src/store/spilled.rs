@@ -15,13 +15,14 @@ use perennial_types::{Key, Record, key_group};
 
 use super::garbage::Cleanup;
 use super::generation::{Generation, SORT_BYTES};
-use super::runs::Runs;
+use super::runs::{Runs, Usage};
+use super::snapshot::Changes;
 use super::will_page;
 use crate::background::{Background, Patience, drop_aside, effort};
 use crate::purge::release_freed;
 use crate::run::{RunShape, RunSizes};
 use crate::table::table_bytes;
-use crate::{Freeze, Frozen, KeyedTable, StateFileError, StateHome};
+use crate::{Freeze, KeyedTable, StateFileError, StateHome};
 
 /// Fewest entries of a generation, however small the budget is.
 const GENERATION_MIN: usize = 16;
@@ -54,7 +55,7 @@ impl Means<'_> {
     }
 
     /// Bytes that two such generations leave to indexes and filters.
-    fn for_runs(self) -> u64 {
+    pub(super) fn for_runs(self) -> u64 {
         let entries = self.generation();
         let generations =
             2 * table_bytes(entries, self.bucket_bytes) + entries as u64 * (SORT_BYTES + 2 * self.owned_bytes);
@@ -88,27 +89,17 @@ pub(super) struct Spilled<K, V> {
     /// Bytes of its largest entry, if that is large and has not returned to the young table.
     old_outlier_bytes: u64,
     flush: Option<Flush>,
-    pub(super) runs: Runs,
-    /// Changes have left memory that no snapshot has, so the next one cannot be a delta.
-    needs_base: bool,
-    /// Snapshots since the young generation began, and since the old one did.
-    young_age: u64,
-    old_age: u64,
 }
 
 impl<K: Key, V: Record> Spilled<K, V> {
-    /// What a store has had in memory is its old generation. `runs` are older still.
-    pub(super) fn new(old: Generation<K, V>, runs: Runs, means: Means<'_>) -> Self {
+    /// What a store has had in memory is its old generation.
+    pub(super) fn new(old: Generation<K, V>, means: Means<'_>) -> Self {
         Self {
             gone: KeyedTable::new(),
             old: Old::Kept(old),
             old_owned_bytes: means.owned_bytes,
             old_outlier_bytes: means.outlier_bytes,
             flush: None,
-            runs,
-            needs_base: true,
-            young_age: 0,
-            old_age: 0,
         }
     }
 
@@ -126,13 +117,14 @@ impl<K: Key, V: Record> Spilled<K, V> {
             .old()
             .map_or(0, |old| old.table.bytes(self.old_owned_bytes) + self.old_outlier_bytes + old.gone.bytes(0));
         let spare = if let Old::Spare(_, bytes) = self.old { bytes } else { 0 };
-        old + spare + self.gone.bytes(0) + self.runs.sizes().memory_bytes
+        old + spare + self.gone.bytes(0)
     }
 
     /// Makes room for so many entries in the young table, and returns for how many there is room.
     pub(super) fn make_room(
         &mut self,
         young: &mut KeyedTable<K, V>,
+        runs: &mut Runs,
         wanted: usize,
         means: Means<'_>,
     ) -> Result<usize, StateFileError> {
@@ -161,12 +153,13 @@ impl<K: Key, V: Record> Spilled<K, V> {
                         || old.table.len() + old.gone.len() > old_max
                         || self.flush.is_some();
                     // A snapshot that is under way is finished at once only when there is no other way.
-                    let can_wait = !is_due || old.table.is_swept() || old.gone.is_swept();
+                    let can_wait = !is_due || young.is_swept() || old.table.is_swept() || old.gone.is_swept();
                     // The batch at hand takes its keys back first. Else keys that every batch uses would be written for each batch.
                     if (can_wait && !is_full) || (used == 0 && wanted > 0) {
                         break;
                     }
-                    self.evict(means, for_runs)?;
+                    young.finish_sweep();
+                    self.evict(runs, means, for_runs)?;
                 }
                 Old::Evicted(old) => {
                     let is_oversized = old.table.len() > old_max;
@@ -177,7 +170,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
                     let is_copying = is_oversized && wanted > 0 && will_page::<V>(self.old_owned_bytes);
                     let must_stall = is_copying && budget.used() > budget.limit() / 3 * 2;
                     let wait = if must_stall { Patience::Endless } else { patience(room_to_wait, whole / 4) };
-                    let has_evicted = self.runs.has_evicted(wait)?;
+                    let has_evicted = runs.has_evicted(wait)?;
                     let is_needed = is_full || room <= whole / LAST_PART || self.flush.is_some();
                     if !has_evicted || !(is_needed || is_oversized || !old.table.suits(most)) {
                         break;
@@ -192,12 +185,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
                     }
                     let table = std::mem::replace(young, spare.take(Patience::NONE).unwrap_or_default());
                     let gone = std::mem::take(&mut self.gone);
-                    if table.knows_changes() {
-                        young.track_changes();
-                        self.gone.track_changes();
-                    }
                     self.old = Old::Kept(Generation { table, gone });
-                    self.old_age = std::mem::take(&mut self.young_age);
                     self.old_owned_bytes = means.owned_bytes;
                     self.old_outlier_bytes = means.outlier_bytes;
                     self.flush = self.flush.map(|_| Flush::Old);
@@ -205,13 +193,18 @@ impl<K: Key, V: Record> Spilled<K, V> {
                 }
             }
         }
-        self.runs.merge(means.home, for_runs)?;
+        runs.merge(means.home, Usage::Spilled(for_runs))?;
         young.reserve(wanted);
         Ok(most.saturating_sub(young.len() + self.gone.len()).min(young.room()).max(wanted))
     }
 
     /// Begins to free the disk space of removed and replaced values, if that is most of it. [`make_room`](Self::make_room) continues.
-    pub(super) fn collect_garbage(&mut self, young: &KeyedTable<K, V>, means: Means<'_>) -> Result<(), StateFileError> {
+    pub(super) fn collect_garbage(
+        &mut self,
+        young: &KeyedTable<K, V>,
+        runs: &mut Runs,
+        means: Means<'_>,
+    ) -> Result<(), StateFileError> {
         if self.flush.is_some() {
             return Ok(());
         }
@@ -224,8 +217,8 @@ impl<K: Key, V: Record> Spilled<K, V> {
             let size = |value: &V| encoded_key.len() + encoded(value).len();
             Ok(generations.iter().find_map(|(table, gone)| table.get(&key).map(size).or(gone.get(&key).map(|()| 0))))
         };
-        match self.runs.cleanup(&size_in_memory)? {
-            Some(Cleanup::Compact) => self.runs.start_merge(0, means.home, means.for_runs())?,
+        match runs.cleanup(&size_in_memory)? {
+            Some(Cleanup::Compact) => runs.start_merge(0, means.home, Usage::Spilled(means.for_runs()))?,
             Some(Cleanup::Flush) => self.flush = Some(Flush::Young),
             None => {}
         }
@@ -233,18 +226,17 @@ impl<K: Key, V: Record> Spilled<K, V> {
     }
 
     #[inline(never)]
-    fn evict(&mut self, means: Means<'_>, for_runs: u64) -> Result<(), StateFileError> {
+    fn evict(&mut self, runs: &mut Runs, means: Means<'_>, for_runs: u64) -> Result<(), StateFileError> {
         let Old::Kept(old) = &mut self.old else { return Ok(()) };
-        self.needs_base |= !(old.table.is_in_snapshot() && old.gone.is_in_snapshot());
-        old.table.forget_buckets();
-        old.gone.forget_buckets();
+        self.gone.finish_sweep();
+        old.table.finish_sweep();
+        old.gone.finish_sweep();
         let old = Arc::new(std::mem::replace(old, Generation::empty()));
         self.old = Old::Evicted(Arc::clone(&old));
-        let (home, shape) = (means.home.clone(), RunShape::within(for_runs, self.runs.sizes(), RunSizes::of(&[])));
+        let (home, shape) = (means.home.clone(), RunShape::within(for_runs, runs.sizes(), RunSizes::of(&[])));
         let at_once = usize::try_from(means.share / 8 / SORT_BYTES).unwrap_or(usize::MAX).max(1 << 12);
         let bytes = old.table.len() as u64 * self.old_owned_bytes + self.old_outlier_bytes;
-        self.runs
-            .evict(effort(old.table.len() + old.gone.len(), bytes), Box::new(move || old.write(&home, shape, at_once)))
+        runs.evict(effort(old.table.len() + old.gone.len(), bytes), Box::new(move || old.write(&home, shape, at_once)))
     }
 
     /// Makes a table for so many entries, of the old one if that has the size.
@@ -268,7 +260,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
     }
 
     /// Takes a key that is not in the young table from the old one. A key that only the runs may have is left to their next fetch.
-    pub(super) fn want(&mut self, key: &K, home: &StateHome) -> Option<(K, V)> {
+    pub(super) fn want(&mut self, key: &K, runs: &mut Runs, home: &StateHome) -> Option<(K, V)> {
         if self.gone.get(key).is_some() {
             return None;
         }
@@ -278,7 +270,7 @@ impl<K: Key, V: Record> Spilled<K, V> {
             Old::Spare(..) => None,
         };
         if found.is_none() && self.old().is_none_or(|old| old.gone.get(key).is_none()) {
-            self.runs.search.add(key_group(key.key_hash(), home.max_parallelism), |out| key.encode(out));
+            runs.search.add(key_group(key.key_hash(), home.max_parallelism), |out| key.encode(out));
         }
         found
     }
@@ -290,34 +282,20 @@ impl<K: Key, V: Record> Spilled<K, V> {
         }
     }
 
-    /// Freezes the runs, and on top of them what is in memory.
-    pub(super) fn freeze(&mut self, young: &mut KeyedTable<K, V>, how: Freeze) -> Frozen {
+    /// Freezes what the runs lack.
+    pub(super) fn freeze(&mut self, young: &mut KeyedTable<K, V>, changes: &mut Changes) {
         let mut generations = vec![(young, &mut self.gone)];
         if let Old::Kept(old) = &mut self.old {
             generations.push((&mut old.table, &mut old.gone));
         }
-        let knows_changes = generations.iter().all(|(table, gone)| table.knows_changes() && gone.knows_changes());
-        let is_delta = how == Freeze::Delta && knows_changes && !self.needs_base;
-        let how = if how == Freeze::Delta && !is_delta { Freeze::Base } else { how };
-        self.needs_base = false;
-        self.young_age += 1;
-        self.old_age += 1;
-        let mut frozen = Frozen::above_runs::<K, V>(!is_delta);
         for (table, gone) in generations {
-            frozen.add(table.freeze(how), gone.freeze(how));
+            if let Some(frozen) = table.freeze_counted(Freeze::Delta, &mut changes.count) {
+                changes.entries.append(frozen.entries);
+            }
+            if let Some(frozen) = gone.freeze_counted(Freeze::Delta, &mut changes.count) {
+                changes.removed.append(frozen.entries);
+            }
         }
-        frozen.runs.push((None, self.runs.freeze()));
-        frozen
-    }
-
-    /// The entries that the runs lack were all written during so many of the last snapshots.
-    pub(super) fn memtable_age(&self) -> u64 {
-        if matches!(self.old, Old::Kept(_)) { self.old_age } else { self.young_age }
-    }
-
-    /// The old table, unless the runs stand for it.
-    pub(super) fn kept(&mut self) -> Option<&mut KeyedTable<K, V>> {
-        if let Old::Kept(old) = &mut self.old { Some(&mut old.table) } else { None }
     }
 
     pub(super) fn is_swept(&self) -> bool {

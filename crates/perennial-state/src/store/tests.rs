@@ -7,7 +7,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::{ByOwned, ByRef};
+use crate::{ByOwned, ByRef, EntryBuffer, Frozen};
 
 fn all<K: Key, V: Record>(store: &KeyedStore<K, V>) -> HashMap<K, V> {
     let mut all = HashMap::new();
@@ -23,7 +23,7 @@ fn all<K: Key, V: Record>(store: &KeyedStore<K, V>) -> HashMap<K, V> {
 fn thaw(frozen: Frozen) -> HashMap<u64, u64> {
     let mut all = HashMap::new();
     for (_, runs) in frozen.runs {
-        let mut merged = crate::run::Merged::new(&runs.wait().unwrap());
+        let mut merged = crate::run::Merged::new(&Vec::from_iter(runs.wait().unwrap().into_iter().map(|(run, _)| run)));
         while let Some(entry) = merged.next().unwrap() {
             let key = decode::<u64, u64, u64>(entry.key).unwrap();
             all.extend(entry.value.map(|value| (key, decode::<u64, u64, u64>(value).unwrap())));
@@ -100,7 +100,11 @@ proptest! {
                     model.remove(&key);
                     model.extend(value.map(|value| (key, value)));
                 }
-                Op::Freeze => frozen.push((store.freeze(Freeze::Base), model.clone())),
+                Op::Freeze => {
+                    let mut state = Frozen::whole(EntryBuffer::new::<u64, u64>());
+                    store.freeze(&mut state, None, &mut (256 << 10)).unwrap();
+                    frozen.push((state, model.clone()));
+                }
                 Op::Sweep => drop(store.sweep(Instant::now())),
                 Op::CollectGarbage => store.collect_garbage().unwrap(),
                 Op::HalveBudget if home.budget.used() > 400_000 => {
@@ -253,7 +257,7 @@ fn a_store_that_has_adopted_a_run_takes_memory_only_for_its_keys_and_counts_it()
     let home = StateHome::alone(8_000_000);
     let shape = crate::run::RunShape { block_bytes: 1000, filter_bytes_max: 0 };
     let mut store = KeyedStore::<u64, u64>::new(&home);
-    store.adopt(crate::run::RunWriter::new(&home, 0, shape).unwrap().finish().unwrap());
+    store.open(vec![crate::run::RunWriter::new(&home, 0, shape).unwrap().finish().unwrap()], Some(u64::MAX));
     store.tidy().unwrap();
     assert!(home.budget.used() < 1000, "{}", home.budget.used());
     store.expect(1000, 16_000);
@@ -283,14 +287,7 @@ fn peak_heap<V: Record + Default>(budget: u64, count: u64, key_of: fn(&u64) -> u
         store.begin(batch, &selector).unwrap();
         batch.iter().for_each(|record| change(*record, store.entry(record, &selector, |_| V::default()).1));
         if number % 8 == 0 {
-            peak = store
-                .versions()
-                .0
-                .into_iter()
-                .flat_map(KeyedTable::iter)
-                .map(|(_, value)| value.heap_bytes() as u64)
-                .sum::<u64>()
-                .max(peak);
+            peak = store.in_memory().map(|(_, value)| value.heap_bytes() as u64).sum::<u64>().max(peak);
         }
     }
     peak
@@ -372,7 +369,7 @@ fn a_giant_value_that_is_no_longer_used_leaves_memory() {
     store.set(0u64, Some(vec![0u8; 3 << 20])).unwrap();
     (0..100).for_each(|_| store.set(1, Some(Vec::new())).unwrap());
     assert!(home.meter.disk_bytes.load(Ordering::Relaxed) > 3 << 20);
-    assert_eq!(store.versions().0.into_iter().flat_map(KeyedTable::iter).count(), 1);
+    assert_eq!(store.in_memory().count(), 1);
 }
 
 #[test]

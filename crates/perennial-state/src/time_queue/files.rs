@@ -9,10 +9,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use perennial_types::KeyGroupRange;
+use perennial_types::MaxParallelism;
 
 use crate::background::{Background, Patience, drop_aside};
-use crate::run::{Cursor, Entry, Rank, RunShape, RunWriter, entries_of};
+use crate::entries::EntryLayout;
+use crate::run::{Cursor, Entry, Rank, RunAt, RunShape, RunWriter, entries_of};
 use crate::store::{JOINS_TIMES, decode, first_to_merge};
 use crate::{Run, StateFileError, StateHome};
 
@@ -27,13 +28,12 @@ const FILES_MAX: usize = 128;
 
 const SHAPE: RunShape = RunShape { block_bytes: 60 << 10, filter_bytes_max: 0 };
 
-/// Writes keys with their times as values. They are ranked by their order, all in the first key group.
+/// Writes keys with their times as values. They are ranked by their order.
 pub(super) struct Writer(RunWriter, u64);
 
 impl Writer {
-    pub(super) fn new(home: StateHome) -> io::Result<Self> {
-        let home = StateHome { groups: KeyGroupRange { first: 0, last: 0 }, ..home };
-        Ok(Self(RunWriter::new(&home, 0, SHAPE)?, 0))
+    pub(super) fn new(home: &StateHome) -> io::Result<Self> {
+        Ok(Self(RunWriter::new(home, 0, SHAPE)?, 0))
     }
 
     pub(super) fn push(&mut self, time: i64, key: &[u8]) -> io::Result<()> {
@@ -46,12 +46,36 @@ impl Writer {
     }
 }
 
-#[derive(Default)]
+/// Whose keys a file has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Keyspace {
+    Own,
+    /// The file is restored, perhaps after a rescale. Keys outside the groups of its run are skipped.
+    Any,
+}
+
+/// A file at its next entry.
+#[derive(Clone)]
+struct Reader {
+    cursor: Cursor,
+    /// The number of that entry.
+    position: u64,
+    keyspace: Keyspace,
+}
+
+impl Reader {
+    fn run(&self) -> &Run {
+        self.cursor.run()
+    }
+}
+
 pub(super) struct Files {
     /// By the time of their next entry, and then by their numbers. A newer file has a higher number.
-    cursors: BTreeMap<(i64, u64), Cursor>,
+    cursors: BTreeMap<(i64, u64), Box<Reader>>,
     next_number: u64,
     merge: Option<Merge>,
+    layout: EntryLayout,
+    max_parallelism: MaxParallelism,
 }
 
 /// A merge of the files with these numbers. Dropped, it stops.
@@ -63,10 +87,23 @@ struct Merge {
 }
 
 impl Files {
-    /// Adds a file that is newer than the others.
-    pub(super) fn push(&mut self, run: Run) -> Result<(), StateFileError> {
+    pub(super) fn new(layout: EntryLayout, max_parallelism: MaxParallelism) -> Self {
+        Self { cursors: BTreeMap::new(), next_number: 0, merge: None, layout, max_parallelism }
+    }
+
+    /// Adds a file that is newer than the others, from the entry at `position` on.
+    pub(super) fn push(&mut self, run: Arc<Run>, position: u64, keyspace: Keyspace) -> Result<(), StateFileError> {
         self.next_number += 1;
-        self.read_on(Cursor::new(Arc::new(run)), self.next_number)
+        self.read_on(Box::new(Reader { cursor: Cursor::before(run, position)?, position, keyspace }), self.next_number)
+    }
+
+    /// All files, oldest first.
+    pub(super) fn positions(&self) -> Vec<RunAt> {
+        self.by_age().into_values().map(|reader| (Arc::clone(reader.cursor.run()), reader.position)).collect()
+    }
+
+    fn by_age(&self) -> BTreeMap<u64, &Reader> {
+        self.cursors.iter().map(|((_, number), reader)| (*number, &**reader)).collect()
     }
 
     /// Time of the first entry.
@@ -76,16 +113,18 @@ impl Files {
 
     /// Takes the first entry, and gives its time and key to `read`.
     pub(super) fn pop<T>(&mut self, read: impl FnOnce(i64, &[u8]) -> T) -> Result<Option<T>, StateFileError> {
-        let Some(((time, number), cursor)) = self.cursors.pop_first() else { return Ok(None) };
+        let Some(((time, number), mut reader)) = self.cursors.pop_first() else { return Ok(None) };
         self.merge.iter_mut().for_each(|merge| merge.taken += u64::from(merge.numbers.contains(&number)));
-        let read = read(time, cursor.entry().key);
-        self.read_on(cursor, number)?;
+        let read = read(time, reader.cursor.entry().key);
+        reader.position += 1;
+        self.read_on(reader, number)?;
         Ok(Some(read))
     }
 
     /// A merge has cursors of its own.
     pub(super) fn memory_bytes(&self) -> u64 {
-        self.cursors.len() as u64 * CURSOR_BYTES * if self.merge.is_some() { 2 } else { 1 }
+        let buffers: u64 = self.cursors.values().map(|reader| reader.run().bytes().min(CURSOR_BYTES)).sum();
+        buffers * if self.merge.is_some() { 2 } else { 1 }
     }
 
     pub(super) fn disk_bytes(&self) -> u64 {
@@ -98,30 +137,34 @@ impl Files {
             let room = FILES_MAX.checked_sub(self.cursors.len());
             let patience = room.map_or(Patience::Endless, |room| Patience::with_room(room, FILES_MAX / 2));
             let Some(run) = result.take(patience).transpose()? else { return Ok(()) };
-            let merged: Vec<_> = self.cursors.extract_if(.., |(_, number), _| numbers.contains(number)).collect();
-            drop_aside(entries_of(merged.iter().map(|(_, cursor)| cursor.run())), merged);
-            let (cursor, number) = (Cursor::before(Arc::new(run), *taken)?, *numbers.end());
+            let mut merged: Vec<_> = self.cursors.extract_if(.., |(_, number), _| numbers.contains(number)).collect();
+            merged.sort_by_key(|((_, number), _)| *number);
+            run.replaces(&mut merged.iter().map(|(_, reader)| (reader.run(), reader.position)));
+            drop_aside(entries_of(merged.iter().map(|(_, reader)| reader.run())), merged);
+            let (position, number) = (*taken, *numbers.end());
+            let reader = Reader { cursor: Cursor::before(Arc::new(run), position)?, position, keyspace: Keyspace::Own };
             self.merge = None;
-            self.read_on(cursor, number)?;
+            self.read_on(Box::new(reader), number)?;
         }
         if self.cursors.len() < MERGED_MIN {
             return Ok(());
         }
-        let by_age: BTreeMap<u64, u64> =
-            self.cursors.iter().map(|((_, number), cursor)| (*number, cursor.run().bytes())).collect();
-        let first = first_to_merge(&Vec::from_iter(by_age.values().copied()), JOINS_TIMES);
+        let mut by_age = self.by_age();
+        let downloading = by_age.iter().rfind(|(_, reader)| reader.run().is_under_way()).map(|(number, _)| *number);
+        by_age.retain(|number, _| Some(*number) > downloading);
+        let first = first_to_merge(&Vec::from_iter(by_age.values().map(|reader| reader.run().bytes())), JOINS_TIMES);
         let Some(&first) = first.and_then(|first| by_age.keys().nth(first)) else { return Ok(()) };
         let cursors = self.cursors.iter().filter(|((_, number), _)| *number >= first);
-        let files = Self { cursors: cursors.map(|(at, cursor)| (*at, cursor.clone())).collect(), ..Self::default() };
-        let (entries, home) = (entries_of(files.cursors.values().map(Cursor::run)), home.clone());
-        let result = Background::start_stoppable(entries, move |stop| files.write(home, stop));
+        let files = Self { cursors: cursors.map(|(at, cursor)| (*at, cursor.clone())).collect(), merge: None, ..*self };
+        let (entries, home) = (entries_of(files.cursors.values().map(|reader| reader.run())), home.clone());
+        let result = Background::start_stoppable(entries, move |stop| files.write(&home, stop));
         let (numbers, result) = (first..=self.next_number, result.map_err(StateFileError::Write)?);
         self.merge = Some(Merge { numbers, taken: 0, result });
         Ok(())
     }
 
     /// Writes all entries into one file.
-    fn write(mut self, home: StateHome, stop: &AtomicBool) -> Result<Run, StateFileError> {
+    fn write(mut self, home: &StateHome, stop: &AtomicBool) -> Result<Run, StateFileError> {
         let mut writer = Writer::new(home).map_err(StateFileError::Write)?;
         while !stop.load(Ordering::Relaxed)
             && let Some(written) = self.pop(|time, key| writer.push(time, key))?
@@ -132,14 +175,18 @@ impl Files {
     }
 
     /// Puts a file in its place by its next entry.
-    fn read_on(&mut self, mut cursor: Cursor, number: u64) -> Result<(), StateFileError> {
-        if cursor.advance()? {
-            let time = decode::<(), i64, i64>(cursor.entry().value.unwrap_or_default())?;
-            self.cursors.insert((time, number), cursor);
-        } else {
-            // It takes long to remove a large file. A merge is of no use once all entries are taken.
-            drop_aside(entries_of([cursor.run()]), (cursor, self.merge.take_if(|_| self.cursors.is_empty())));
+    fn read_on(&mut self, mut reader: Box<Reader>, number: u64) -> Result<(), StateFileError> {
+        while reader.cursor.advance()? {
+            let Entry { key, value, .. } = reader.cursor.entry();
+            let group = || self.layout.key_group(key, self.max_parallelism).map_err(StateFileError::in_run::<(), i64>);
+            if reader.keyspace == Keyspace::Own || reader.run().groups().contains(group()?) {
+                self.cursors.insert((decode::<(), i64, i64>(value.unwrap_or_default())?, number), reader);
+                return Ok(());
+            }
+            reader.position += 1;
         }
+        // It takes long to remove a large file. A merge is of no use once all entries are taken.
+        drop_aside(entries_of([reader.run()]), (reader, self.merge.take_if(|_| self.cursors.is_empty())));
         Ok(())
     }
 }

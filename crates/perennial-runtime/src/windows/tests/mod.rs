@@ -8,13 +8,11 @@ mod panes;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use perennial_state::Freeze;
 use perennial_types::{
     CheckpointId, ExecutionAttemptId, JobId, KeyGroupRange, MaxParallelism, OperatorId, OperatorRestore, SnapshotKind,
     TaskSnapshot, VertexId,
 };
 
-use crate::lineage::Lineage;
 use crate::upload::{SnapshotOf, Taken, upload};
 use crate::windows::WindowSetup;
 use crate::{
@@ -87,9 +85,8 @@ fn restored_after<T, R>(
     // Shared files lie beside the directory of a checkpoint.
     let location = directory.path().join("chk-1");
     let location = location.to_str().unwrap();
-    let lineage = Arc::new(Lineage::default());
-    write(operator, &lineage, |_| {}, location);
-    let snapshot = write(operator, &lineage, meanwhile, location);
+    write(operator, 1, |_| {}, location);
+    let snapshot = write(operator, 2, meanwhile, location);
     let [operator] = snapshot.operators.as_slice() else { panic!("{} operators", snapshot.operators.len()) };
     let keyed = operator.keyed.iter().map(|file| (file.location(location), file.clone())).collect();
     let restore = OperatorRestore {
@@ -108,14 +105,11 @@ fn restored_after<T, R>(
 /// Takes a snapshot, and writes it.
 fn write<T>(
     operator: &mut dyn Output<T>,
-    lineage: &Arc<Lineage>,
+    number: u64,
     meanwhile: impl FnOnce(&mut dyn Output<T>),
     location: &str,
 ) -> TaskSnapshot {
-    let (freeze, link) = lineage.link(SnapshotKind::Checkpoint);
-    // Files that several checkpoints share are told apart by the number of the checkpoint.
-    let number = if freeze == Freeze::Base { 1 } else { 2 };
-    let mut writer = SnapshotWriter::frozen_for(CheckpointId(number), SnapshotKind::Checkpoint, freeze);
+    let mut writer = SnapshotWriter::new(CheckpointId(number), SnapshotKind::Checkpoint);
     operator.control(&mut ChainEvent::Snapshot(&mut writer)).unwrap();
     meanwhile(operator);
     loop {
@@ -128,6 +122,10 @@ fn write<T>(
     let attempt = ExecutionAttemptId { vertex: VertexId::from_bytes([2; 16]), subtask: 0, attempt: 0 };
     let max_parallelism = MaxParallelism::default_for(1);
     let of = SnapshotOf { job: JobId::from_bytes([3; 16]), attempt, parallelism: 1, max_parallelism };
-    upload(&Default::default(), Taken { of, writer, link, align: Duration::ZERO, sync: Duration::ZERO }, location)
-        .unwrap()
+    upload(
+        &Default::default(),
+        Taken { of, writer, is_incremental: true, align: Duration::ZERO, sync: Duration::ZERO },
+        location,
+    )
+    .unwrap()
 }

@@ -1,0 +1,48 @@
+//! The time queue of a restored store.
+
+use perennial_state::{DueTimes, KeyedStore, Run, StateHeader, TimeQueue};
+use perennial_types::{Key, Record};
+
+use super::keyed::StateOfFile;
+use super::{Restored, StateContext};
+use crate::TaskError;
+
+impl StateContext {
+    /// Opens the queue `name` of a state. If the checkpoint lacks it, the whole store is read instead. So `name` has to include every
+    /// setting that `times` depends on.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn take_queue<K: Key, V: Record>(
+        &self,
+        state: &str,
+        name: &str,
+        store: &mut KeyedStore<K, V>,
+        times: DueTimes<'_, V>,
+    ) -> Result<TimeQueue<K>, TaskError> {
+        let queue = match self.queue_runs(state, name)? {
+            Some(runs) => TimeQueue::open(name, &self.home, runs),
+            None => store.finish_loading().and_then(|()| TimeQueue::of(name, store, times)),
+        };
+        queue.map_err(|error| self.error(error))
+    }
+
+    /// None unless every former subtask that had entries has stored the queue.
+    fn queue_runs(&self, state: &str, name: &str) -> Result<Option<Vec<(Run, u64)>>, TaskError> {
+        let Restored::From(restored) = &self.restored else { return Ok(None) };
+        let mut queues = Vec::new();
+        for StateOfFile { header, conversion, .. } in self.files_of(restored, state)?.into_iter().flatten() {
+            let StateHeader { entries, runs, .. } = header;
+            match header.queues.iter().find(|queue| queue.name == name && conversion.is_none()) {
+                Some(queue) => queues.push(queue),
+                None if *entries == 0 && runs.is_empty() => {}
+                None => return Ok(None),
+            }
+        }
+        let mut runs = Vec::new();
+        for (named, consumed) in queues.iter().flat_map(|queue| &queue.runs) {
+            let run = self.restore_run(restored, named).map_err(|error| self.error(error))?;
+            runs.extend(run.map(|run| (run, *consumed)));
+        }
+        Ok((!queues.is_empty()).then_some(runs))
+    }
+}

@@ -1,0 +1,222 @@
+//! Sorts the entries of a snapshot into one run, in bounded memory.
+//!
+//! Ranks are hashes, so a distribution sort needs no merge: it scatters the entries into partitions by rank, which wait in a spool,
+//! and then sorts each partition in the CPU's cache. A partition that is still too large is scattered again.
+
+use std::io;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use perennial_types::key_group;
+
+use super::{Entry, Located, Rank, Run, RunShape, RunWriter, foreign_key};
+use crate::StateHome;
+use crate::entries::Entries;
+use crate::spool::{Held, SPOOLED_BYTES_MIN, Spool};
+
+/// Bounds of the memory for sorting, which is 1/32 of the budget between them.
+const MEMORY_MIN: u64 = 1 << 20;
+const MEMORY_MAX: u64 = 64 << 20;
+
+/// The intended size of a partition.
+const PARTITION_BYTES: usize = 128 << 10;
+const PARTITIONS_MAX: usize = 1024;
+
+/// Sorts about so many bytes of tombstones and entries. An entry replaces the tombstone of its key. Waits for their sweeps.
+pub(crate) fn sort(
+    removed: Entries,
+    entries: Entries,
+    expected_bytes: u64,
+    home: &StateHome,
+    shape: RunShape,
+) -> io::Result<Option<Run>> {
+    let memory = (home.budget.limit() / 32).clamp(MEMORY_MIN, MEMORY_MAX) as usize;
+    let ranks = u64::from(home.groups.first) << 48..=((u64::from(home.groups.last) + 1) << 48) - 1;
+    let mut sorter = Sorter::new(ranks, expected_bytes as usize, memory, home.directory.spool());
+    let mut count = 0;
+    for (source, has_values) in [(removed, false), (entries, true)] {
+        let layout = source.layout();
+        source.for_each(|entry| {
+            let (hash, key, value) = layout.split(entry).map_err(io::Error::other)?;
+            let group = key_group(hash, home.max_parallelism);
+            if !home.groups.contains(group) {
+                return Err(foreign_key());
+            }
+            count += 1;
+            sorter.push(Entry { rank: Rank::of(group, key), key, value: has_values.then_some(value) });
+            Ok(())
+        })?;
+    }
+    if count == 0 {
+        return Ok(None);
+    }
+    let mut writer = RunWriter::new(home, count, shape)?;
+    sorter.write(&mut writer)?;
+    writer.finish().map(Some)
+}
+
+/// Open chunks take a quarter of the memory, full ones another, and the partition that is being sorted the rest.
+struct Sorter {
+    partitions: Vec<Partition>,
+    lowest: u64,
+    /// A partition has `1 << shift` ranks.
+    shift: u32,
+    memory: usize,
+    chunk_bytes: usize,
+    full_bytes: usize,
+    spool: Arc<Spool>,
+}
+
+/// Records in the order of their arrival. A record is a rank, and an entry as in a run.
+struct Partition {
+    full: Vec<Held>,
+    open: Vec<u8>,
+    lowest: u64,
+    highest: u64,
+}
+
+impl Sorter {
+    fn new(ranks: RangeInclusive<u64>, bytes: usize, memory: usize, spool: Arc<Spool>) -> Self {
+        let count_max = PARTITIONS_MAX.min(memory / 8 / SPOOLED_BYTES_MIN);
+        let bits = (2 * bytes.div_ceil(PARTITION_BYTES)).clamp(2, count_max).ilog2();
+        let shift = (u64::BITS - (ranks.end() - ranks.start()).leading_zeros()).saturating_sub(bits);
+        let empty = |_| Partition { full: Vec::new(), open: Vec::new(), lowest: u64::MAX, highest: 0 };
+        let partitions = (0..1 << bits).map(empty).collect();
+        let chunk_bytes = ((memory / 4) >> bits).min(PARTITION_BYTES / 2);
+        Self { partitions, lowest: *ranks.start(), shift, memory, chunk_bytes, full_bytes: 0, spool }
+    }
+
+    #[inline]
+    fn push(&mut self, entry: Entry<'_>) {
+        let Rank(rank) = entry.rank;
+        #[expect(clippy::indexing_slicing, reason = "the partitions cover the sorter's ranks")]
+        let partition = &mut self.partitions[((rank - self.lowest) >> self.shift) as usize];
+        // The rank and both lengths fit into three words.
+        let bytes = 3 * size_of::<u64>() + entry.key.len() + entry.value.map_or(0, <[u8]>::len);
+        if partition.open.len() + bytes > partition.open.capacity() {
+            let mut full = std::mem::replace(&mut partition.open, Vec::with_capacity(self.chunk_bytes.max(bytes)));
+            full.shrink_to_fit();
+            self.full_bytes += full.len();
+            partition.full.push(Held::new(full, (self.full_bytes > self.memory / 4).then_some(&self.spool)));
+        }
+        partition.lowest = partition.lowest.min(rank);
+        partition.highest = partition.highest.max(rank);
+        partition.open.extend_from_slice(&rank.to_ne_bytes());
+        entry.encode(&mut partition.open);
+        if bytes > self.chunk_bytes {
+            partition.full.push(Held::new(std::mem::take(&mut partition.open), Some(&self.spool)));
+        }
+    }
+
+    fn write(self, writer: &mut RunWriter) -> io::Result<()> {
+        let (mut records, mut order) = (Vec::new(), Vec::new());
+        for Partition { mut full, open, lowest, highest } in self.partitions {
+            full.push(Held::InMemory(open));
+            let bytes: usize = full.iter().map(Held::len).sum();
+            if bytes > self.memory / 4 && lowest < highest {
+                let mut nested = Self::new(lowest..=highest, bytes, self.memory, Arc::clone(&self.spool));
+                for chunk in full {
+                    entries_from(&chunk.take()?, 0).for_each(|(_, entry)| nested.push(entry));
+                }
+                nested.write(writer)?;
+            } else if bytes > 0 {
+                records.clear();
+                records.reserve_exact(bytes);
+                for chunk in full {
+                    records.extend_from_slice(&chunk.take()?);
+                }
+                write_sorted(&records, lowest..=highest, &mut order, writer)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Writes the last entry of each key. `order` gets a word for each record: the upper bits of its rank, then its offset.
+fn write_sorted(
+    records: &[u8],
+    ranks: RangeInclusive<u64>,
+    order: &mut Vec<u64>,
+    writer: &mut RunWriter,
+) -> io::Result<()> {
+    let mask = records.len().next_power_of_two() as u64 - 1;
+    let shift = ((ranks.end() - ranks.start()) | 1).leading_zeros();
+    order.clear();
+    order.extend(
+        entries_from(records, 0).map(|(at, entry)| (entry.rank.0 - ranks.start()) << shift & !mask | at as u64),
+    );
+    order.sort_unstable();
+    let entry = |word: &u64| entries_from(records, (word & mask) as usize).next().map(|(_, entry)| entry);
+    let key = |word: &u64| entry(word).map(|entry| (entry.rank, entry.key));
+    for tied in order.chunk_by_mut(|one, next| one ^ next <= mask) {
+        tied.sort_by_key(key);
+        for last in tied.chunk_by(|one, next| key(one) == key(next)).filter_map(|same| entry(same.last()?)) {
+            writer.push(last)?;
+        }
+    }
+    Ok(())
+}
+
+/// The entries of the records from an offset on, each with its own offset.
+#[inline(always)]
+fn entries_from(records: &[u8], mut at: usize) -> impl Iterator<Item = (usize, Entry<'_>)> {
+    std::iter::from_fn(move || {
+        let rank = Rank(u64::from_ne_bytes(*records.get(at..)?.first_chunk()?));
+        let Located { key, value, end } = Located::at(records, at + size_of::<u64>())?;
+        let entry = Entry { rank, key: records.get(key)?, value: value.and_then(|value| records.get(value)) };
+        Some((std::mem::replace(&mut at, end), entry))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use perennial_types::layout::encoded;
+    use perennial_types::{Key, KeyGroupRange};
+
+    use super::*;
+    use crate::EntryBuffer;
+    use crate::run::Merged;
+
+    /// Every third key is removed, and every second has an entry.
+    fn sort_keys(keys: &[u64], home: &StateHome) -> io::Result<()> {
+        let (mut removed, mut entries) = (EntryBuffer::new::<u64, ()>(), EntryBuffer::new::<u64, String>());
+        let mut expected = BTreeMap::new();
+        let id = |key: &u64| (Rank::of(key_group(key.key_hash(), home.max_parallelism), &encoded(key)), encoded(key));
+        for key in keys.iter().step_by(3) {
+            removed.push(key, &());
+            expected.insert(id(key), None);
+        }
+        for (index, key) in keys.iter().enumerate().step_by(2) {
+            let value = "v".repeat(if index % 3000 == 0 { 400_000 } else { index % 700 });
+            entries.push(key, &value);
+            expected.insert(id(key), Some(encoded(&value)));
+        }
+        let run = sort(removed.into(), entries.into(), 1 << 20, home, RunShape::for_restore(home, 0))?;
+        let mut merged = Merged::new(&Vec::from_iter(run.map(Arc::new)));
+        while let Some(Entry { rank, key, value }) = merged.next().unwrap() {
+            assert!(expected.pop_first() == Some(((rank, key.to_vec()), value.map(<[u8]>::to_vec))));
+        }
+        assert!(expected.is_empty());
+        Ok(())
+    }
+
+    #[test]
+    fn the_run_has_the_last_entry_of_each_key_whatever_the_memory_and_the_skew() {
+        let spread = Vec::from_iter(0..10_000);
+        // These keys have the same hash, and so the same key group.
+        let skewed = Vec::from_iter(spread.iter().map(|key| key << 32 | key));
+        for budget in [0, u64::MAX] {
+            for keys in [&spread[..0], &spread[..1], &spread, &skewed] {
+                sort_keys(keys, &StateHome::alone(budget)).unwrap();
+            }
+        }
+    }
+
+    #[test]
+    fn a_key_of_another_subtask_is_an_error() {
+        let home = StateHome { groups: KeyGroupRange { first: 5, last: 9 }, ..StateHome::alone(0) };
+        assert!(sort_keys(&Vec::from_iter(0..100), &home).unwrap_err().to_string().contains("not deterministic"));
+    }
+}
