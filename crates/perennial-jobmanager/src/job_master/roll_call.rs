@@ -23,6 +23,15 @@ struct RollCall {
 }
 
 impl RollCalls {
+    /// The roll call of the newest checkpoint. Those of aborted checkpoints are dropped: they may be waiting for a lost TaskManager.
+    fn of(&mut self, checkpoint: CheckpointId, is_pending: impl Fn(CheckpointId) -> bool) -> Option<&mut RollCall> {
+        if self.0.back().is_none_or(|newest| newest.checkpoint != checkpoint) {
+            self.0.retain(|call| is_pending(call.checkpoint));
+            self.0.push_back(RollCall { checkpoint, triggers: Vec::new(), answers: Vec::new() });
+        }
+        self.0.back_mut()
+    }
+
     /// Resolves when the oldest roll call is over. Cancel-safe.
     pub(super) async fn answered(&self) {
         let Some(oldest) = self.0.front() else { return std::future::pending().await };
@@ -43,11 +52,8 @@ impl JobMaster {
     ) {
         let mode = self.about.checkpointing.mode;
         let is_aligned = matches!(trigger, Command::TriggerCheckpoint { kind, .. } if wire::is_aligned(kind, mode));
-        let calls = &mut self.roll_calls.0;
-        if calls.back().is_none_or(|newest| newest.checkpoint != checkpoint) {
-            calls.push_back(RollCall { checkpoint, triggers: Vec::new(), answers: Vec::new() });
-        }
-        let Some(call) = calls.back_mut() else { return };
+        let is_pending = |earlier| self.job.checkpoints().pending().any(|pending| pending == earlier);
+        let Some(call) = self.roll_calls.of(checkpoint, is_pending) else { return };
         call.triggers.push((taskmanager, index, trigger));
         let unasked = match call.triggers.len() {
             _ if !is_aligned => return,
@@ -77,6 +83,24 @@ impl JobMaster {
             if !waits {
                 self.send(&taskmanager, index, trigger);
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[test]
+    fn an_unanswered_probe_delays_later_checkpoints_only_while_its_own_is_pending() {
+        for is_pending in [true, false] {
+            let mut calls = RollCalls::default();
+            calls.of(CheckpointId(1), |_| true).unwrap().answers.push(CancellationToken::new());
+            calls.of(CheckpointId(2), |_| is_pending);
+            assert_eq!(pin!(calls.answered()).poll(&mut Context::from_waker(Waker::noop())).is_pending(), is_pending);
         }
     }
 }
