@@ -41,7 +41,7 @@ use crate::attendance;
 
 pub(crate) use cluster_places::ClusterPlaces;
 pub(crate) use correction::{Look, newest_complete};
-pub(crate) use in_cluster::{InCluster, hide_packs, state_files, stored_files};
+pub(crate) use in_cluster::InCluster;
 pub(crate) use owner::{CannotClaim, check, claim, take_over};
 pub(crate) use predecessors::{Observer, Verdict, answers as predecessor_answers};
 pub(crate) use sample::sample_files;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use perennial_base::telemetry;
+use perennial_blobs::{BlobHandle, Repair};
 use perennial_meta::{Member, MetaStore};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::group::{
@@ -22,7 +23,6 @@ use tracing::{info, warn};
 
 use crate::artifacts::ArtifactHandle;
 use crate::backup::Leases;
-use crate::blobs::{BlobHandle, Repair};
 use crate::leader::to_the_end;
 use crate::maintenance::{self, Maintenance};
 use crate::role::{Role, RoleWatch, Route, at_leader, lead_here, route};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_base::{BoxFuture, OnError, TaskGroup};
+use perennial_blobs::{BlobHandle, BlobStore, Repair};
 use perennial_meta::{Command, ConfigError, LeadershipView, MetaConfig, MetaStore, OpenError, rpc_port};
 use perennial_rpc::artifact::ArtifactServer;
 use perennial_rpc::attendance::AttendanceServer;
@@ -28,7 +29,7 @@ use crate::artifacts::{self, ArtifactHandle, ArtifactStore};
 use crate::attendance::{self, Answering, Attendance};
 use crate::backup::{Leases, Schedule, ScheduleStatus};
 use crate::blobs::owner::{self, Owner, OwnerError};
-use crate::blobs::{self, BlobHandle, BlobStore, Repair};
+use crate::blobs::{self, MetaLog};
 use crate::conversation::Attachments;
 use crate::dispatcher::{DispatcherHandle, Local};
 use crate::ended::EndedJobs;
@@ -123,7 +124,8 @@ impl JobManager {
             let blobs = BlobStore::open(blob_dir.clone(), name.clone(), min_free, meta.gate())
                 .map_err(|source| StartError::Files { path: blob_dir.clone(), source })?;
             let peers = BlobPeers::default();
-            let blobs = BlobHandle::new(meta.clone(), Arc::new(blobs), peers.clone());
+            let blobs =
+                BlobHandle::new(MetaLog(meta.clone()), blobs::roster(meta.clone()), Arc::new(blobs), peers.clone());
             let settings = Arc::new(Settings::new(config, &data_dir, meta.state(), blobs.clone(), provisioning));
             let artifact_dir = data_dir.join("artifacts");
             let artifacts_lock = ArtifactStore::lock(&artifact_dir)
@@ -131,7 +133,7 @@ impl JobManager {
             let store = ArtifactStore::open(artifact_dir.clone(), settings.artifact_bytes_max, meta.gate())
                 .map_err(|source| StartError::Files { path: artifact_dir, source })?;
             let store = Arc::new(store);
-            let repair = Repair::new(meta.clone(), blobs.clone());
+            let repair = Repair::new(MetaLog(meta.clone()), blobs.clone());
 
             let tasks = TaskGroup::new();
             let view = meta.leadership().borrow().clone();
@@ -188,8 +190,9 @@ impl JobManager {
             artifacts::spawn_scrub(&tasks, artifacts.clone());
             artifacts::spawn_completion(&tasks, artifacts.clone());
             owner::spawn_marking(&tasks, blob_dir, meta.clone(), name.clone());
-            blobs::spawn_sweep(&tasks, meta.clone(), blobs.clone(), leases);
-            blobs::spawn_scrub(&tasks, &blobs);
+            let leased = move || leases.files(tokio::time::Instant::now().into_std());
+            perennial_blobs::spawn_sweep(&tasks, MetaLog(meta.clone()), blobs.clone(), leased);
+            perennial_blobs::spawn_scrub(&tasks, &blobs);
             blobs::spawn_repair(&tasks, repair.clone(), meta.membership(), watched.clone());
             let pulses = attendance.pulses.clone();
             crate::suspicion::spawn(&tasks, pulses, settings.suspicion_timeout, watched.clone(), meta.clone());

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_base::{boxed, next_output, unix_ms};
+use perennial_blobs::BlobHandle;
 use perennial_coordination::checkpoint::{Snapshot, StateAssigner};
 use perennial_coordination::execution_graph::Assignment;
 use perennial_coordination::job::{Command as JobCommand, Effect, Event, Job, Timer};
@@ -30,7 +31,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
 use tracing::{debug, error, info, warn};
 
-use crate::blobs::BlobHandle;
 use crate::checkpoints::{self, CannotClaim, ClusterPlaces, InUse};
 use crate::masters::{JobMasterHandle, JobView, Mail};
 use crate::resource_manager::{GrantedSlot, Offer, ResourceManagerHandle};

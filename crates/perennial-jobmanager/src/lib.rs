@@ -50,11 +50,11 @@ mod suspicion;
 mod takeover;
 
 pub use artifacts::ArtifactHandle;
-pub use blobs::BlobHandle;
 pub use blobs::owner::OwnerError;
 pub use dispatcher::DispatcherHandle;
 pub use group::GroupHandle;
 pub use job_manager::{JobManager, JobManagerHandle, StartError};
 pub use leader::sql_gateway::runner as sql;
 pub use metrics::JobManagerMetrics;
+pub use perennial_blobs::BlobHandle;
 pub use provisioning::ProvisioningError;

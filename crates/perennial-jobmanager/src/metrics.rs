@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use perennial_base::exposition::{Exposition, Kind, Labels};
 use perennial_base::{BoxFuture, OnError, ProcessMeter, TaskGroup};
+use perennial_blobs::{BlobHandle, StoreCounts};
 use perennial_meta::{LeadershipView, MetaStore, RaftRole};
 use perennial_rpc::dispatcher::query::{ClusterHealth, ReasonKind, Verdict};
 use perennial_types::{MetricValue, ProcessMetrics};
@@ -14,7 +15,6 @@ use tokio::time::MissedTickBehavior;
 
 use crate::artifacts::ArtifactStore;
 use crate::backup::ScheduleStatus;
-use crate::blobs::{BlobHandle, StoreCounts};
 use crate::dispatcher::Local;
 use crate::health;
 use crate::role::{Role, RoleWatch};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use perennial_blobs::BlobHandle;
 use perennial_coordination::checkpoint;
 use perennial_coordination::job::Patience;
 use perennial_coordination::restart_strategy::Policy;
@@ -18,7 +19,6 @@ use perennial_types::config::{
 use perennial_types::{Configuration, Home};
 use tracing::warn;
 
-use crate::blobs::BlobHandle;
 use crate::checkpoints::InCluster;
 use crate::provisioning::Provisioning;
 

@@ -6,12 +6,12 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use perennial_base::{OnError, TaskGroup};
+use perennial_blobs::scrub::{PAUSE_MIN, pause_after_pass};
 use perennial_meta::ArtifactRecord;
 use perennial_rpc::artifact::{ArtifactGateway, PutArtifact, PutScope};
 use tracing::{debug, info};
 
 use super::{ArtifactHandle, client};
-use crate::blobs::scrub::{PAUSE_MIN, pause_after_pass};
 
 /// How often lengths are checked and repairs are tried.
 const PERIOD: Duration = Duration::from_secs(5);

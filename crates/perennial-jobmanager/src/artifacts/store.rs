@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use perennial_base::{DiskGate, Sha256};
+use perennial_blobs::scrub::pause_after_read;
+use perennial_blobs::{Draft, Files, UNFINISHED};
 use perennial_rpc::artifact::{ArtifactBytes, PutArtifact, PutArtifactError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{ArtifactDigest, sync_directory};
@@ -17,8 +19,6 @@ use tokio_stream::StreamExt;
 use tracing::{info, warn};
 
 use super::inspect::Inspection;
-use crate::blobs::scrub::pause_after_read;
-use crate::blobs::{Draft, Files, UNFINISHED};
 
 /// The directory of this member.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl ArtifactStore {
 
     /// Opens the directory, making it if needed. Uploads that were interrupted are removed.
     pub(crate) fn open(dir: PathBuf, bytes_max: u64, gate: DiskGate) -> io::Result<Self> {
-        Ok(Self { files: Files::open(dir, gate.into())?, bytes_max, damage: Mutex::default() })
+        Ok(Self { files: Files::open(dir, gate)?, bytes_max, damage: Mutex::default() })
     }
 
     fn path(&self, digest: ArtifactDigest) -> PathBuf {

@@ -1,10 +1,11 @@
 //! Which checkpoints of a metadata snapshot belong in a backup.
 
+use perennial_blobs::drop_outgrown;
 use perennial_meta::{CompletedCheckpoint, Inventory, JobInventory};
 use perennial_types::{Home, JobId};
 use serde::{Deserialize, Serialize};
 
-use crate::blobs::drop_outgrown;
+use crate::blobs::store_view;
 
 /// A job that had not ended when the metadata was saved.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,8 +30,8 @@ pub fn running_jobs(inventory: &Inventory) -> Vec<JobSummary> {
 }
 
 /// The checkpoints and savepoints of a job whose files the cluster stores.
-pub(super) fn stored_checkpoints(job: &JobInventory) -> impl Iterator<Item = CompletedCheckpoint> {
-    let mut checkpoints = job.checkpoints.clone();
+pub(super) fn stored_checkpoints(job: &JobInventory) -> impl Iterator<Item = perennial_blobs::CompletedCheckpoint> {
+    let mut checkpoints = job.checkpoints.iter().cloned().map(store_view).collect();
     let restored = job.checkpoint_head.restored.as_ref().map(|from| from.checkpoint);
     drop_outgrown(job.head.job, job.head.status, restored, &mut checkpoints);
     checkpoints.into_iter().filter(|it| Home::of(&it.location) == Home::Cluster)

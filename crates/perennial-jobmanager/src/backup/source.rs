@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_base::unix_ms;
-use perennial_meta::{CompletedCheckpoint, Inventory};
+use perennial_blobs::{CompletedCheckpoint, stored_files};
+use perennial_meta::Inventory;
 use perennial_rpc::artifact::{ArtifactBytes, ArtifactGateway};
 use perennial_rpc::blob::{Blob, BlobGateway};
 use perennial_rpc::blob_bytes;
@@ -22,7 +23,6 @@ use super::lease::LEASE_TIMEOUT;
 use super::manifest::FileKind;
 use super::transfer::{Chunks, blob_of};
 use super::{BackupError, JobSummary, OnDamage, Transfer, running_jobs};
-use crate::checkpoints::stored_files;
 
 const RENEWALS_PER_TIMEOUT: u32 = 6;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -12,13 +12,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use perennial_base::{OnError, TaskGroup};
+use perennial_blobs::{UNFINISHED, has_replicas};
 use perennial_meta::{MetaConfig, MetaStore};
 use perennial_types::{ClusterId, JobManagerId, sync_directory};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
-
-use super::files::UNFINISHED;
-use super::store::has_replicas;
 
 const MARKER: &str = "owner";
 const VERSION: u32 = 1;

@@ -1,39 +1,17 @@
 //! Checkpoints that the cluster keeps itself, as files: the log has their metadata, and the store the rest.
 
-use std::collections::HashMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
 use perennial_base::Sha256;
+use perennial_blobs::state_files;
 use perennial_meta::{CompletedCheckpoint, StateReader};
-use perennial_rpc::blob::{Blob, BlobGateway};
+use perennial_rpc::blob::BlobGateway;
 use perennial_rpc::blob_bytes;
 use perennial_state::{ClusterFiles, encode_metadata, metadata_file};
-use perennial_types::{CheckpointMetadata, FileDigest, Home, JobStatus, PreparedOutput, StateFile};
+use perennial_types::{CheckpointMetadata, FileDigest, Home, JobStatus, PreparedOutput};
 use tokio::runtime::Handle;
-
-pub(crate) fn state_files(metadata: &CheckpointMetadata) -> impl Iterator<Item = &StateFile> {
-    let subtasks = metadata.vertices.iter().flat_map(|vertex| &vertex.subtasks);
-    subtasks.flat_map(|subtask| &subtask.operators).flat_map(|operator| &operator.keyed)
-}
-
-/// The files of the store that a checkpoint names, each once.
-pub(crate) fn stored_files(metadata: &CheckpointMetadata) -> Vec<Blob> {
-    let stored = |file: &StateFile| Some((file.digest?, file.packed.map_or(file.bytes, |packed| packed.pack_bytes)));
-    let files: HashMap<FileDigest, u64> = state_files(metadata).filter_map(stored).collect();
-    files.into_iter().map(|(digest, bytes)| Blob { digest, bytes }).collect()
-}
-
-/// A checkpoint as clients of every release read it: each file has its own digest.
-pub(crate) fn hide_packs(mut metadata: CheckpointMetadata) -> CheckpointMetadata {
-    let subtasks = metadata.vertices.iter_mut().flat_map(|vertex| &mut vertex.subtasks);
-    for file in subtasks.flat_map(|subtask| &mut subtask.operators).flat_map(|operator| &mut operator.keyed) {
-        file.digest = file.content_digest();
-        file.packed = None;
-    }
-    metadata
-}
 
 /// Refuses a checkpoint that could not be restored: each file must be in the store, or inline with the checksum that its task
 /// computed.

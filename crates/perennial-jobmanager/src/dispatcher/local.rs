@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use perennial_blobs::Repair;
 use perennial_meta::{LeadershipRecord, MetaStore, RaftRole};
 use perennial_rpc::dispatcher::query::LeaderChange;
 use perennial_rpc::dispatcher::{
@@ -15,7 +16,6 @@ use perennial_types::{JobId, JobManagerId};
 use tokio::sync::watch;
 
 use crate::backup::ScheduleStatus;
-use crate::blobs::Repair;
 use crate::health::Peers;
 use crate::leader::{recorded_details, recorded_summary, unreadable};
 use crate::room::Room;

@@ -304,9 +304,9 @@ impl JobMaster {
         let blobs = self.about.blobs.clone();
         let previous = self.job.checkpoints().completed().filter(|it| Home::of(&it.location) == Home::Cluster).cloned();
         let writing = perennial_base::spawn(async move {
-            let files = checkpoints::stored_files(&metadata);
+            let files = perennial_blobs::stored_files(&metadata);
             let inherited: HashSet<_> =
-                previous.iter().flat_map(|it| checkpoints::stored_files(&it.metadata)).collect();
+                previous.iter().flat_map(|it| perennial_blobs::stored_files(&it.metadata)).collect();
             perennial_rpc::blob::persist(|_| true, || blobs.secure(&files, &inherited))
                 .await
                 .map_err(std::io::Error::other)?;

@@ -52,7 +52,7 @@ impl Leader {
             }
             Query::Explain(query::Explain(job)) => Answer::Explain(self.explain(job).await?),
             Query::Metadata(query::Metadata(location)) => {
-                Answer::Metadata(self.metadata(location).await?.map(crate::checkpoints::hide_packs))
+                Answer::Metadata(self.metadata(location).await?.map(perennial_blobs::hide_packs))
             }
             Query::Activity(query::Activity) => Answer::Activity(self.activity()),
             Query::Tasks(query::Tasks(taskmanager)) => Answer::Tasks(self.tasks(&taskmanager)),

@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use perennial_meta::{CompletedCheckpoint, ReadError};
 use perennial_types::{CheckpointId, CheckpointMetadata, FileDigest, Home, JobId, JobStatus};
 
-use super::{BlobHandle, Log};
-use crate::checkpoints::stored_files;
+use super::{BlobHandle, CompletedCheckpoint, Log, ReadError, stored_files};
 
 /// What locations of checkpoints begin with that the cluster keeps.
 const CLUSTER: &str = "cluster:";
@@ -67,9 +65,9 @@ impl Reader {
         while let Some((job, status)) = jobs.pop() {
             // In this order: a checkpoint that is completed between both is found twice, and not at all in the other order.
             let head = log.checkpoint_head(job)?;
-            let restored = head.as_ref().and_then(|head| Some(head.restored.as_ref()?.checkpoint));
+            let restored = head.as_ref().and_then(|head| head.restored);
             for reserved in head.into_iter().flat_map(|head| head.in_flight) {
-                let key = (job, reserved.id);
+                let key = (job, reserved);
                 let number = self.in_flight.get(&key).copied().unwrap_or_else(|| {
                     self.newest += 1;
                     self.newest
@@ -120,7 +118,7 @@ impl Reader {
 
 /// Takes out the savepoint that a job was started from, once the job cannot go back to it. The job that took the savepoint keeps
 /// its files until it is disposed of.
-pub(crate) fn drop_outgrown(
+pub fn drop_outgrown(
     job: JobId,
     status: JobStatus,
     restored: Option<CheckpointId>,
@@ -163,18 +161,18 @@ async fn files(job: JobId, completed: CompletedCheckpoint, store: &BlobHandle) -
 mod tests {
     use std::time::Duration;
 
-    use perennial_meta::CheckpointHead;
     use perennial_types::SnapshotKind;
     use tokio::sync::watch;
 
     use super::super::tests::{Group, blob};
     use super::*;
+    use crate::CheckpointHead;
 
     const JOB: JobId = JobId::from_bytes([7; 16]);
 
     fn completed(location: String, inline: Option<Vec<u8>>) -> CompletedCheckpoint {
         let (id, kind) = (CheckpointId(42), SnapshotKind::Checkpoint);
-        CompletedCheckpoint { id, kind, started_ms: 0, at_ms: 0, location, bytes: 0, metadata_crc: 0, inline }
+        CompletedCheckpoint { id, kind, location, metadata_crc: 0, inline }
     }
 
     /// The metadata of a checkpoint with one file, which has this digest.

@@ -37,7 +37,7 @@ pub(super) const VERIFY_FIRST_BYTES_MAX: u64 = 16 << 20;
 
 /// What is known of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::blobs) enum Condition {
+pub(crate) enum Condition {
     Intact,
     /// Quarantined, but its digest may be right.
     Suspect,
@@ -49,10 +49,10 @@ pub(in crate::blobs) enum Condition {
 
 /// A replica as it was at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::blobs) struct Replica {
-    pub(in crate::blobs) digest: FileDigest,
-    pub(in crate::blobs) bytes: u64,
-    pub(in crate::blobs) condition: Condition,
+pub(crate) struct Replica {
+    pub(crate) digest: FileDigest,
+    pub(crate) bytes: u64,
+    pub(crate) condition: Condition,
     /// Counts its changes, so that a late finding does not apply to the file that has replaced it.
     pub(super) generation: u32,
 }
@@ -110,12 +110,12 @@ impl BlobStore {
     }
 
     /// Whether ranges of a replica can be verified without reading all of it.
-    pub(in crate::blobs) fn has_checksums(&self, replica: Replica) -> bool {
+    pub(crate) fn has_checksums(&self, replica: Replica) -> bool {
         replica.bytes <= BLOCK_BYTES || self.path_in(CHECKSUMS, replica.digest).exists()
     }
 
     /// Compares a replica with its digest, then quarantines or reinstates it. `pause` gives the time to wait after so many bytes.
-    pub(in crate::blobs) async fn verify(&self, replica: Replica, pause: impl Fn(u64) -> Duration) -> bool {
+    pub(crate) async fn verify(&self, replica: Replica, pause: impl Fn(u64) -> Duration) -> bool {
         let hashed = async {
             let mut bytes = self.files.read(&self.location(replica), 0, u64::MAX).await?;
             let mut hasher = Hasher::default();

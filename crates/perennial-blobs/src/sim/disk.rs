@@ -7,7 +7,7 @@ use rustix::io::Errno;
 
 use super::node::Health;
 use super::{Random, lock};
-use crate::blobs::disk::Space;
+use crate::disk::Space;
 
 #[derive(Debug)]
 pub(crate) struct Disk {
@@ -17,9 +17,9 @@ pub(crate) struct Disk {
 
 impl Disk {
     /// The larger files of the simulation take several writes.
-    pub(in crate::blobs) const PIECE_BYTES: usize = 32 << 10;
+    pub(crate) const PIECE_BYTES: usize = 32 << 10;
 
-    pub(in crate::blobs) async fn run<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    pub(crate) async fn run<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         self.delay().await?;
         if *lock(&self.health) == Health::IoErrors && self.random.one_in(2) {
             return Err(Errno::IO.into());
@@ -30,11 +30,11 @@ impl Disk {
         result
     }
 
-    pub(in crate::blobs) async fn write(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    pub(crate) async fn write(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.run(|| if self.space().free_bytes == 0 { Err(Errno::NOSPC.into()) } else { work() }).await
     }
 
-    pub(in crate::blobs) fn space(&self) -> Space {
+    pub(crate) fn space(&self) -> Space {
         let total_bytes = 1 << 40;
         Space { free_bytes: if *lock(&self.health) == Health::FullDisk { 0 } else { total_bytes }, total_bytes }
     }

@@ -1,8 +1,8 @@
-use perennial_meta::{CheckpointHead, CompletedCheckpoint};
 use perennial_types::{CheckpointId, JobId, JobStatus, SnapshotKind};
 
 use super::super::tests::{CONTENT, Group, blob, hang_disk, metadata};
 use super::*;
+use crate::{CheckpointHead, CompletedCheckpoint};
 
 /// A log with one checkpoint.
 enum Checkpoint {
@@ -35,7 +35,7 @@ impl Log for Checkpoint {
             }
             Self::WithMetadataIn(file) => (format!("{location}@{}", file.digest), None),
         };
-        Ok(vec![CompletedCheckpoint { id, kind, started_ms: 0, at_ms: 0, location, bytes: 0, metadata_crc: 0, inline }])
+        Ok(vec![CompletedCheckpoint { id, kind, location, metadata_crc: 0, inline }])
     }
 }
 
@@ -155,13 +155,7 @@ fn few_files_are_counted_often() {
 #[test]
 fn voters_do_not_change_while_a_silent_voter_may_have_the_last_copy() {
     // The third member is being removed.
-    let member = |id| Member {
-        id: JobManagerId(id),
-        name: format!("jm-{id}"),
-        address: String::new(),
-        voter: id != 3,
-        lag: None,
-    };
+    let member = |id| Member { id: JobManagerId(id), name: format!("jm-{id}"), address: String::new(), voter: id != 3 };
     let roster = Roster { this: JobManagerId(1), leader: Some(JobManagerId(1)), members: [1, 2, 3].map(member).into() };
     // (who has a file that is short, who is silent, what the refusal says)
     for (holders, silent, refusal) in [

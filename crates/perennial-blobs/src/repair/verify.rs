@@ -3,14 +3,13 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use perennial_meta::Member;
 use perennial_rpc::blob::GetBlobError;
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{FileDigest, JobManagerId};
 use tokio::time::Instant;
 use tokio_stream::StreamExt;
 
-use super::{BlobHandle, Lists, Named, Roster, find_short};
+use super::{BlobHandle, Lists, Member, Named, Roster, find_short};
 
 /// For so long, a retry resumes a verification that has timed out.
 const RESUME_WITHIN: Duration = Duration::from_secs(3600);

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use perennial_meta::{CheckpointHead, CompletedCheckpoint, Member, ReadError};
 use perennial_types::{JobId, JobManagerId, JobStatus};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -12,7 +11,7 @@ use tokio::time::Instant;
 use super::jobs::{File, Job};
 use super::node::Node;
 use super::{World, lock};
-use crate::blobs::{LATENCY_MAX, Log};
+use crate::{CheckpointHead, CompletedCheckpoint, LATENCY_MAX, Log, Member, ReadError};
 
 /// After so long without contact, a member knows that it has no leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);

@@ -32,7 +32,7 @@ impl Group {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
             let (id, name) = (JobManagerId(number), format!("jm-{number}"));
-            members.push(Member { id, name, address, voter: true, lag: Some(0) });
+            members.push(Member { id, name, address, voter: true });
             listeners.push(listener);
         }
         let mut group = Self { members, handles: Vec::new(), servers: Vec::new(), dirs: Vec::new() };

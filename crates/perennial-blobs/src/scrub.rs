@@ -15,22 +15,25 @@ const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 
 /// The pause after a pass is so many times as long as the pass, within the bounds below. Small stores are thus verified often.
 const PAUSE_FACTOR: u32 = 20;
-pub(crate) const PAUSE_MIN: Duration = Duration::from_secs(60);
+/// The shortest pause between passes over all files.
+pub const PAUSE_MIN: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The shortest pause between passes over suspect and missing replicas, which may be the last copies. Also the time before any first pass.
 const SUSPECT_PAUSE_MIN: Duration = Duration::from_secs(5);
 
-pub(crate) fn pause_after_read(bytes: u64) -> Duration {
+/// The pause that limits the read rate of a pass.
+pub fn pause_after_read(bytes: u64) -> Duration {
     Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND)
 }
 
-pub(crate) fn pause_after_pass(took: Duration, min: Duration) -> Duration {
+/// The pause until the next pass, which grows with the duration of the last one.
+pub fn pause_after_pass(took: Duration, min: Duration) -> Duration {
     (took * PAUSE_FACTOR).clamp(min, PAUSE_MAX)
 }
 
 /// Scrubs this member's store until the group of tasks stops.
-pub(crate) fn spawn_scrub(tasks: &TaskGroup, handle: &BlobHandle) {
+pub fn spawn_scrub(tasks: &TaskGroup, handle: &BlobHandle) {
     let all: fn(&Replica) -> bool = |_| true;
     let suspect: fn(&Replica) -> bool = |replica| matches!(replica.condition, Condition::Suspect | Condition::Missing);
     for (name, is_due, pause_min) in [("blob-scrub", all, PAUSE_MIN), ("blob-recheck", suspect, SUSPECT_PAUSE_MIN)] {

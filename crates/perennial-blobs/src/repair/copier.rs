@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use perennial_base::{BoxFuture, boxed};
-use perennial_meta::Member;
 use perennial_rpc::blob::{Blob, PutBlobError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{ByteSize, FileDigest, JobManagerId};
@@ -13,7 +12,7 @@ use tokio::task::JoinSet;
 use tracing::info;
 
 use super::{Gap, Lists};
-use crate::blobs::{BlobHandle, CopyError, Roster};
+use crate::{BlobHandle, CopyError, Member, Roster};
 
 /// The repair of each voter that answers. Dropping it stops the tasks.
 #[derive(Default)]

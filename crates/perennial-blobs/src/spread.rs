@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_base::{boxed, next_output};
-use perennial_meta::Member;
 use perennial_rpc::artifact::ArtifactBytes;
 use perennial_rpc::blob::{Blob, PutBlobError};
 use perennial_rpc::dispatcher::Unavailable;
@@ -18,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::feed::Feed;
-use super::{BlobHandle, MEMBER_DEADLINE, Roster, next_chunk};
+use super::{BlobHandle, MEMBER_DEADLINE, Member, Roster, next_chunk};
 
 /// Longest time that a majority may take for a chunk. Its disks may be busy with other files.
 const CHUNK_DEADLINE: Duration = Duration::from_secs(20);

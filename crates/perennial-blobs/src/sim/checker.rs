@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::jobs::{File, STATE_MAGIC};
 use super::node::{Health, Node};
 use super::{HEALING_MAX, World, lock};
-use crate::blobs::store::Condition;
+use crate::store::Condition;
 
 impl World {
     /// Runs beside the faults. Reads find damage, so in some seeds they are rare, and damage stays hidden for longer.

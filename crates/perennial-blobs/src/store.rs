@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use perennial_base::DiskGate;
 use perennial_rpc::artifact::ArtifactBytes;
 use perennial_rpc::blob::{Blob, BlobContent, PutBlobError};
 use perennial_rpc::dispatcher::Unavailable;
@@ -48,7 +49,7 @@ const MIN_FREE_MAX: u64 = 1 << 30;
 
 /// The files below one directory, `ab/ab12…` for each.
 #[derive(Debug)]
-pub(crate) struct BlobStore {
+pub struct BlobStore {
     files: Files,
     /// This member, as others know it.
     name: String,
@@ -64,13 +65,15 @@ pub(crate) struct BlobStore {
 
 /// What a member keeps, and what it has found since it started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct StoreCounts {
+pub struct StoreCounts {
     /// Replicas, quarantined ones included.
-    pub(crate) files: u64,
-    pub(crate) bytes: u64,
-    pub(crate) quarantined: u64,
+    pub files: u64,
+    /// Their total size.
+    pub bytes: u64,
+    /// Replicas that are in quarantine now.
+    pub quarantined: u64,
     /// Replicas that were found damaged or missing.
-    pub(crate) damaged: u64,
+    pub damaged: u64,
 }
 
 /// A file that is here.
@@ -111,13 +114,12 @@ impl Held {
 
 impl BlobStore {
     /// Opens the directory, making it if needed.
-    pub(crate) fn open(
-        dir: PathBuf,
-        name: String,
-        min_free: Option<ByteSize>,
-        disk: impl Into<Disk>,
-    ) -> io::Result<Self> {
-        let files = Files::open(dir, disk.into())?;
+    pub fn open(dir: PathBuf, name: String, min_free: Option<ByteSize>, gate: DiskGate) -> io::Result<Self> {
+        Self::open_on(dir, name, min_free, gate.into())
+    }
+
+    pub(crate) fn open_on(dir: PathBuf, name: String, min_free: Option<ByteSize>, disk: Disk) -> io::Result<Self> {
+        let files = Files::open_on(dir, disk)?;
         let mut held = BTreeMap::new();
         for shelf in shelves(&files.dir)? {
             for (digest, path) in digests_in(&shelf)? {
@@ -398,7 +400,7 @@ impl BlobStore {
 }
 
 /// Whether a directory has any replica of a store, intact or not.
-pub(super) fn has_replicas(dir: &Path) -> io::Result<bool> {
+pub fn has_replicas(dir: &Path) -> io::Result<bool> {
     for directory in shelves(dir)?.into_iter().chain([dir.join(QUARANTINE.0)]) {
         if !digests_in(&directory)?.is_empty() {
             return Ok(true);

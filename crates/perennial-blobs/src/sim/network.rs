@@ -15,7 +15,7 @@ use tokio_stream::StreamExt;
 
 use super::node::{Health, Node};
 use super::{World, lock};
-use crate::blobs::Peers;
+use crate::Peers;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);

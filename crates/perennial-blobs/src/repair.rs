@@ -6,13 +6,11 @@ mod copier;
 mod verify;
 
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use perennial_base::{OnError, TaskGroup, next_output};
-use perennial_meta::{Member, MembershipWatch, ReadError};
+use perennial_base::next_output;
 use perennial_rpc::blob::Blob;
 use perennial_rpc::dispatcher::query::{StoredAt, StoredFiles};
 use perennial_types::{ByteSize, FileDigest, JobManagerId};
@@ -23,8 +21,7 @@ use tracing::{info, warn};
 use self::copier::{Copied, Copier, copy_to};
 use self::verify::Verifier;
 use super::wanted::{Named, Reader, Unreadable, Wanted};
-use super::{BlobHandle, Log, Roster};
-use crate::role::{Role, RoleWatch};
+use super::{BlobHandle, Log, Member, ReadError, Roster};
 
 /// How often the copies are counted, at least and at most. Operators see what the last count has found.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -46,7 +43,7 @@ const IN_FLIGHT_POLL: Duration = Duration::from_millis(200);
 
 /// Makes copies that are missing. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Repair {
+pub struct Repair {
     log: Arc<dyn Log>,
     handle: BlobHandle,
     known: Arc<Mutex<Known>>,
@@ -55,11 +52,11 @@ pub(crate) struct Repair {
 
 /// What this member has found last as a leader.
 #[derive(Clone, Default)]
-pub(crate) struct Count {
+pub struct Count {
     /// `None` when it does not lead, or has not looked yet.
-    pub(crate) stored: Option<StoredFiles>,
+    pub stored: Option<StoredFiles>,
     /// The voters that were replaced or promoted or have returned, and how many files each of them still lacks.
-    pub(crate) backlogs: BTreeMap<JobManagerId, usize>,
+    pub backlogs: BTreeMap<JobManagerId, usize>,
 }
 
 #[derive(Default)]
@@ -179,32 +176,34 @@ impl Repaired {
 }
 
 impl Repair {
-    pub(crate) fn new(log: impl Log + 'static, handle: BlobHandle) -> Self {
+    /// Starts nothing: the leader calls [`Self::round`].
+    pub fn new(log: impl Log + 'static, handle: BlobHandle) -> Self {
         Self { log: Arc::new(log), handle, known: Arc::default(), count: watch::Sender::new(Count::default()) }
     }
 
     /// What this member has found last as a leader; `None` when it does not lead, or has not looked yet.
-    pub(crate) fn copies(&self) -> Option<StoredFiles> {
+    pub fn copies(&self) -> Option<StoredFiles> {
         self.count().stored
     }
 
-    pub(crate) fn count(&self) -> Count {
+    /// The result of the last count.
+    pub fn count(&self) -> Count {
         self.count.borrow().clone()
     }
 
     /// Stops the repair, because this member does not lead.
-    pub(super) async fn stop(&self) {
+    pub async fn stop(&self) {
         self.count.send_replace(Count::default());
         self.known.lock().await.copier = Copier::default();
     }
 
     /// How many replicas this member has created as a leader.
-    pub(crate) fn repaired_count(&self) -> u64 {
+    pub fn repaired_count(&self) -> u64 {
         self.handle.repaired_count.load(Ordering::Relaxed)
     }
 
     /// Has every file at as many of these voters as have to have it when they are the voters. The error says what is in the way.
-    pub(crate) async fn bring(&self, voters: &[JobManagerId]) -> Result<(), String> {
+    pub async fn bring(&self, voters: &[JobManagerId]) -> Result<(), String> {
         let mut roster = (self.handle.roster)();
         let leaving: Vec<Member> = roster.voters().filter(|voter| !voters.contains(&voter.id)).cloned().collect();
         roster.members.iter_mut().for_each(|member| member.voter = voters.contains(&member.id));
@@ -259,7 +258,7 @@ impl Repair {
 
     /// Counts the replicas and starts to copy missing ones. Returns the time until the next round. `reported` is the last logged number of
     /// under-replicated files.
-    pub(super) async fn round(&self, reported: &mut usize) -> Duration {
+    pub async fn round(&self, reported: &mut usize) -> Duration {
         let reasons = self.known.lock().await.copier.collect();
         // Garbage collection logs these errors.
         let Ok(before) = self.wanted().await else { return PERIOD_SHORT };
@@ -342,33 +341,6 @@ impl Repair {
 /// Time until so many files are counted again, when none of them is short.
 fn pause(files: u64) -> Duration {
     Duration::from_secs(files / FILES_A_SECOND).clamp(PERIOD_SHORT, PERIOD)
-}
-
-/// Looks after the copies while this member leads, until the group of tasks stops.
-pub(crate) fn spawn_repair(tasks: &TaskGroup, repair: Repair, mut membership: MembershipWatch, mut role: RoleWatch) {
-    let token = tasks.token().clone();
-    tasks.spawn("blob-repair", OnError::Report, async move {
-        let work = async {
-            let mut reported = 0;
-            loop {
-                if !matches!(&*role.borrow_and_update(), Role::Leader(_)) {
-                    repair.stop().await;
-                    if role.changed().await.is_err() {
-                        return;
-                    }
-                    continue;
-                }
-                let again = repair.round(&mut reported).await;
-                tokio::select! {
-                    () = tokio::time::sleep(again) => {}
-                    () = membership.changed() => {}
-                    _ = role.changed() => {}
-                }
-            }
-        };
-        token.run_until_cancelled(work).await;
-        Ok::<(), Infallible>(())
-    });
 }
 
 #[cfg(test)]

@@ -6,13 +6,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use perennial_base::spawn_blocking;
-use perennial_meta::CompletedCheckpoint;
 use perennial_rpc::blob::{BlobContent, GetBlobError};
 use perennial_types::{CheckpointMetadata, FileDigest, Home, JobId};
 use tokio_util::sync::CancellationToken;
 
-use super::{BlobHandle, Log};
-use crate::checkpoints::state_files;
+use super::{BlobHandle, CompletedCheckpoint, Log, state_files};
 
 /// How long members may take to say that they lack a file, before the log is searched too. One of them may never answer.
 const SEARCH_DELAY: Duration = Duration::from_millis(250);
@@ -146,7 +144,6 @@ async fn ask_leader(store: &BlobHandle, digest: FileDigest, range: Option<Range<
 mod tests {
     use std::sync::Arc;
 
-    use perennial_meta::{CheckpointHead, ReadError};
     use perennial_rpc::blob::BlobGateway;
     use perennial_rpc::blob_bytes;
     use perennial_rpc::dispatcher::Unavailable;
@@ -156,7 +153,7 @@ mod tests {
     use super::super::Peers;
     use super::super::tests::{Group, blob, metadata};
     use super::*;
-    use crate::checkpoints::{hide_packs, stored_files};
+    use crate::{CheckpointHead, ReadError, hide_packs, stored_files};
 
     const PACK: &[u8] = b"firstsecondthird";
 
@@ -192,10 +189,7 @@ mod tests {
             Ok(vec![CompletedCheckpoint {
                 id: CheckpointId(1),
                 kind: SnapshotKind::Checkpoint,
-                started_ms: 0,
-                at_ms: 0,
                 location: format!("cluster:/{job}/chk-1"),
-                bytes: 0,
                 metadata_crc: 0,
                 inline: serde_json::to_vec(&self.0).ok(),
             }])

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use perennial_meta::{CheckpointHead, CompletedCheckpoint, ReservedCheckpoint, RestoredFrom};
 use perennial_rpc::artifact::{ArtifactBytes, PutScope};
 use perennial_rpc::blob::{Blob, BlobGateway};
 use perennial_rpc::blob_bytes;
@@ -14,8 +13,9 @@ use perennial_types::{CheckpointId, JobId, JobStatus, SnapshotKind};
 
 use super::World;
 use super::node::Node;
-use crate::blobs::checksums::BLOCK_BYTES;
-use crate::blobs::tests::{blob, metadata};
+use crate::checksums::BLOCK_BYTES;
+use crate::tests::{blob, metadata};
+use crate::{CheckpointHead, CompletedCheckpoint};
 
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -113,7 +113,7 @@ impl World {
     /// The state files of the snapshot from which a job restarts.
     fn restored_files(&self, job: JobId) -> Vec<File> {
         let Some(Job { head, snapshots, .. }) = self.state().jobs.get(&job).cloned() else { return Vec::new() };
-        let origin = head.restored.map(|restored| restored.checkpoint);
+        let origin = head.restored;
         let newest = snapshots.iter().rfind(|it| !it.entry.kind.is_savepoint() || Some(it.entry.id) == origin);
         newest.iter().flat_map(|it| &it.files).filter(|file| file.content.starts_with(STATE_MAGIC)).cloned().collect()
     }
@@ -138,8 +138,7 @@ impl World {
 
     fn submit(&self, from: Option<Arc<Snapshot>>) -> JobId {
         let id = JobId::from_bytes(u128::from(self.random.within(0..u64::MAX)).to_le_bytes());
-        let restored =
-            from.as_ref().map(|from| RestoredFrom { checkpoint: from.entry.id, location: from.entry.location.clone() });
+        let restored = from.as_ref().map(|from| from.entry.id);
         let head = CheckpointHead { restored, ..CheckpointHead::default() };
         let job = Job { status: JobStatus::Running, head, snapshots: Vec::from_iter(from), pending: Vec::new() };
         self.commit(|state| _ = state.jobs.insert(id, job));
@@ -150,7 +149,7 @@ impl World {
     fn discard_checkpoints(&self, job: JobId) {
         self.commit(|state| {
             let Job { head, snapshots, .. } = state.job(job);
-            let restored = head.restored.as_ref().map(|restored| restored.checkpoint);
+            let restored = head.restored;
             snapshots.retain(|snapshot| snapshot.entry.kind.is_savepoint() && Some(snapshot.entry.id) != restored);
         });
     }
@@ -171,10 +170,7 @@ impl World {
         let entry = CompletedCheckpoint {
             id,
             kind,
-            started_ms: 0,
-            at_ms: 0,
             location: format!("cluster:/{job}/chk-{id}{suffix}"),
-            bytes: 0,
             metadata_crc: crc32fast::hash(&encoded),
             inline: external.is_none().then_some(encoded),
         };
@@ -182,8 +178,7 @@ impl World {
         let description = format!("{kind:?} {id} {:?}", Vec::from_iter(files.iter().map(File::to_string)));
         self.note("triggered", &description);
         self.commit(|state| {
-            let reserved = ReservedCheckpoint { id, kind, directory: String::new(), request: None, at_ms: 0 };
-            state.job(job).head.in_flight.push(reserved);
+            state.job(job).head.in_flight.push(id);
             state.job(job).pending = files.clone();
         });
         let stored =

@@ -4,16 +4,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use perennial_base::TaskGroup;
-use perennial_meta::Member;
 use perennial_types::JobManagerId;
 
 use super::jobs::File;
 use super::log::View;
 use super::network::Network;
 use super::{Disk, World, lock};
-use crate::backup::Leases;
-use crate::blobs::feed::Feeds;
-use crate::blobs::{BlobHandle, BlobStore, Repair, Roster, disk, spawn_scrub, spawn_sweep};
+use crate::feed::Feeds;
+use crate::{BlobHandle, BlobStore, Member, Repair, Roster, disk, spawn_scrub, spawn_sweep};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Health {
@@ -82,7 +80,7 @@ impl World {
     pub(super) fn add_member(self: &Arc<Self>, voter: bool) -> JobManagerId {
         let id = JobManagerId(lock(&self.nodes).len() as u64 + 1);
         self.start(id, View::new(Arc::default()));
-        let member = Member { id, name: id.to_string(), address: id.0.to_string(), voter, lag: None };
+        let member = Member { id, name: id.to_string(), address: id.0.to_string(), voter };
         self.commit(|state| state.members.push(member));
         id
     }
@@ -91,7 +89,7 @@ impl World {
         let dir = self.dir.path().join(id.to_string());
         let health = Arc::new(Mutex::new(Health::Healthy));
         let disk = Arc::new(Disk { random: Arc::clone(&self.random), health: Arc::clone(&health) });
-        let store = BlobStore::open(dir.clone(), id.to_string(), None, disk::Disk::Simulated(disk)).unwrap();
+        let store = BlobStore::open_on(dir.clone(), id.to_string(), None, disk::Disk::Simulated(disk)).unwrap();
         let view = Arc::new(view);
         let seen = Arc::clone(&view);
         let roster = move || Roster { this: id, leader: seen.state().leader, members: seen.state().members.clone() };
@@ -101,7 +99,7 @@ impl World {
             handle.feeds = Arc::new(Feeds::new(1, 1));
         }
         let tasks = TaskGroup::new();
-        spawn_sweep(&tasks, Arc::clone(&view), handle.clone(), Leases::default());
+        spawn_sweep(&tasks, Arc::clone(&view), handle.clone(), || Some(Vec::new()));
         spawn_scrub(&tasks, &handle);
         let repair = Repair::new(Arc::clone(&view), handle.clone());
         let node = Arc::new(Node { id, dir, health, view, handle, repair, tasks });

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use perennial_base::DiskGate;
 use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX};
 use perennial_types::sync_directory;
 use tokio_stream::wrappers::ReceiverStream;
@@ -16,15 +17,16 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::disk::Disk;
 
 /// Ending of files that are being written.
-pub(crate) const UNFINISHED: &str = ".part";
+pub const UNFINISHED: &str = ".part";
 
 /// Chunks read ahead of who takes them.
 const READ_AHEAD: usize = 2;
 
-/// A directory of such files.
+/// A directory of files that are there whole and durable, or not at all.
 #[derive(Debug)]
-pub(crate) struct Files {
-    pub(crate) dir: PathBuf,
+pub struct Files {
+    /// The path that was opened.
+    pub dir: PathBuf,
     pub(super) disk: Disk,
     /// Directories whose names are durable.
     durable: Arc<Mutex<HashSet<PathBuf>>>,
@@ -33,7 +35,11 @@ pub(crate) struct Files {
 
 impl Files {
     /// Opens the directory, making it if needed. What was not finished is removed.
-    pub(crate) fn open(dir: PathBuf, disk: Disk) -> io::Result<Self> {
+    pub fn open(dir: PathBuf, gate: DiskGate) -> io::Result<Self> {
+        Self::open_on(dir, gate.into())
+    }
+
+    pub(crate) fn open_on(dir: PathBuf, disk: Disk) -> io::Result<Self> {
         // Job state and artifacts may contain secrets.
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         // What a killed process has renamed but not synced is built upon from now on, and so is the directory's own name.
@@ -58,7 +64,7 @@ impl Files {
 
     /// Bytes of a file from a place on, read as they are taken. A short range needs one blocking call, because restores ask for
     /// thousands of single blocks.
-    pub(crate) async fn read(&self, path: &Path, from: u64, length: u64) -> io::Result<ArtifactBytes> {
+    pub async fn read(&self, path: &Path, from: u64, length: u64) -> io::Result<ArtifactBytes> {
         let path = path.to_owned();
         let disk = self.disk.clone();
         let first = disk.run(move || {
@@ -85,7 +91,7 @@ impl Files {
     }
 
     /// Begins a file. It is gone again unless it is kept.
-    pub(crate) fn begin(&self) -> io::Result<Draft> {
+    pub fn begin(&self) -> io::Result<Draft> {
         let path = self.unused_name();
         // For nobody else to read: there may be files of a job behind its program, and secrets in its state.
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
@@ -95,7 +101,7 @@ impl Files {
 }
 
 /// A file that is being written.
-pub(crate) struct Draft {
+pub struct Draft {
     path: PathBuf,
     file: Arc<File>,
     disk: Disk,
@@ -108,7 +114,7 @@ pub(crate) struct Draft {
 
 impl Draft {
     /// Adds bytes.
-    pub(crate) async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
+    pub async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
         self.waiting_bytes += bytes.len();
         self.waiting.push(bytes);
         if self.waiting_bytes < self.disk.piece_bytes(!self.is_begun) {
@@ -119,7 +125,7 @@ impl Draft {
     }
 
     /// Makes the file durable under this path, in a directory that is made if needed.
-    pub(crate) async fn keep(mut self, to: PathBuf) -> io::Result<()> {
+    pub async fn keep(mut self, to: PathBuf) -> io::Result<()> {
         let (from, above) = (self.path.clone(), to.parent().unwrap_or(Path::new("/")).to_owned());
         let durable = Arc::clone(&self.durable);
         let settle = move |file: &File| {
