@@ -20,6 +20,7 @@ from typing import Any
 
 TIMEOUT_SECONDS = 300
 KEY_BYTES = 100
+KEYS_PER_MEGABYTE = 1_000_000 // KEY_BYTES
 FILES_PER_SECOND = 10
 # Enough that each subtask has output in each checkpoint.
 MARKERS_PER_FILE = 8
@@ -44,9 +45,22 @@ def fetch(address: str, path: str) -> Any:
         return json.load(response)
 
 
+def children(parent: int) -> list[int]:
+    found: list[int] = []
+    for thread in os.listdir(f"/proc/{parent}/task"):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{parent}/task/{thread}/children", "rb", 0) as file:
+            found += map(int, file.read().split())
+    return found
+
+
+def running_job(get: Callable[[str], Any]) -> str:
+    """The job's path in the REST API."""
+    return next(f"/jobs/{job['id']}" for job in get("/jobs")["jobs"] if job["status"] == "RUNNING")
+
+
 def subtasks(get: Callable[[str], Any]) -> list[Any]:
     """All subtasks of the running job, in the order of its vertices. `get` calls the REST API of Perennial or Flink."""
-    job = next(f"/jobs/{job['id']}" for job in get("/jobs")["jobs"] if job["status"] == "RUNNING")
+    job = running_job(get)
     return [subtask for vertex in get(job)["vertices"] for subtask in get(f"{job}/vertices/{vertex['id']}")["subtasks"]]
 
 
@@ -81,9 +95,10 @@ class Cluster:
     def wait_healthy(self) -> None:
         self.command("status", "--wait-healthy", f"{TIMEOUT_SECONDS}s")
 
-    def deploy(self, parallelism: int, version: int) -> None:
+    def deploy(self, parallelism: int, version: int, program: dict[str, object] | None = None) -> None:
         options = {"execution.checkpointing.interval": "200ms", "pipeline.name": f"version-{version}"}
-        Path("job.yaml").write_text(json.dumps({"name": "recovery", "sql": "job.sql", "parallelism": parallelism, "options": options}))
+        job = {"name": "recovery", "parallelism": parallelism, "options": options, **(program or {"sql": "job.sql"})}
+        Path("job.yaml").write_text(json.dumps(job))
         self.command("deploy", "job.yaml")
 
     def get(self, path: str) -> Any:
@@ -95,13 +110,15 @@ class Cluster:
     def send(self, name: str, number: signal.Signals) -> None:
         """Signals a process and its executors."""
         parent = self.processes[name].pid
-        children = [int(pid) for file in Path(f"/proc/{parent}/task").glob("*/children") for pid in file.read_text().split()]
-        for pid in parent, *children:
+        for pid in parent, *children(parent):
             os.kill(pid, number)
 
-    def kill(self, name: str) -> None:
-        if self.processes[name].poll() is None:
+    def kill(self, *names: str) -> None:
+        """Kills all the processes, and then removes their files."""
+        alive = [name for name in names if self.processes[name].poll() is None]
+        for name in alive:
             self.send(name, signal.SIGKILL)
+        for name in alive:
             self.processes[name].wait()
             shutil.rmtree(name, ignore_errors=True)
 
@@ -144,35 +161,42 @@ class Cluster:
 class Load:
     """Writes the job's input at a fixed rate, and records when output is committed."""
 
-    def __init__(self, megabytes: int, keys_per_second: int) -> None:
+    def __init__(self, megabytes: int, keys_per_second: int, script: str = SCRIPT) -> None:
         """Writes the job's script and the bulk load to the working directory."""
         self.keys_per_file = keys_per_second // FILES_PER_SECOND
         self.files = 0
         self.pending: set[str] = set()
-        self.parts: set[str] = set()
+        self.parts: dict[str, os.stat_result] = {}
         self.commits: list[float] = []
-        Path("job.sql").write_text(SCRIPT.format(directory=Path.cwd()))
+        Path("job.sql").write_text(script.format(directory=Path.cwd()))
         Path("in").mkdir()
         Path("out").mkdir()
         for _ in range(megabytes):
-            self.write(1_000_000 // KEY_BYTES)
+            self.write(KEYS_PER_MEGABYTE)
 
-    def write(self, keys: int) -> None:
-        markers = [f"{self.files}-{index}" for index in range(MARKERS_PER_FILE)]
-        rows = [f"{os.urandom(KEY_BYTES // 2).hex()},false\n" for _ in range(keys)] + [f"{marker},true\n" for marker in markers]
-        Path("next").write_text("".join(rows))
+    def write(self, keys: int, batches: int = 1) -> None:
+        """Adds one input file. Each batch has `keys` new keys, followed by markers."""
+        with open("next", "w") as file:
+            for batch in range(batches):
+                if keys:
+                    file.write((os.urandom(keys * KEY_BYTES // 2).hex("\n", KEY_BYTES // 2) + "\n").replace("\n", ",false\n"))
+                markers = [f"{self.files}-{batch * MARKERS_PER_FILE + index}" for index in range(MARKERS_PER_FILE)]
+                file.writelines(f"{marker},true\n" for marker in markers)
+                self.pending.update(markers)
         Path("next").rename(f"in/{self.files:08}.csv")
-        self.pending.update(markers)
         self.files += 1
 
     def read(self) -> None:
-        for part in {name for name in os.listdir("out") if name.startswith("part-")} - self.parts:
-            self.parts.add(part)
+        for part in {name for name in os.listdir("out") if name.startswith("part-")} - self.parts.keys():
+            self.parts[part] = Path("out", part).stat()
             self.commits.append(time.monotonic())
-            for marker in Path("out", part).read_text().split():
-                if marker not in self.pending:
-                    raise SystemExit(f"the output has a duplicate of {marker}")
-                self.pending.remove(marker)
+            self.check(Path("out", part))
+
+    def check(self, part: Path) -> None:
+        for marker in part.read_text().split():
+            if marker not in self.pending:
+                raise SystemExit(f"the output has a duplicate of {marker}")
+            self.pending.remove(marker)
 
     def run_until(self, is_done: Callable[[], bool]) -> None:
         start, first = time.monotonic(), self.files
@@ -185,15 +209,22 @@ class Load:
             self.read()
             time.sleep(0.02)
 
+    def run_for(self, seconds: float) -> None:
+        end = time.monotonic() + seconds
+        self.run_until(lambda: time.monotonic() >= end)
+
+    def catch_up(self) -> None:
+        """Runs until all input so far is committed."""
+        expected = set(self.pending)
+        self.run_until(lambda: expected.isdisjoint(self.pending))
+
     def longest_pause(self, event: Future[Any], seconds: float) -> float:
         """From the last commit until the event has ended, and the input of `seconds` more is committed."""
         first = max(len(self.commits) - 1, 0)
         self.run_until(event.done)
         event.result()
-        end = time.monotonic() + seconds
-        self.run_until(lambda: time.monotonic() >= end)
-        expected = set(self.pending)
-        self.run_until(lambda: expected.isdisjoint(self.pending))
+        self.run_for(seconds)
+        self.catch_up()
         return max(later - earlier for earlier, later in itertools.pairwise(self.commits[first:]))
 
 

@@ -1,0 +1,262 @@
+#!/usr/bin/env python3
+"""Counts the work from the loss of a TaskManager to the first commit of the restarted job, and compares it between sizes of state.
+
+Each size gets one cluster and one bulk load. The job has two subtasks and two spare slots. Its output is verified to be exactly once.
+
+workloads, with 10,000 keys for each megabyte:
+  keyed       SQL deduplication of keys of 100 bytes. In all SQL workloads, each change adds a key
+  timers      the same in event time: each key has a row and a timer
+  windows     each key is in an open tumbling window of SQL
+  panes       the Rust job window_count, with much smaller keys in panes and sessions. Its bulk load ends with an upgrade
+
+cases, each of which kills a busy TaskManager with its executors and removes its files:
+  bulk        as soon as the bulk load is committed. The input is idle until the fault, which adds to the pause
+  steady      after the cluster has settled, as in the cases below
+  twice       right after the first commit of `steady`, which it implies
+  savepoint   right after a savepoint
+  jobmanager  together with a JobManager
+
+phases, from the timestamps of the REST API; usage is interpolated between samples:
+  detection   until the first task is SCHEDULED again; includes cancelling
+  scheduling  until the first task is DEPLOYING; includes starting the spare's executor
+  deploying   until the first task is INITIALIZING
+  restoring   until the last task is RUNNING
+  checkpoint  until the sink commits a file of the restarted job
+
+columns:
+  state       the size of the last checkpoint before the fault
+  first       the new bytes of the first checkpoint after it
+  elapsed     from the fault to the first commit
+  pause       the longest time between two commits, until the next fault or until the job has caught up after --seconds.
+              It can be less than `elapsed`, because a restore commits the files of the restored checkpoint
+  cpu         user and system time, including the work on new input
+  read        bytes from read(2) and its variants, cached or not; without mapped files and recv(2)
+  written     bytes of file pages made dirty; 0 if TMPDIR is a tmpfs
+  sent        TCP payload, by process only; without Unix sockets, and without a connection's bytes after its last sample
+
+The foreground is everything but the executors' threads named `state`. It includes what such a thread does after its last sample, and
+what JobManagers and TaskManagers do for background downloads and repairs. Hashed bytes cannot be seen from outside.
+"""
+
+import argparse
+import contextlib
+import itertools
+import tempfile
+import time
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, TypeVar, get_args
+
+from run import Cluster, running_job, subtasks
+from usage import Account, Metric, Sampler, Usage
+from workloads import SCRIPTS, PanesLoad, SqlLoad
+
+T = TypeVar("T")
+
+CASES = "bulk", "steady", "twice", "savepoint", "jobmanager"
+PHASES = "detection", "scheduling", "deploying", "restoring", "checkpoint"
+FOREGROUND = "JobManagers", "TaskManagers", "survivor's executor", "spare's executor"
+BACKGROUND = "survivor's state threads", "spare's state threads"
+USAGE_COLUMNS = "cpu ms", "read MB", "written MB", "sent MB"
+SUMMARY_COLUMNS = "state MB", "first MB", "elapsed s", "pause s", *USAGE_COLUMNS, "all cpu ms", "all written"
+TASKMANAGERS = [f"tm-{index}" for index in range(4)]
+# What a settled cluster uses at most in a second.
+SETTLED_STATE_CPU_NS = 150e6
+SETTLED_SENT_BYTES = 20e6
+
+
+def print_row(label: str, cells: Iterable[float | str]) -> None:
+    print(f"{label:40}" + "".join(f"{cell:>12}" if isinstance(cell, str) else f"{cell:z12.2f}" for cell in cells), flush=True)
+
+
+@dataclass
+class Recovery:
+    # The fault, and the end of each phase.
+    boundaries: list[float]
+    sampler: Sampler
+    survivors: set[str]
+    state_bytes: int
+    first_checkpoint_bytes: int
+    pause: float = 0
+
+    def group(self, account: Account) -> str:
+        if account.part == "member":
+            return "TaskManagers" if account.member in TASKMANAGERS else "JobManagers"
+        owner = "survivor" if account.member in self.survivors else "spare"
+        return f"{owner}'s state threads" if account.part == "state" else f"{owner}'s executor"
+
+    def total(self, usage: Usage, *groups: str) -> list[float]:
+        amounts = [(metric, amount) for (account, metric), amount in usage.items() if self.group(account) in groups]
+        return [sum(amount for metric, amount in amounts if metric == column) / 1e6 for column in get_args(Metric)]
+
+    def summary(self) -> list[float]:
+        fault, *_, commit = self.boundaries
+        usage = self.sampler.between(fault, commit)
+        cpu, _, written, _ = self.total(usage, *FOREGROUND, *BACKGROUND)
+        sizes = self.state_bytes / 1e6, self.first_checkpoint_bytes / 1e6
+        return [*sizes, commit - fault, self.pause, *self.total(usage, *FOREGROUND), cpu, written]
+
+    def report(self, title: str) -> None:
+        print(f"\n{title}: {self.state_bytes / 1e6:.1f} MB of state, longest pause {self.pause:.2f} s")
+        spans = [*itertools.pairwise(self.boundaries), (self.boundaries[0], self.boundaries[-1])]
+        for phase, (start, end) in zip((*PHASES, "all phases"), spans, strict=True):
+            print_row(f"  {phase}, {end - start:.3f} s", USAGE_COLUMNS)
+            usage = self.sampler.between(start, end)
+            for group in FOREGROUND:
+                print_row(f"    {group}", self.total(usage, group))
+            print_row("    = foreground", self.total(usage, *FOREGROUND))
+            for group in BACKGROUND:
+                if any(total := self.total(usage, group)):
+                    print_row(f"    + {group}", total[:-1])
+
+
+@dataclass
+class Benchmark:
+    cluster: Cluster
+    load: SqlLoad | PanesLoad
+    arguments: argparse.Namespace
+
+    def under_load(self, action: Callable[[], T]) -> T:
+        with ThreadPoolExecutor(1) as background:
+            result = background.submit(action)
+            self.load.run_until(result.done)
+            return result.result()
+
+    def commits(self, written_after: float = 0) -> list[float]:
+        """A commit renames a file, which sets its ctime."""
+        return sorted(part.st_ctime for part in self.load.parts.values() if part.st_mtime > written_after)
+
+    def settle(self) -> None:
+        """Replaces the lost TaskManagers, and waits until downloads and compactions have died down."""
+        for name in TASKMANAGERS:
+            if self.cluster.processes[name].poll() is not None:
+                self.cluster.start(name)
+        self.load.run_until(lambda: self.cluster.get("/overview")["taskmanagers"] == len(TASKMANAGERS))
+        self.load.run_for(self.arguments.seconds)
+        for _ in range(self.arguments.settle):
+            sampler, start = Sampler(self.cluster, without=[]), time.time()
+            with sampler.running(0.1):
+                self.load.run_for(1)
+            usage = sampler.between(start, start + 1)
+            cpu = sum(usage[Account(name, "state"), "cpu"] for name in TASKMANAGERS)
+            sent = sum(amount for (_, metric), amount in usage.items() if metric == "sent")
+            if cpu < SETTLED_STATE_CPU_NS and sent < SETTLED_SENT_BYTES:
+                return
+        print(f"\nthe cluster has not settled within {self.arguments.settle} s", flush=True)
+
+    def restart_after(self, job: str, fault: float) -> tuple[list[float], Any] | None:
+        """The ends of the first four phases and the first new checkpoint, once there is one."""
+        get = self.cluster.get
+        vertices = [get(f"{job}/vertices/{vertex['id']}/subtasktimes") for vertex in get(job)["vertices"]]
+        tasks = [task["timestamps"] for vertex in vertices for task in vertex["subtasks"]]
+        states = "SCHEDULED", "DEPLOYING", "INITIALIZING", "RUNNING"
+        scheduled, deploying, initializing, running = ([task[state] / 1000 for task in tasks] for state in states)
+        history = get(f"{job}/checkpoints")["history"]
+        new = [it for it in history if it["status"] == "COMPLETED" and it["trigger_timestamp"] / 1000 >= min(deploying)]
+        if min(running) < fault or not new:
+            return None
+        return [min(scheduled), min(deploying), min(initializing), max(running)], min(new, key=lambda it: it["id"])
+
+    def recover(self, *also_lost: str) -> Recovery:
+        cluster, load = self.cluster, self.load
+        job, victims = running_job(cluster.get), [cluster.busy_taskmanager(), *also_lost]
+        survivors = {task["taskmanager-id"] for task in subtasks(cluster.get)} - set(victims)
+        state_bytes = cluster.get(f"{job}/checkpoints")["latest"]["completed"]["state_size"]
+        sampler = Sampler(cluster, without=victims)
+        with sampler.running(self.arguments.sample / 1000):
+            fault = time.time()
+            self.under_load(lambda: cluster.kill(*victims))
+            # Requests would add to the work of the JobManagers, so they wait for new output.
+            load.run_until(lambda: bool(self.commits(written_after=fault)))
+            while not (restart := self.restart_after(job, fault)):
+                load.catch_up()
+            ends, checkpoint = restart
+            # A restore also commits files, those of the restored checkpoint.
+            triggered = checkpoint["trigger_timestamp"] / 1000
+            load.run_until(lambda: self.commits(written_after=fault)[-1] >= triggered)
+        commit = next(commit for commit in self.commits(written_after=fault) if commit >= triggered)
+        return Recovery([fault, *ends, commit], sampler, survivors, state_bytes, checkpoint["checkpointed_size"])
+
+    def run_case(self, case: str, is_repeated: bool) -> Recovery:
+        if case not in ("bulk", "twice"):
+            self.settle()
+        if case == "savepoint":
+            self.under_load(lambda: self.cluster.command("savepoint", running_job(self.cluster.get).removeprefix("/jobs/")))
+        also_lost = [self.under_load(lambda: self.cluster.jobmanager(self.arguments.jobmanager))] if case == "jobmanager" else []
+        recovery = self.recover(*also_lost)
+        if not is_repeated:
+            self.load.run_for(self.arguments.seconds)
+            self.load.catch_up()
+        recovery.pause = max(later - earlier for earlier, later in itertools.pairwise(self.commits()) if later > recovery.boundaries[0])
+        return recovery
+
+
+def cluster_options(arguments: argparse.Namespace, megabytes: int) -> list[str]:
+    options = ["web.checkpoints.history=100"]
+    if arguments.spilled:
+        options += [f"taskmanager.memory.managed.size={arguments.spilled}"]
+    if arguments.external:
+        options += [f"execution.checkpointing.{key}={Path.cwd() / 'external' / key}" for key in ("dir", "savepoint-dir")]
+        options += ["execution.checkpointing.incremental=true"]
+    if arguments.logs:
+        options += [f"env.log.dir={arguments.logs / f'{arguments.workload}-{megabytes}'}"]
+    return [*options, *arguments.options]
+
+
+def measure(arguments: argparse.Namespace, megabytes: int) -> dict[str, list[float]]:
+    """The summary of each case."""
+    has_twice = "twice" in arguments.cases
+    summaries = {}
+    with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory), contextlib.ExitStack() as cleanup:
+        cluster = Cluster(arguments.binary, len(TASKMANAGERS), cluster_options(arguments, megabytes), cleanup)
+        load = PanesLoad(arguments.rate) if arguments.workload == "panes" else SqlLoad(0, arguments.rate, SCRIPTS[arguments.workload])
+        benchmark = Benchmark(cluster, load, arguments)
+        load.start(cluster, megabytes)
+        # Otherwise a short bulk load ends while the spares still download the program.
+        benchmark.settle()
+        start = time.monotonic()
+        load.bulk_load(cluster, megabytes)
+        print(f"\n{megabytes} MB: loaded in {time.monotonic() - start:.0f} s", flush=True)
+        for case in CASES:
+            is_repeated = has_twice and case == "steady"
+            if case in arguments.cases or is_repeated:
+                recovery = benchmark.run_case(case, is_repeated)
+                recovery.report(f"{megabytes} MB, {case}")
+                summaries[case] = recovery.summary()
+        load.verify()
+    return summaries
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=lambda path: Path(path).resolve(), help="a release build of perennial")
+    parser.add_argument("--megabytes", type=int, nargs="+", default=[30, 3000], help="the sizes of the bulk load")
+    parser.add_argument("--workload", choices=[*SCRIPTS, "panes"], default="keyed")
+    parser.add_argument("--cases", nargs="+", choices=CASES, default=CASES)
+    parser.add_argument("--spilled", nargs="?", const="32mb", metavar="SIZE", help="limit a slot's memory for state, by default to 32mb")
+    parser.add_argument("--external", action="store_true", help="write incremental checkpoints, and savepoints, to a directory")
+    parser.add_argument("--jobmanager", choices=["follower", "leader"], default="follower", help="the JobManager that is lost")
+    parser.add_argument("--rate", type=int, default=10_000, help="new keys per second")
+    parser.add_argument("--seconds", type=float, default=2, help="the time after a recovery, and again after the spares are replaced")
+    parser.add_argument("--settle", type=int, default=60, metavar="SECONDS", help="the longest wait for background work before a fault")
+    parser.add_argument("--sample", type=float, default=20, metavar="MS", help="the time between two samples")
+    parser.add_argument("--logs", type=lambda path: Path(path).resolve(), metavar="DIRECTORY", help="keep the logs of the processes here")
+    parser.add_argument("-D", dest="options", action="append", default=[], metavar="KEY=VALUE", help="an option of the cluster")
+    arguments = parser.parse_args()
+    if min(*arguments.megabytes, arguments.rate, arguments.sample) <= 0:
+        parser.error("--megabytes, --rate and --sample must be positive")
+    results = {megabytes: measure(arguments, megabytes) for megabytes in sorted(set(arguments.megabytes))}
+    smallest, largest = results[min(results)], results[max(results)]
+    print("\nThe output was exact. Usage is that of the foreground; `all` adds the state threads.")
+    for case in smallest:
+        print_row(case, SUMMARY_COLUMNS)
+        for megabytes, summaries in results.items():
+            print_row(f"  {megabytes} MB", summaries[case])
+        if len(results) > 1:
+            print_row("  ratio", (large / small if small > 0 else "-" for small, large in zip(smallest[case], largest[case], strict=True)))
+
+
+if __name__ == "__main__":
+    main()
