@@ -1,9 +1,10 @@
 //! A job's executable as a file: what can be said of it without running it.
 
 use std::fs::{File, Metadata};
-use std::io::{self, Read, Seek};
+use std::io::{self, BufReader, Read, Seek};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use perennial_base::{BoxFuture, Sha256};
@@ -14,6 +15,8 @@ use perennial_types::{ArtifactDigest, MANIFEST_MAGIC};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
+
+use crate::digest_cache::DigestCache;
 
 /// Bytes of the file read at once.
 const READ_BYTES: usize = 256 << 10;
@@ -126,20 +129,13 @@ impl ArtifactFile {
         &self.path
     }
 
-    /// Reads the file for its digest; blocks.
-    pub(crate) fn digest(self) -> Result<Artifact, ArtifactFileError> {
-        let hash = || -> io::Result<ArtifactDigest> {
-            let mut file = File::open(&self.path)?;
-            let mut hasher = Sha256::new();
-            let mut buffer = vec![0; READ_BYTES];
-            loop {
-                let read = file.read(&mut buffer)?;
-                let Some(part) = buffer.get(..read).filter(|part| !part.is_empty()) else { break };
-                hasher.update(part);
-            }
-            Ok(ArtifactDigest::from_bytes(hasher.finalize()))
-        };
-        match hash() {
+    /// Reads the file for its digest, unless the cache has it; blocks.
+    pub(crate) fn digest(self, cache: Option<DigestCache>) -> Result<Artifact, ArtifactFileError> {
+        let digest = File::open(&self.path).and_then(|file| match cache {
+            Some(cache) => cache.get_or_hash(&file, SystemTime::now(), || hash(&file)),
+            None => hash(&file),
+        });
+        match digest {
             Ok(digest) => Ok(Artifact { file: self, digest, sent: watch::Sender::default() }),
             Err(source) => Err(ArtifactFileError::Read { path: self.path, source }),
         }
@@ -222,6 +218,12 @@ impl Artifact {
             chunk
         }))
     }
+}
+
+fn hash(file: &File) -> io::Result<ArtifactDigest> {
+    let mut hasher = Sha256::new();
+    io::copy(&mut BufReader::with_capacity(READ_BYTES, file), &mut hasher)?;
+    Ok(ArtifactDigest::from_bytes(hasher.finalize()))
 }
 
 fn examine(path: &Path, metadata: &Metadata) -> io::Result<Result<(), ArtifactFileError>> {
@@ -336,7 +338,7 @@ mod tests {
             bytes.resize(at, b'p');
             bytes.extend(MANIFEST_MAGIC);
             let (_dir, path) = file(&bytes, 0o755);
-            let artifact = ArtifactFile::inspect(&path).unwrap().digest().unwrap();
+            let artifact = ArtifactFile::inspect(&path).unwrap().digest(None).unwrap();
             assert_eq!(artifact.digest().as_bytes()[..], Sha256::digest(&bytes)[..], "magic at {at}");
             assert_eq!((artifact.size(), artifact.name()), (bytes.len() as u64, "job"));
         }

@@ -6,6 +6,7 @@
 
 mod artifact;
 mod client;
+mod digest_cache;
 mod follow;
 pub mod health;
 mod members;

@@ -9,6 +9,7 @@ use perennial_rpc::dispatcher::{Ask, DispatcherGateway, SubmitJob, SubmitJobErro
 use perennial_types::{ArtifactManifest, JobId, PlanRequest, ProtocolRange, RequestId, RestoreSettings};
 
 use crate::artifact::ArtifactFile;
+use crate::digest_cache::DigestCache;
 use crate::roles::{Conditions, Environment};
 use crate::{Artifact, ArtifactFileError, Client, Plan, RoleError, roles};
 
@@ -128,8 +129,9 @@ impl Prepared {
         .await?;
         let program = file.program();
         let shown = path.display().to_string();
+        let is_client = matches!(under.environment, Environment::Whole);
         let (artifact, manifest, graph) = tokio::join!(
-            blocking(move || file.digest()),
+            blocking(move || file.digest(is_client.then(DigestCache::of_user).flatten())),
             roles::describe(&program, under),
             roles::plan(&program, &request, under),
         );
@@ -158,7 +160,7 @@ pub fn examine(path: &Path, limit: Duration) -> BoxFuture<'_, Result<(Artifact, 
         let manifest =
             roles::describe(&file.program(), Conditions { limit, environment: Environment::Harmless }).await?;
         check_protocol(&shown, &manifest)?;
-        Ok((blocking(move || file.digest()).await?, manifest))
+        Ok((blocking(move || file.digest(None)).await?, manifest))
     })
 }
 

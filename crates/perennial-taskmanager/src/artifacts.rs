@@ -167,7 +167,6 @@ impl ArtifactCache {
             match fetched {
                 Ok(Ok(())) => {
                     fs::rename(&partial, path).map_err(disk)?;
-                    File::open(&self.dir).and_then(|dir| dir.sync_all()).map_err(disk)?;
                     let elapsed_ms = started.elapsed().unwrap_or_default().as_millis() as u64;
                     info!(artifact = %digest, bytes = size, elapsed_ms, jobmanager = %address, "artifact fetched");
                     return Ok(());
@@ -249,7 +248,9 @@ pub(crate) enum Refused {
     Disk(io::Error),
 }
 
-/// Writes an artifact from one JobManager to a file, durably, and checks that it is the one that was asked for.
+/// Writes an artifact from one JobManager to a file, and checks that it is the one that was asked for.
+///
+/// The file is not synced: tasks would wait for the disk, and the next process verifies the file anyway.
 async fn fetch_from(address: &str, digest: ArtifactDigest, size: u64, to: &Path) -> Result<(), Refused> {
     let channel = transport::member(address).map_err(|error| Refused::Transfer(error.to_string()))?;
     let client = ArtifactClient::new(channel, address);
@@ -265,13 +266,11 @@ async fn fetch_from(address: &str, digest: ArtifactDigest, size: u64, to: &Path)
             content.size
         )));
     }
-    let file = write(content.bytes, *digest.as_bytes(), size, to).await?;
-    let synced = spawn_blocking(move || file.sync_all()).await;
-    synced.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(Refused::Disk)
+    write(content.bytes, *digest.as_bytes(), size, to).await
 }
 
 /// Writes what a JobManager sends to a file, and checks that it is what was asked for.
-pub(crate) async fn write(mut bytes: ArtifactBytes, digest: [u8; 32], size: u64, to: &Path) -> Result<File, Refused> {
+pub(crate) async fn write(mut bytes: ArtifactBytes, digest: [u8; 32], size: u64, to: &Path) -> Result<(), Refused> {
     // For nobody else to read: there may be files of the job behind the program.
     let file = File::options().write(true).create(true).truncate(true).mode(0o700).open(to);
     let mut file = file.map_err(Refused::Disk)?;
@@ -298,7 +297,7 @@ pub(crate) async fn write(mut bytes: ArtifactBytes, digest: [u8; 32], size: u64,
             "the JobManager sent {written} bytes with digest {actual}, which does not match the expected digest"
         )));
     }
-    Ok(file)
+    Ok(())
 }
 
 /// Marks a file as used now, for eviction after a restart too.

@@ -84,6 +84,8 @@ struct Job {
     sent: HashMap<String, Option<FileDigest>>,
     /// Where those of them are that were sent in packs.
     positions: pack::Positions,
+    /// The digests that this process has computed, by file name, even if the upload failed. Later checks need only the CRC-32.
+    digests: HashMap<String, FileDigest>,
     batches: Batches,
     /// What the snapshots of each checkpoint name.
     named: BTreeMap<CheckpointId, BTreeSet<String>>,
@@ -102,6 +104,7 @@ impl Job {
         Self {
             sent: below.map(|name| (name, None)).collect(),
             positions: HashMap::new(),
+            digests: HashMap::new(),
             batches: Batches::default(),
             named: BTreeMap::new(),
             unsent: Vec::new(),
@@ -245,10 +248,16 @@ impl Courier {
 
     /// The digest of a file whose bytes are those that its task wrote. JobManagers verify the digest, so the checks have no gap.
     async fn verified_digest(&self, job: JobId, of: &Parcel) -> Result<FileDigest, Declined> {
+        if let Some(digest) = of.stored_as.or_else(|| self.job(job, |job| job.digests.get(&of.name).copied())) {
+            let (bytes, crc) = checksum(&of.path).await.map_err(|error| of.declined(&error))?;
+            return self.verify(job, of, bytes, crc).map(|()| digest);
+        }
         let path = of.path.clone();
         let hashed = spawn_blocking(move || hash_file(&path)).await.map_err(io::Error::other).flatten();
         let (blob, crc) = hashed.map_err(|error| of.declined(&error))?;
-        self.verify(job, of, blob.bytes, crc).map(|()| blob.digest)
+        self.verify(job, of, blob.bytes, crc)?;
+        self.job(job, |job| job.digests.insert(of.name.clone(), blob.digest));
+        Ok(blob.digest)
     }
 
     /// Has the store keep files that it may have, and sends it the others.
@@ -410,8 +419,8 @@ impl Courier {
                         unpack(&path, &content).map(|()| 0).map_err(|error| this.unusable(&error))
                     })),
                     Way::Packed(pack, member) => packs.entry(pack).or_default().push(member),
-                    Way::Fetched(blob) => {
-                        fetching.spawn(boxed(async move { this.fetch(&path, blob, &jobmanagers).await }));
+                    Way::Fetched(blob, check) => {
+                        fetching.spawn(boxed(async move { this.fetch(&path, blob, check, &jobmanagers).await }));
                     }
                 }
             }
@@ -442,16 +451,19 @@ impl Courier {
     ) -> Result<Way, String> {
         let was_offered = self.take_offered(job, path, file);
         self.check_local_copy(job, path, file);
+        let hashed = self.job(job, |job| job.digests.get(&file.name).copied());
+        let is_known = was_offered || (hashed.is_some() && hashed == file.content_digest());
+        let check = if is_known { Check::Crc(file.crc) } else { Check::Digest };
         if let Some((pack, packed)) = file.digest.zip(file.packed) {
             let file = Blob { digest: packed.digest, bytes: file.bytes };
-            return Ok(Way::Packed(pack, Member { path: path.to_owned(), file, offset: packed.offset }));
+            return Ok(Way::Packed(pack, Member { path: path.to_owned(), file, offset: packed.offset, check }));
         }
         let may_come_later = uses_relay && file.is_run();
         match (&file.inline, file.digest) {
             (Some(content), _) => Ok(Way::Inline(content.clone())),
             _ if may_come_later && (was_offered || self.trusts(job, path, file)) => Ok(Way::Here),
             _ if may_come_later && !shared.contains(&file.name) => Ok(Way::Relayed),
-            (None, Some(digest)) => Ok(Way::Fetched(Blob { digest, bytes: file.bytes })),
+            (None, Some(digest)) => Ok(Way::Fetched(Blob { digest, bytes: file.bytes }, check)),
             (None, None) => Err(format!(
                 "the checkpoint's metadata has no digest for the state file {}, so the file \
                 cannot be downloaded",
@@ -468,21 +480,25 @@ impl Courier {
         sent.is_some() && sent == run.digest && fs::metadata(path).is_ok_and(|file| file.len() == run.bytes)
     }
 
-    async fn has_local_copy(&self, path: &Path, blob: Blob) -> bool {
+    async fn has_local_copy(&self, path: &Path, blob: Blob, check: Check) -> bool {
         if fs::metadata(path).is_ok_and(|file| file.len() == blob.bytes) {
-            if digest(path).await.ok() == Some(blob.digest) {
+            let is_intact = match check {
+                Check::Crc(crc) => checksum(path).await.ok() == Some((blob.bytes, crc)),
+                Check::Digest => digest(path).await.ok() == Some(blob.digest),
+            };
+            if is_intact {
                 return true;
             }
-            self.count_damage(&format!("the content of {} has the wrong digest", path.display()));
+            self.count_damage(&format!("the content of {} has the wrong checksum", path.display()));
         }
         false
     }
 
     /// Has a file here, from a JobManager unless it is here already. Returns how many files were fetched.
-    async fn fetch(&self, path: &Path, blob: Blob, jobmanagers: &[String]) -> Result<usize, String> {
+    async fn fetch(&self, path: &Path, blob: Blob, check: Check, jobmanagers: &[String]) -> Result<usize, String> {
         // Never closed.
         let _under_way = self.under_way.acquire().await;
-        if self.has_local_copy(path, blob).await {
+        if self.has_local_copy(path, blob, check).await {
             return Ok(0);
         }
         let disk = |error: io::Error| self.unusable(&error);
@@ -500,7 +516,7 @@ impl Courier {
                 Err(error) => Err(Refused::Peer(error.to_string())),
             };
             match written {
-                Ok(_) => return fs::rename(&partial, path).map(|()| 1).map_err(disk),
+                Ok(()) => return fs::rename(&partial, path).map(|()| 1).map_err(disk),
                 Err(Refused::Disk(error)) => return Err(disk(error)),
                 Err(Refused::Peer(reason) | Refused::Transfer(reason)) => {
                     reasons.push(format!("{jobmanager}: {reason}"))
@@ -518,6 +534,7 @@ impl Courier {
             let named = job.named.get(&newest).cloned();
             if let Some(named) = &named {
                 job.sent.retain(|name, _| !is_over(name, newest, named));
+                job.digests.retain(|name, _| !is_over(name, newest, named));
                 let needed: HashSet<_> = job.sent.values().flatten().collect();
                 job.positions.retain(|digest, _| needed.contains(digest));
             }
@@ -617,9 +634,18 @@ enum Way {
     /// It has come in the deployment.
     Inline(Vec<u8>),
     /// The tasks wait until a JobManager has given it.
-    Fetched(Blob),
+    Fetched(Blob, Check),
     /// The same, together with other files of this pack.
     Packed(FileDigest, Member),
+}
+
+/// How a local copy is verified before a restore.
+#[derive(Clone, Copy)]
+enum Check {
+    /// This process has hashed the file, so only later damage has to be found.
+    Crc(u32),
+    /// It may be another file of the same name.
+    Digest,
 }
 
 /// A file of a checkpoint on its way to the JobManagers.
@@ -711,16 +737,29 @@ fn unpack(path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// Reads a file once for its digest, length and CRC-32. Blocks.
 fn hash_file(path: &Path) -> io::Result<(Blob, u32)> {
+    let mut digest = Sha256::new();
+    let (bytes, crc) = scan(path, |chunk| digest.update(chunk))?;
+    Ok((Blob { digest: FileDigest::from_bytes(digest.finalize()), bytes }, crc))
+}
+
+/// Passes a file to `visit`, and returns its length and CRC-32. Blocks.
+fn scan(path: &Path, mut visit: impl FnMut(&[u8])) -> io::Result<(u64, u32)> {
     let mut file = BufReader::with_capacity(CHUNK_BYTES_MAX, File::open(path)?);
-    let (mut digest, mut crc, mut bytes) = (Sha256::new(), crc32fast::Hasher::new(), 0);
+    let (mut crc, mut bytes) = (crc32fast::Hasher::new(), 0);
     while let chunk @ [_, ..] = file.fill_buf()? {
-        digest.update(chunk);
+        visit(chunk);
         crc.update(chunk);
         let read = chunk.len();
         bytes += read as u64;
         file.consume(read);
     }
-    Ok((Blob { digest: FileDigest::from_bytes(digest.finalize()), bytes }, crc.finalize()))
+    Ok((bytes, crc.finalize()))
+}
+
+/// The length and CRC-32 of a file.
+async fn checksum(path: &Path) -> io::Result<(u64, u32)> {
+    let path = path.to_owned();
+    spawn_blocking(move || scan(&path, |_| ())).await.map_err(io::Error::other)?
 }
 
 async fn digest(path: &Path) -> io::Result<FileDigest> {

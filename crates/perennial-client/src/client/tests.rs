@@ -245,7 +245,7 @@ fn prepared(dir: &Path, bytes: usize) -> Prepared {
     content.extend(MANIFEST_MAGIC);
     std::fs::write(&path, content).unwrap();
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
-    let artifact = crate::artifact::ArtifactFile::inspect(&path).unwrap().digest().unwrap();
+    let artifact = crate::artifact::ArtifactFile::inspect(&path).unwrap().digest(None).unwrap();
     let graph = JobGraph {
         name: "job".to_owned(),
         vertices: Vec::new(),

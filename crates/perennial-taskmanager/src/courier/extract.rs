@@ -9,7 +9,7 @@ use perennial_rpc::blob::{Blob, GetBlobError};
 use perennial_rpc::blob_bytes;
 use perennial_types::{FileDigest, MISSING_STATE_HINT};
 
-use super::{Courier, unpack};
+use super::{Check, Courier, unpack};
 
 /// A packed file that a task starts from.
 #[derive(Clone)]
@@ -17,6 +17,7 @@ pub(super) struct Member {
     pub(super) path: PathBuf,
     pub(super) file: Blob,
     pub(super) offset: u64,
+    pub(super) check: Check,
 }
 
 impl Member {
@@ -43,7 +44,7 @@ impl Courier {
     ) -> Result<usize, ExtractError> {
         let mut missing = Vec::new();
         for member in members {
-            if !self.has_local_copy(&member.path, member.file).await {
+            if !self.has_local_copy(&member.path, member.file, member.check).await {
                 missing.push(member);
             }
         }

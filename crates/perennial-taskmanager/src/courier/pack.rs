@@ -199,7 +199,11 @@ impl Courier {
             offsets.push((*digest, content.len() as u64));
             content.extend_from_slice(&bytes);
         }
-        let pack = Blob { digest: FileDigest::from_bytes(Sha256::digest(&content)), bytes: content.len() as u64 };
+        let digest = match files.as_slice() {
+            [(digest, _)] => *digest,
+            _ => FileDigest::from_bytes(Sha256::digest(&content)),
+        };
+        let pack = Blob { digest, bytes: content.len() as u64 };
         let positions = offsets.into_iter().map(|(digest, offset)| (digest, Position { pack, offset }));
         Ok((pack, content.into(), positions.collect()))
     }

@@ -478,3 +478,20 @@ async fn damage_that_a_restore_or_a_task_finds_is_counted() {
         assert_eq!(courier.damaged_count(), 1, "row {row}");
     }
 }
+
+/// The remembered digest is replaced by one that hashing would contradict.
+#[tokio::test]
+async fn a_file_is_not_hashed_again_by_an_upload_or_a_restore() {
+    let (directory, store) = (tempfile::tempdir().unwrap(), Store::default());
+    let (courier, jobmanagers) = (Courier::new(directory.path().to_owned()), vec![store.serve().await]);
+    courier.bring_out(take(&courier, 2, &[]), jobmanagers.clone()).await;
+    let marker = digest_of_bytes(b"marker");
+    lock(&store.0).files.insert(marker, Vec::new());
+    courier.job(JOB, |job| {
+        assert_eq!(job.digests.insert(file(2).name, marker), Some(digest_of_bytes(&content(2))));
+        job.sent.insert(file(2).name, None);
+    });
+    let report = courier.bring_out(report(2, &[]), jobmanagers).await;
+    assert_eq!(files(&report)[0].digest, Some(marker));
+    courier.bring_in(JOB, CLUSTER, deployment(&report), LazyRuns::All, Vec::new()).await.unwrap();
+}
