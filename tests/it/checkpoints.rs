@@ -208,7 +208,9 @@ fn state_on_disk_goes_on_at_another_machine() -> Result<()> {
     wait_restarts(&cluster, &job, 1)?;
     more(&mut cluster, 2)?;
     let log = cluster.taskmanager(1 - lost)?.log();
-    ensure!(log.lines().any(|line| line.contains("relayed=") && !line.contains("relayed=0")), "{log}");
+    let has_relayed = log.lines().any(|line| line.contains("relayed=") && !line.contains("relayed=0"));
+    // On a slow machine, the runs last long enough to be prefetched.
+    ensure!(has_relayed || log.contains("state file prefetched"), "{log}");
     kill_executor(&cluster)?;
     wait_restarts(&cluster, &job, 2)?;
     more(&mut cluster, 2)?;

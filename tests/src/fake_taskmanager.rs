@@ -294,7 +294,7 @@ impl FakeTaskManager {
                 | ToTaskManager::Drain { .. }
                 | ToTaskManager::LogLevel(_)
                 | ToTaskManager::ProbeLinks(_)
-                | ToTaskManager::Programs(_)
+                | ToTaskManager::Prefetch { .. }
                 | ToTaskManager::GroupWatermark(_)
                 | ToTaskManager::Lease(_)
                 | ToTaskManager::Inquiry { .. } => {}

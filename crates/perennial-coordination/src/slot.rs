@@ -17,11 +17,13 @@
 
 mod ledger;
 mod relocation;
+mod standby;
 
 use perennial_types::JobGraph;
 
 pub use ledger::{Grant, Ledger, Priority, Shortage};
 pub use relocation::Fault;
+pub use standby::{Balancing, replacements};
 
 /// One slot a job needs, with the subtasks that share it.
 #[derive(Debug, Clone, PartialEq, Eq)]

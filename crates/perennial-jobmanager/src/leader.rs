@@ -12,6 +12,7 @@ mod jobs;
 mod leases;
 mod links;
 mod metrics;
+mod prefetch;
 mod recover;
 mod rescale;
 mod retained;
@@ -90,6 +91,7 @@ pub(crate) struct Leader {
     group_watermarks: std::sync::Mutex<GroupWatermarks>,
     lease_requests: mpsc::Sender<leases::Request>,
     links: std::sync::Mutex<LinkMonitor>,
+    prefetch_plan: std::sync::Mutex<prefetch::Plan>,
 }
 
 impl Leader {
@@ -188,10 +190,12 @@ impl Leader {
             writes: tokio::sync::RwLock::default(),
             unsure: std::sync::Mutex::default(),
             links: std::sync::Mutex::default(),
+            prefetch_plan: std::sync::Mutex::default(),
         });
         tasks.spawn("leases", OnError::Report, leases::run(Arc::clone(&this), lease_inbox));
         tasks.spawn("autoscaler", OnError::Report, autoscale::run(Arc::clone(&this)));
         tasks.spawn("link-probes", OnError::Report, links::run(Arc::clone(&this)));
+        tasks.spawn("prefetch", OnError::Report, prefetch::run(Arc::clone(&this)));
         tasks.spawn("retention", OnError::Report, retention::run(Arc::clone(&this), tasks.token().clone()));
         Ok(this)
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use perennial_coordination::checkpoint::Progress;
+use perennial_coordination::checkpoint::{Progress, StoredCheckpoint};
 use perennial_coordination::job::Event;
 use perennial_diagnosis::Symptoms;
 use perennial_rpc::dispatcher::{ExecutionSummary, JobDetails, JobSummary};
@@ -50,6 +50,8 @@ pub(crate) struct JobView {
     pub(crate) checkpoint_directory: String,
     /// When the first checkpoint was completed under this leader.
     pub(crate) first_checkpoint: Option<Instant>,
+    /// The checkpoint that a restart would restore.
+    pub(crate) newest_checkpoint: Option<Arc<StoredCheckpoint>>,
     /// The snapshot that a user has asked for and that is served, and how far it is.
     pub(crate) requested: Option<(RequestId, Progress)>,
 }

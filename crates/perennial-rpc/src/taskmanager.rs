@@ -30,7 +30,7 @@ pub use lease::{LeaseGrant, LeaseRequest};
 pub use links::{LinkProbe, LinkProbeResult, ProbePort};
 #[cfg(feature = "grpc")]
 pub use look::look;
-pub use recovery::{PULSE_INTERVAL, Program, Pulse};
+pub use recovery::{PULSE_INTERVAL, Program, Pulse, StoredRun};
 pub use registrar::{Decision, Registrar, StreamId};
 
 use std::time::Duration;
@@ -209,8 +209,13 @@ pub enum ToTaskManager {
     },
     /// Answers a heartbeat.
     Heartbeat,
-    /// Answers a heartbeat with the programs of running jobs, which a TaskManager with free slots downloads in advance.
-    Programs(Vec<Program>),
+    /// Answers a heartbeat with the files that a TaskManager with free slots downloads in advance.
+    Prefetch {
+        /// The programs of running jobs.
+        programs: Vec<Program>,
+        /// The runs of the subtasks that this TaskManager would take over.
+        runs: Vec<StoredRun>,
+    },
     /// Answers the report of an alignment group with the minimum watermark of all other executors.
     GroupWatermark(GroupWatermark),
     /// Answers a lease request.

@@ -6,6 +6,7 @@
 //!            /shared/<name>
 //!            /offered/<digest>       files of a job that this one may replace
 //!            /downgraded-<number>/   a checkpoint, rewritten for an executor of an older release
+//! <dir>/prefetched/<digest>          runs of subtasks that may move here
 //! ```
 //! An executor writes to this directory and no other place. What it says of its snapshot waits until every file that the snapshot names is in the
 //! cluster's store, or in the report itself if it is small. The files of the newest checkpoint stay, so that a task which starts here again reads them at once.
@@ -15,7 +16,9 @@ mod damage;
 mod downgrade;
 mod extract;
 mod handover;
+mod local_runs;
 mod pack;
+mod prefetch;
 mod relay;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -44,6 +47,8 @@ use tracing::{info, warn};
 use self::batch::Batches;
 pub(crate) use self::downgrade::legacy_format;
 use self::extract::Member;
+use self::local_runs::LocalRuns;
+pub(crate) use self::prefetch::{RunPrefetcher, WantedRuns};
 pub(crate) use self::relay::Relay;
 use crate::artifacts::{Refused, digest_of, write};
 
@@ -86,6 +91,7 @@ struct Job {
     positions: pack::Positions,
     /// The digests that this process has computed, by file name, even if the upload failed. Later checks need only the CRC-32.
     digests: HashMap<String, FileDigest>,
+    runs: LocalRuns,
     batches: Batches,
     /// What the snapshots of each checkpoint name.
     named: BTreeMap<CheckpointId, BTreeSet<String>>,
@@ -105,6 +111,7 @@ impl Job {
             sent: below.map(|name| (name, None)).collect(),
             positions: HashMap::new(),
             digests: HashMap::new(),
+            runs: LocalRuns::default(),
             batches: Batches::default(),
             named: BTreeMap::new(),
             unsent: Vec::new(),
@@ -187,6 +194,7 @@ impl Courier {
         });
         let mut parcels: BTreeMap<String, Parcel> = parcels.collect();
         self.job(job, |known| known.named.entry(checkpoint).or_default().extend(parcels.keys().cloned()));
+        let generation = self.job(job, |job| job.runs.generation());
         let mut contents = HashMap::new();
         for of in small(&named).into_iter().filter_map(|name| parcels.remove(&name)).collect::<Vec<_>>() {
             let content = tokio::fs::read(&of.path).await.map_err(|error| of.declined(&error))?;
@@ -204,6 +212,7 @@ impl Courier {
             if let Some((digest, position)) = packed.get(&file.name) {
                 position.record(*digest, file);
             }
+            self.record_run(job, checkpoint, file, generation);
         }
         Ok(())
     }
@@ -400,7 +409,7 @@ impl Courier {
                 let path = self.path(job, checkpoint, file);
                 let way = match wanted.contains(&path) {
                     true => Way::Here,
-                    false => self.way_of(job, &path, file, lazy_runs != LazyRuns::None, &shared)?,
+                    false => self.way_of(job, checkpoint, &path, file, lazy_runs != LazyRuns::None, &shared)?,
                 };
                 if matches!(way, Way::Relayed) {
                     relayed.insert(path);
@@ -444,6 +453,7 @@ impl Courier {
     fn way_of(
         &self,
         job: JobId,
+        checkpoint: CheckpointId,
         path: &Path,
         file: &StateFile,
         uses_relay: bool,
@@ -461,7 +471,10 @@ impl Courier {
         let may_come_later = uses_relay && file.is_run();
         match (&file.inline, file.digest) {
             (Some(content), _) => Ok(Way::Inline(content.clone())),
-            _ if may_come_later && (was_offered || self.trusts(job, path, file)) => Ok(Way::Here),
+            (None, Some(digest)) if may_come_later && (was_offered || self.link_run(job, path, file)) => {
+                self.record_restored_run(job, checkpoint, path, digest);
+                Ok(Way::Here)
+            }
             _ if may_come_later && !shared.contains(&file.name) => Ok(Way::Relayed),
             (None, Some(digest)) => Ok(Way::Fetched(Blob { digest, bytes: file.bytes }, check)),
             (None, None) => Err(format!(
@@ -470,14 +483,6 @@ impl Courier {
                 file.name
             )),
         }
-    }
-
-    /// Whether this process has sent the run that lies at a path. Its digest would take seconds, and the task checks the run while it works.
-    ///
-    /// A run is trusted once. If it was damaged meanwhile, the next start reads it from the JobManagers.
-    fn trusts(&self, job: JobId, path: &Path, run: &StateFile) -> bool {
-        let sent = self.job(job, |job| job.sent.remove(&run.name)).flatten();
-        sent.is_some() && sent == run.digest && fs::metadata(path).is_ok_and(|file| file.len() == run.bytes)
     }
 
     async fn has_local_copy(&self, path: &Path, blob: Blob, check: Check) -> bool {
@@ -529,16 +534,17 @@ impl Courier {
 
     /// A checkpoint counts: what it does not name is not needed here any more, unless a later one does.
     pub(crate) fn completed(&self, job: JobId, newest: CheckpointId) {
-        let named = self.job(job, |job| {
+        let (named, runs) = self.job(job, |job| {
             job.named = job.named.split_off(&newest);
             let named = job.named.get(&newest).cloned();
             if let Some(named) = &named {
                 job.sent.retain(|name, _| !is_over(name, newest, named));
                 job.digests.retain(|name, _| !is_over(name, newest, named));
+                job.runs.prune(newest);
                 let needed: HashSet<_> = job.sent.values().flatten().collect();
                 job.positions.retain(|digest, _| needed.contains(digest));
             }
-            named
+            (named, job.runs.paths())
         });
         let of_job = self.dir.join(job.to_string());
         // Nobody waits for it, and what is left is looked at again with the next checkpoint.
@@ -554,7 +560,10 @@ impl Courier {
             let Some(named) = named else { return };
             let shared = of_job.join(SHARED_DIRECTORY);
             for name in names(&shared).into_iter().filter(|name| is_over(name, newest, &named)) {
-                remove(&shared.join(name));
+                let path = shared.join(name);
+                if !runs.contains_key(&path) {
+                    remove(&path);
+                }
             }
         }));
     }

@@ -16,7 +16,7 @@ use perennial_base::{OnError, ProcessMeter, TaskGroup, telemetry};
 use perennial_rpc::executor::ExecutorAction;
 use perennial_rpc::taskmanager::{
     CheckpointReport, Decision, Deploy, FromTaskManager, LeaseRequest, LogLevel, Program, Pulse, Registrar,
-    Registration, STREAM_CAPACITY, StreamId, ToTaskManager, look,
+    Registration, STREAM_CAPACITY, StoredRun, StreamId, ToTaskManager, look,
 };
 use perennial_types::{ClusterId, Fence, Incarnation, JobId, JobManagerId, LeaderEpoch, ProcessMetrics};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -26,7 +26,7 @@ use tracing::{debug, error, info, warn};
 
 use crate::artifacts::ArtifactCache;
 use crate::attachment::{self, Pulsing, Stream};
-use crate::courier::Courier;
+use crate::courier::{Courier, RunPrefetcher, WantedRuns};
 use crate::executor::{ExecutorEvent, LeaderFeatures, Sink};
 use crate::fitness::Fitness;
 use crate::ledger::Ledger;
@@ -174,6 +174,7 @@ pub(crate) struct Owner {
     pulse: watch::Sender<Pulsing>,
     /// The programs that are downloaded in advance.
     prefetched: watch::Sender<prefetch::Wanted>,
+    prefetched_runs: watch::Sender<WantedRuns>,
 
     registrar: Registrar,
     peers: HashMap<StreamId, Peer>,
@@ -239,6 +240,7 @@ impl Owner {
                 until: Instant::now(),
             }),
             prefetched: watch::Sender::default(),
+            prefetched_runs: watch::Sender::default(),
             registrar: Registrar::new(None),
             peers: HashMap::new(),
             dialled: Vec::new(),
@@ -270,7 +272,9 @@ impl Owner {
     pub(crate) async fn run(mut self, stop: CancellationToken) -> Result<(), Fatal> {
         self.prober = Prober::start(&self.settings, self.incarnation, &self.tasks).await;
         self.start_relay();
-        let prefetching = prefetch::run(self.cache.clone(), self.prefetched.subscribe());
+        let programs = prefetch::run(self.cache.clone(), self.prefetched.subscribe());
+        let runs = RunPrefetcher::new(self.dir.checkpoints(), self.prefetched_runs.subscribe()).run();
+        let prefetching = Box::pin(async { tokio::join!(programs, runs) });
         let prefetching = self.tasks.token().clone().run_until_cancelled_owned(prefetching);
         self.tasks.spawn("prefetch", OnError::Report, async move {
             prefetching.await;
@@ -324,8 +328,8 @@ impl Owner {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         peer.heard = Instant::now();
         match message {
-            ToTaskManager::Heartbeat => self.prefetch(Vec::new()),
-            ToTaskManager::Programs(programs) => self.prefetch(programs),
+            ToTaskManager::Heartbeat => self.prefetch(Vec::new(), Vec::new()),
+            ToTaskManager::Prefetch { programs, runs } => self.prefetch(programs, runs),
             ToTaskManager::GroupWatermark(answer) => {
                 if let Some(executor) = self.executors.get(&answer.job) {
                     executor.handle.pass_answer(ExecutorAction::GroupWatermark(answer));
@@ -382,9 +386,11 @@ impl Owner {
         }
     }
 
-    /// Has the programs of running jobs downloaded while their tasks could move here, as many as fit into the cache.
-    fn prefetch(&self, mut programs: Vec<Program>) {
+    /// Has the programs and runs of running jobs downloaded while their tasks could move here, as many as fit.
+    fn prefetch(&self, mut programs: Vec<Program>, mut runs: Vec<StoredRun>) {
         let is_spare = self.slots.free() > 0 && !self.is_drained && self.fitness.problem().is_none();
+        runs.retain(|_| is_spare);
+        self.prefetched_runs.send_replace(WantedRuns { runs, jobmanagers: self.keepers() });
         let mut bytes = 0_u64;
         programs.retain(|program| {
             bytes = bytes.saturating_add(program.size);

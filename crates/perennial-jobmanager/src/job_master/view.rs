@@ -75,6 +75,7 @@ pub(super) fn of(
         checkpoints: Arc::default(),
         checkpoint_directory: String::new(),
         first_checkpoint,
+        newest_checkpoint: job.checkpoints().completed().cloned(),
         requested: job.checkpoints().progress(),
         summary: JobSummary {
             job: about.job,

@@ -138,10 +138,11 @@ impl Leader {
                 session.count_stale(stale_commands);
                 session.note_process(process);
                 let programs = self.masters.programs();
-                session.send(if programs.is_empty() {
+                let runs = self.runs_to_prefetch(&taskmanager);
+                session.send(if programs.is_empty() && runs.is_empty() {
                     ToTaskManager::Heartbeat
                 } else {
-                    ToTaskManager::Programs(programs)
+                    ToTaskManager::Prefetch { programs, runs }
                 });
             }
             FromTaskManager::Answer(answer) => self.take_answer(session, answer).await,

@@ -66,7 +66,7 @@ impl TaskManager {
             | ToTaskManager::Drain { .. }
             | ToTaskManager::LogLevel(_)
             | ToTaskManager::ProbeLinks(_)
-            | ToTaskManager::Programs(_)
+            | ToTaskManager::Prefetch { .. }
             | ToTaskManager::GroupWatermark(_)
             | ToTaskManager::Lease(_)
             | ToTaskManager::Inquiry { .. } => {}

@@ -484,7 +484,10 @@ pub(crate) fn to_taskmanager() -> impl Strategy<Value = ToTaskManager> {
         any::<String>().prop_map(|reason| ToTaskManager::Refused { reason }),
         Just(ToTaskManager::Heartbeat),
         any::<([u8; 32], u64)>().prop_map(|(digest, size)| {
-            ToTaskManager::Programs(vec![super::Program { artifact: ArtifactDigest::from_bytes(digest), size }])
+            let programs = vec![super::Program { artifact: ArtifactDigest::from_bytes(digest), size }];
+            let digest = perennial_types::FileDigest::from_bytes(digest);
+            let runs = vec![super::StoredRun { digest, bytes: size, checkpoint_ms: !size }];
+            ToTaskManager::Prefetch { programs, runs }
         }),
         group_watermark().prop_map(ToTaskManager::GroupWatermark),
         lease_grant().prop_map(ToTaskManager::Lease),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use perennial_types::{ArtifactDigest, JobId, TaskManagerId};
+use perennial_types::{ArtifactDigest, FileDigest, JobId, TaskManagerId};
 
 use super::wire::raw;
 use crate::wire::{WireError, id, pb};
@@ -29,6 +29,17 @@ pub struct Program {
     pub artifact: ArtifactDigest,
     /// Its length in bytes.
     pub size: u64,
+}
+
+/// A sorted run in the cluster's store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StoredRun {
+    /// Its SHA-256.
+    pub digest: FileDigest,
+    /// Its length.
+    pub bytes: u64,
+    /// The time of the newest checkpoint that names it, in milliseconds of the Unix epoch.
+    pub checkpoint_ms: u64,
 }
 
 impl From<Pulse> for pb::Pulse {
@@ -71,5 +82,19 @@ impl TryFrom<pb::Program> for Program {
 
     fn try_from(program: pb::Program) -> Result<Self, WireError> {
         Ok(Self { artifact: id(&program.artifact, "program.artifact")?, size: program.size })
+    }
+}
+
+impl From<StoredRun> for pb::StoredRun {
+    fn from(StoredRun { digest, bytes, checkpoint_ms }: StoredRun) -> Self {
+        Self { digest: raw(digest.as_bytes()), bytes, checkpoint_ms }
+    }
+}
+
+impl TryFrom<pb::StoredRun> for StoredRun {
+    type Error = WireError;
+
+    fn try_from(run: pb::StoredRun) -> Result<Self, WireError> {
+        Ok(Self { digest: id(&run.digest, "run.digest")?, bytes: run.bytes, checkpoint_ms: run.checkpoint_ms })
     }
 }

@@ -272,9 +272,11 @@ impl From<ToTaskManager> for pb::JobManagerMessage {
             }
             ToTaskManager::Refused { reason } => Message::Refused(pb::RegistrationRefused { reason }),
             ToTaskManager::Heartbeat => Message::Heartbeat(pb::JobManagerHeartbeat::default()),
-            ToTaskManager::Programs(programs) => {
-                Message::Heartbeat(pb::JobManagerHeartbeat { programs: all(programs), ..Default::default() })
-            }
+            ToTaskManager::Prefetch { programs, runs } => Message::Heartbeat(pb::JobManagerHeartbeat {
+                programs: all(programs),
+                runs: all(runs),
+                ..Default::default()
+            }),
             ToTaskManager::GroupWatermark(answer) => Message::Heartbeat(pb::JobManagerHeartbeat {
                 group_watermark: Some(answer.into()),
                 ..Default::default()
@@ -310,8 +312,12 @@ impl TryFrom<pb::JobManagerMessage> for ToTaskManager {
                 Self::GroupWatermark(answer.try_into()?)
             }
             Message::Heartbeat(pb::JobManagerHeartbeat { lease: Some(grant), .. }) => Self::Lease(grant.try_into()?),
-            Message::Heartbeat(heartbeat) if heartbeat.programs.is_empty() => Self::Heartbeat,
-            Message::Heartbeat(heartbeat) => Self::Programs(each(heartbeat.programs)?),
+            Message::Heartbeat(heartbeat) if heartbeat.programs.is_empty() && heartbeat.runs.is_empty() => {
+                Self::Heartbeat
+            }
+            Message::Heartbeat(heartbeat) => {
+                Self::Prefetch { programs: each(heartbeat.programs)?, runs: each(heartbeat.runs)? }
+            }
             Message::Command(command) => Self::Command(command.try_into()?),
             Message::Drain(pb::Drain { fence, on }) => {
                 Self::Drain { fence: required(fence, "drain.fence")?.into(), on }

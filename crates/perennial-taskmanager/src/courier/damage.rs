@@ -92,6 +92,9 @@ impl Courier {
 
     /// Files of earlier checkpoints may be hard links to a damaged one, so a restore trusts none of them.
     fn distrust(&self, job: JobId) {
-        self.job(job, |job| job.sent.values_mut().for_each(|digest| *digest = None));
+        self.job(job, |job| {
+            job.sent.values_mut().for_each(|digest| *digest = None);
+            job.runs.clear();
+        });
     }
 }

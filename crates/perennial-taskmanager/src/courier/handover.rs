@@ -9,14 +9,19 @@ use std::path::{Path, PathBuf};
 use perennial_base::spawn_blocking;
 use perennial_types::{JobId, StateFile};
 
-use super::{Courier, lock, names, remove};
+use super::{Courier, lock, names, prefetch, remove};
 
 impl Courier {
     /// Offers the uploaded files of one job to another.
     pub(crate) fn offer_files(&self, from: JobId, to: JobId) {
-        let Some(sent) = lock(&self.jobs).get(&from).map(|job| job.sent.clone()) else { return };
+        let Some((sent, runs)) = lock(&self.jobs).get(&from).map(|job| (job.sent.clone(), job.runs.paths())) else {
+            return;
+        };
         let offered = self.offered(to);
         _ = fs::create_dir_all(&offered);
+        for (path, digest) in runs {
+            _ = fs::hard_link(path, offered.join(digest.to_string()));
+        }
         let source = self.dir.join(from.to_string());
         for directory in names(&source).into_iter().map(|name| source.join(name)) {
             for name in names(&directory) {
@@ -27,12 +32,14 @@ impl Courier {
         }
     }
 
-    /// Moves an offered file to the path where the job needs it. Returns whether there was one.
+    /// Moves an offered or prefetched file to the path where the job needs it. Returns whether there was one.
     pub(super) fn take_offered(&self, job: JobId, path: &Path, file: &StateFile) -> bool {
         let Some(digest) = file.content_digest() else { return false };
-        let offered = self.offered(job).join(digest.to_string());
-        fs::metadata(&offered).is_ok_and(|found| found.len() == file.bytes)
-            && path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::rename(offered, path)).is_ok()
+        let sources = [self.offered(job), self.dir.join(prefetch::DIRECTORY)];
+        sources.into_iter().map(|dir| dir.join(digest.to_string())).any(|offered| {
+            fs::metadata(&offered).is_ok_and(|found| found.len() == file.bytes)
+                && path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::rename(offered, path)).is_ok()
+        })
     }
 
     /// Removes the offered files that a job has not taken.

@@ -1,5 +1,6 @@
 mod downgrade;
 mod packs;
+mod runs;
 
 use std::ops::Range;
 
@@ -269,7 +270,7 @@ async fn the_next_version_of_a_job_downloads_nothing_that_was_offered() {
 }
 
 #[tokio::test]
-async fn a_run_is_trusted_once_where_it_was_written_and_is_relayed_otherwise() {
+async fn a_run_is_local_where_it_was_written_until_its_restore_fails() {
     let (here, there, store) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), Store::default());
     let (jobmanagers, courier) = (vec![store.serve().await], Courier::new(here.path().to_owned()));
     let (mut report, run) = (take(&courier, 2, &[]), StateFile { name: "a-run7-2.state".to_owned(), ..file(2) });
@@ -289,6 +290,7 @@ async fn a_run_is_trusted_once_where_it_was_written_and_is_relayed_otherwise() {
         let restore = deploy.unwrap().tasks.remove(0).restore.unwrap();
         let homes = restore.operators[0].keyed.iter().map(|(location, _)| Home::of(location) == Home::Cluster);
         assert_eq!((homes.collect::<Vec<_>>(), store.asked().2), (vec![is_left; 2], gets), "row {row}");
+        courier.forget_unverified_runs(JOB);
     }
 
     let socket = there.path().join("relay");
@@ -429,7 +431,7 @@ async fn a_file_that_differs_from_what_its_task_wrote_enters_no_checkpoint() {
         assert_eq!((store.asked().0, courier.take_damage(JOB)), (0, Some(declined)));
     }
     let earlier = &files(&first)[0];
-    assert!(!courier.trusts(JOB, &courier.path(JOB, CheckpointId(1), earlier), earlier));
+    assert_eq!(courier.job(JOB, |job| job.sent[&earlier.name]), None);
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use perennial_rpc::taskmanager::{
     CheckpointReport, CommandDone, CommandError, ExecutionReport, FromTaskManager, Registrar, StartExecutor,
 };
 use perennial_state::LegacyFormat;
-use perennial_types::{ArtifactDigest, Fence, JobId, with_port};
+use perennial_types::{ArtifactDigest, Declined, Fence, JobId, with_port};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
@@ -235,6 +235,7 @@ impl Owner {
                 }
             }
             ExecutorEvent::Lost { cause, own_doing } => {
+                self.courier.forget_unverified_runs(job);
                 let wanted = self.executors.get(&job).is_some_and(|e| !matches!(e.stage, Stage::Stopping { .. }));
                 if wanted {
                     self.ledger.executor_lost(job, cause.clone(), own_doing);
@@ -282,6 +283,9 @@ impl Owner {
         }
         if let Some(failure) = report.failure.as_ref().filter(|_| is_new) {
             self.courier.task_failed(report.job, failure);
+            if !report.peer_lost {
+                self.courier.forget_unverified_runs(report.job);
+            }
         }
         if is_new && !self.finishes_later(&report) {
             self.changed(report);
@@ -289,6 +293,9 @@ impl Owner {
     }
 
     fn checkpoint(&mut self, report: CheckpointReport) {
+        if matches!(report.result, Err(Declined::Failed(_))) {
+            self.courier.forget_unverified_runs(report.job);
+        }
         if let Some(report) = self.bring_out(report) {
             self.pass_on(report);
         }

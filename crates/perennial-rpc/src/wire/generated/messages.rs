@@ -624,6 +624,17 @@ pub struct JobManagerHeartbeat {
     pub programs: ::prost::alloc::vec::Vec<Program>,
     #[prost(message, optional, tag = "3")]
     pub lease: ::core::option::Option<LeaseGrant>,
+    #[prost(message, repeated, tag = "4")]
+    pub runs: ::prost::alloc::vec::Vec<StoredRun>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoredRun {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub checkpoint_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Program {

@@ -1,0 +1,174 @@
+//! Downloads the runs of the subtasks that this TaskManager would take over. A restore moves the files that it needs out of the
+//! directory, and never waits for a download here.
+
+use std::collections::{HashMap, HashSet};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use perennial_base::spawn_blocking;
+use perennial_rpc::blob::Blob;
+use perennial_rpc::taskmanager::StoredRun;
+use perennial_types::FileDigest;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tracing::info;
+
+use super::{Check, Courier, PARTIAL, remove};
+
+/// Beside the directories of the jobs.
+pub(super) const DIRECTORY: &str = "prefetched";
+
+/// A run is downloaded once two checkpoints this far apart have named it. Hot state is rewritten sooner.
+const AGE_MS_MIN: u64 = 5000;
+
+/// How long a run is kept after it was last wanted. The leader stops naming a run before the deployment that needs it arrives.
+const RETENTION: Duration = Duration::from_secs(30);
+
+/// Time before a failed download is tried again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Time between two checks of the free space and the retention.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A download has this time, and a second for each MiB.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What to download, and from where.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct WantedRuns {
+    pub(crate) runs: Vec<StoredRun>,
+    pub(crate) jobmanagers: Vec<String>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct DiskSpace {
+    pub(super) free_bytes: u64,
+    pub(super) total_bytes: u64,
+}
+
+impl DiskSpace {
+    fn of(dir: &Path) -> Option<Self> {
+        let disk = rustix::fs::statvfs(dir).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+        Some(Self { free_bytes: bytes(disk.f_bavail), total_bytes: bytes(disk.f_blocks) })
+    }
+
+    /// With less free space, all prefetched runs are deleted.
+    fn reserve(self) -> u64 {
+        (self.total_bytes / 20).max(1 << 30)
+    }
+
+    /// Leaves twice the reserve, so that downloads and deletions do not alternate.
+    fn fits(self, bytes: u64) -> bool {
+        self.free_bytes.saturating_sub(bytes) >= 2 * self.reserve()
+    }
+}
+
+struct Entry {
+    first_checkpoint_ms: u64,
+    /// The earliest time for a download. None after a successful one, even if a restore has taken the file.
+    due: Option<Instant>,
+    unwanted_since: Option<Instant>,
+}
+
+/// Owns the directory of prefetched runs.
+pub(crate) struct RunPrefetcher {
+    /// Not the one that uploads checkpoints, whose permits must stay free.
+    courier: Courier,
+    dir: PathBuf,
+    entries: HashMap<FileDigest, Entry>,
+    wanted: watch::Receiver<WantedRuns>,
+}
+
+impl RunPrefetcher {
+    /// `checkpoints` is the directory of the [`Courier`] that restores the runs.
+    pub(crate) fn new(checkpoints: PathBuf, wanted: watch::Receiver<WantedRuns>) -> Self {
+        Self { dir: checkpoints.join(DIRECTORY), courier: Courier::new(checkpoints), entries: HashMap::new(), wanted }
+    }
+
+    /// Downloads one run at a time, and ends with the sender.
+    pub(crate) async fn run(mut self) {
+        // The files of an earlier process were not synced.
+        delete(self.dir.clone()).await;
+        while self.wanted.has_changed().is_ok() {
+            let disk = DiskSpace::of(&self.courier.dir).unwrap_or_default();
+            if !self.step(Instant::now(), disk).await {
+                _ = timeout(CHECK_INTERVAL, self.wanted.changed()).await;
+            }
+        }
+    }
+
+    /// Deletes what has to go, and downloads the next run. Returns whether a download succeeded.
+    pub(super) async fn step(&mut self, now: Instant, disk: DiskSpace) -> bool {
+        let WantedRuns { runs, jobmanagers } = self.wanted.borrow_and_update().clone();
+        if disk.free_bytes < disk.reserve() {
+            if !std::mem::take(&mut self.entries).is_empty() {
+                info!(free_bytes = disk.free_bytes, "disk space is low, deleting prefetched state files");
+                delete(self.dir.clone()).await;
+            }
+            return false;
+        }
+        for expired in self.update(&runs, now) {
+            delete(self.dir.join(expired.to_string())).await;
+        }
+        let Some(run) = runs.into_iter().find(|run| self.is_due(run, now) && disk.fits(run.bytes)) else {
+            return false;
+        };
+        let is_stored = self.download(run, &jobmanagers).await;
+        if let Some(entry) = self.entries.get_mut(&run.digest) {
+            entry.due = (!is_stored).then(|| Instant::now() + RETRY_INTERVAL);
+        }
+        is_stored
+    }
+
+    /// Notes which runs are wanted, and returns those whose retention is over.
+    fn update(&mut self, runs: &[StoredRun], now: Instant) -> Vec<FileDigest> {
+        for run in runs {
+            let new = Entry { first_checkpoint_ms: run.checkpoint_ms, due: Some(now), unwanted_since: None };
+            let entry = self.entries.entry(run.digest).or_insert(new);
+            // The subtask may have run here meanwhile.
+            if entry.unwanted_since.take().is_some() && !self.dir.join(run.digest.to_string()).exists() {
+                entry.due = Some(now);
+            }
+        }
+        let wanted: HashSet<_> = runs.iter().map(|run| run.digest).collect();
+        let expired = self.entries.extract_if(|digest, entry| {
+            !wanted.contains(digest) && now >= *entry.unwanted_since.get_or_insert(now) + RETENTION
+        });
+        expired.map(|(digest, _)| digest).collect()
+    }
+
+    fn is_due(&self, run: &StoredRun, now: Instant) -> bool {
+        self.entries.get(&run.digest).is_some_and(|entry| {
+            let age_ms = run.checkpoint_ms.saturating_sub(entry.first_checkpoint_ms);
+            age_ms >= AGE_MS_MIN && entry.due.is_some_and(|due| due <= now)
+        })
+    }
+
+    /// Returns whether the run was stored. Gives up when the run is no longer wanted.
+    async fn download(&self, StoredRun { digest, bytes, .. }: StoredRun, jobmanagers: &[String]) -> bool {
+        let path = self.dir.join(digest.to_string());
+        let mut wanted = self.wanted.clone();
+        let unwanted = async { _ = wanted.wait_for(|wanted| wanted.runs.iter().all(|run| run.digest != digest)).await };
+        let download = self.courier.fetch(&path, Blob { digest, bytes }, Check::Digest, jobmanagers);
+        let result = tokio::select! {
+            result = timeout(DOWNLOAD_TIMEOUT + Duration::from_secs(bytes >> 20), download) => Some(result),
+            () = unwanted => None,
+        };
+        match result {
+            Some(Ok(Ok(_))) => {
+                info!(%digest, bytes, "state file prefetched");
+                return true;
+            }
+            Some(Ok(Err(error))) => info!(%digest, error, "cannot prefetch a state file"),
+            Some(Err(_)) => info!(%digest, "prefetching a state file timed out"),
+            None => {}
+        }
+        delete(path.with_extension(PARTIAL)).await;
+        false
+    }
+}
+
+async fn delete(path: PathBuf) {
+    _ = spawn_blocking(move || remove(&path)).await;
+}

@@ -1,0 +1,148 @@
+//! Runs that survivors and spares find on their own disks.
+
+use perennial_rpc::taskmanager::StoredRun;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::*;
+use crate::courier::prefetch::{DIRECTORY, DiskSpace};
+
+/// A snapshot with the same run under a name of this checkpoint.
+fn inherited(checkpoint: u64) -> CheckpointReport {
+    let digest = Some(digest_of_bytes(&content(2)));
+    let run = StateFile { name: format!("a-run7-{checkpoint}.state"), digest, ..file(2) };
+    let mut report = report(checkpoint, &[]);
+    report.result.as_mut().unwrap().operators.iter_mut().for_each(|operator| operator.keyed = vec![run.clone()]);
+    report
+}
+
+struct Spare {
+    directory: tempfile::TempDir,
+    store: Store,
+    courier: Courier,
+    wanted: watch::Sender<WantedRuns>,
+    prefetcher: RunPrefetcher,
+}
+
+impl Spare {
+    async fn new() -> Self {
+        let (directory, store) = (tempfile::tempdir().unwrap(), Store::default());
+        lock(&store.0).files.insert(digest_of_bytes(&content(2)), content(2));
+        let wanted = watch::Sender::new(WantedRuns { runs: Vec::new(), jobmanagers: vec![store.serve().await] });
+        let prefetcher = RunPrefetcher::new(directory.path().to_owned(), wanted.subscribe());
+        Self { courier: Courier::new(directory.path().to_owned()), directory, store, wanted, prefetcher }
+    }
+
+    async fn with_run() -> Self {
+        let mut spare = Self::new().await;
+        spare.step(0, Some(0), 50).await;
+        assert_eq!(spare.step(0, Some(5000), 50).await, (1, 1));
+        spare
+    }
+
+    /// Returns the number of downloads and of prefetched files. Without a checkpoint, the run is not wanted.
+    async fn step(&mut self, seconds: u64, checkpoint_ms: Option<u64>, free_percent: u64) -> (usize, usize) {
+        let (digest, bytes) = (digest_of_bytes(&content(2)), file(2).bytes);
+        let run = checkpoint_ms.map(|checkpoint_ms| StoredRun { digest, bytes, checkpoint_ms });
+        self.wanted.send_modify(|wanted| wanted.runs = Vec::from_iter(run));
+        let disk = DiskSpace { free_bytes: free_percent << 30, total_bytes: 100 << 30 };
+        self.prefetcher.step(Instant::now() + Duration::from_secs(seconds), disk).await;
+        (self.store.asked().2, names(&self.directory.path().join(DIRECTORY)).len())
+    }
+
+    async fn restores_locally(&self, checkpoint: u64) -> bool {
+        let deploy = deployment(&inherited(checkpoint));
+        let mut deploy = self.courier.bring_in(JOB, CLUSTER, deploy, LazyRuns::All, Vec::new()).await.unwrap();
+        let restore = deploy.tasks.remove(0).restore.unwrap();
+        let location = &restore.operators[0].keyed[0].0;
+        let is_local = Home::of(location) == Home::Storage;
+        assert!(!is_local || fs::read(location).unwrap() == content(2));
+        is_local
+    }
+
+    /// Completes a checkpoint, and waits until only the run of this name is left.
+    async fn complete(&self, report: CheckpointReport, kept: &str) {
+        let jobmanagers = self.wanted.borrow().jobmanagers.clone();
+        fs::write(self.courier.path(JOB, CheckpointId(1), &file(1)), "garbage").unwrap();
+        let report = self.courier.bring_out(report, jobmanagers).await;
+        report.result.unwrap();
+        self.courier.completed(JOB, report.checkpoint);
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while names_of(&self.courier) != [kept] {
+            assert!(Instant::now() < deadline, "{:?}", names_of(&self.courier));
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_lasting_runs_are_prefetched_and_only_while_there_is_space() {
+    let mut spare = Spare::new().await;
+    for (seconds, checkpoint_ms, free_percent, expected, why) in [
+        (0, Some(0), 50, (0, 0), "new"),
+        (60, Some(0), 50, (0, 0), "only one checkpoint names it"),
+        (61, Some(60_000), 9, (0, 0), "too little space"),
+        (62, Some(60_000), 50, (1, 1), "downloaded"),
+        (63, None, 9, (0, 1), "kept for a deployment"),
+        (64, Some(60_000), 50, (0, 1), "wanted again"),
+        (65, Some(60_000), 4, (0, 0), "the disk is nearly full"),
+        (66, Some(60_000), 50, (0, 0), "new again"),
+        (67, Some(65_000), 50, (1, 1), "downloaded again"),
+        (68, None, 50, (0, 1), "the job has ended"),
+        (99, None, 50, (0, 0), "expired"),
+    ] {
+        assert_eq!(spare.step(seconds, checkpoint_ms, free_percent).await, expected, "{why}");
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_download_leaves_no_file_and_is_retried_later() {
+    let mut spare = Spare::new().await;
+    lock(&spare.store.0).files.insert(digest_of_bytes(&content(2)), content(3));
+    spare.step(0, Some(0), 50).await;
+    for (seconds, downloads) in [(0, 1), (0, 0), (31, 1)] {
+        assert_eq!(spare.step(seconds, Some(5000), 50).await, (downloads, 0));
+    }
+}
+
+#[tokio::test]
+async fn a_new_process_deletes_prefetched_runs() {
+    let spare = Spare::with_run().await;
+    let (_, closed) = watch::channel(WantedRuns::default());
+    RunPrefetcher::new(spare.directory.path().to_owned(), closed).run().await;
+    assert!(names(spare.directory.path()).is_empty());
+}
+
+#[tokio::test]
+async fn a_prefetched_run_is_restored_until_a_task_fails_with_it() {
+    let mut spare = Spare::with_run().await;
+    assert!(spare.restores_locally(2).await);
+    assert_eq!(spare.step(1, Some(6000), 50).await, (0, 0), "a run that was taken is not downloaded again");
+    assert!(spare.restores_locally(2).await, "another TaskManager was lost");
+    spare.complete(inherited(3), "a-run7-2.state").await;
+    spare.courier.forget_unverified_runs(JOB);
+    assert!(!spare.restores_locally(3).await);
+}
+
+#[tokio::test]
+async fn a_run_is_found_under_its_old_name_until_its_task_has_verified_it() {
+    let spare = Spare::with_run().await;
+    assert!(spare.restores_locally(2).await);
+    spare.complete(inherited(3), "a-run7-2.state").await;
+    assert!(spare.restores_locally(3).await);
+    fs::write(spare.courier.path(JOB, CheckpointId(4), &files(&inherited(4))[0]), content(2)).unwrap();
+    spare.complete(inherited(4), "a-run7-4.state").await;
+    spare.courier.forget_unverified_runs(JOB);
+    assert!(spare.restores_locally(4).await);
+    spare.complete(take(&spare.courier, 5, &[]), &file(5).name).await;
+}
+
+#[tokio::test]
+async fn an_upload_in_flight_does_not_bring_back_a_damaged_run() {
+    let spare = Spare::with_run().await;
+    assert!(spare.restores_locally(2).await);
+    let generation = spare.courier.job(JOB, |job| job.runs.generation());
+    spare.courier.task_failed(JOB, &format!("{}/run is damaged", spare.directory.path().display()));
+    spare.courier.record_run(JOB, CheckpointId(2), &files(&inherited(2))[0], generation);
+    assert!(!spare.restores_locally(2).await);
+}
