@@ -204,13 +204,15 @@ fn state_on_disk_goes_on_at_another_machine() -> Result<()> {
         Ok(())
     })?;
     let lost = usize::from(cluster.executors_on(0).is_empty());
+    // A TaskManager that starts deletes the runs that it has prefetched.
+    cluster.kill_whole_taskmanager(1 - lost)?;
+    cluster.start_taskmanager(1 - lost)?;
+    cluster.wait_ready()?;
     cluster.kill_whole_taskmanager(lost)?;
     wait_restarts(&cluster, &job, 1)?;
     more(&mut cluster, 2)?;
     let log = cluster.taskmanager(1 - lost)?.log();
-    let has_relayed = log.lines().any(|line| line.contains("relayed=") && !line.contains("relayed=0"));
-    // On a slow machine, the runs last long enough to be prefetched.
-    ensure!(has_relayed || log.contains("state file prefetched"), "{log}");
+    ensure!(log.lines().any(|line| line.contains("relayed=") && !line.contains("relayed=0")), "{log}");
     kill_executor(&cluster)?;
     wait_restarts(&cluster, &job, 2)?;
     more(&mut cluster, 2)?;

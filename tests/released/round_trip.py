@@ -28,7 +28,7 @@ T = TypeVar("T")
 TIMEOUT_SECONDS = 300
 # The first half of the input builds the state in at least this time, so that the job can be stopped before its input ends.
 FILL_SECONDS = 5
-# More than the deltas after which a job compacts its checkpoint files.
+# Enough for a job to compact its runs.
 CHECKPOINTS_BEFORE_RETURN = 12
 CHECKPOINTS_MAX = 600
 
@@ -238,7 +238,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("today", type=lambda path: Path(path).resolve())
     parser.add_argument("released", type=lambda path: Path(path).resolve(), nargs="+")
-    parser.add_argument("--state-mb", type=float, default=50, help="least checkpoint size; below 12, exactly_once writes no runs")
+    parser.add_argument("--state-mb", type=float, default=50, help="least checkpoint size")
     parser.add_argument("--job", action="append", choices=[sample.name for sample in SAMPLES], help="default: all")
     parser.add_argument("--keys", type=int, help="an even number; few keys make long lists, and the size is then not checked")
     parser.add_argument("--return-parallelism", type=int, choices=[1, 2, 3], default=2, help="rescales at the return")

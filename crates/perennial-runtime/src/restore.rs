@@ -4,6 +4,7 @@ mod keyed;
 pub(crate) mod pages;
 mod queue;
 
+use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
@@ -47,8 +48,8 @@ pub struct OperatorState {
     /// The operator as the checkpoint knows it.
     taken: Box<OperatorInfo>,
     files: Vec<StateFileReader>,
-    /// The runs that these files may name, each with its address.
-    runs: Vec<(String, StateFile)>,
+    /// The runs that these files may name, by name, each with its address.
+    runs: HashMap<String, (String, StateFile)>,
     places: Places,
     groups: KeyGroupRange,
     /// The checkpoint it is from.
@@ -79,6 +80,7 @@ impl OperatorState {
             let (storage, name) = places.open_file(file, location).map_err(StateFileError::Read)?;
             files.push(StateFileReader::open(storage, name, file.bytes).map_err(hint_if_missing)?);
         }
+        let runs = runs.into_iter().map(|run| (run.1.name.clone(), run)).collect();
         let list = of.list.clone();
         let union_list = of.union_list.to_vec();
         let broadcast = of.broadcast.as_deref().map(<[u8]>::to_vec);

@@ -484,7 +484,7 @@ fn states_are_found_by_name_and_by_version() {
     let max_parallelism = MaxParallelism::default_for(1);
     let job = JobId::from_bytes([3; 16]);
     let of_snapshot = SnapshotOf { job, attempt, parallelism: 1, max_parallelism };
-    let taken = Taken { of: of_snapshot, writer, is_incremental: false, align: Duration::ZERO, sync: Duration::ZERO };
+    let taken = Taken { of: of_snapshot, writer, incremental: None, align: Duration::ZERO, sync: Duration::ZERO };
     let restore = restore_of(&upload(&Default::default(), taken, directory).unwrap(), directory);
 
     let restored = |now| {

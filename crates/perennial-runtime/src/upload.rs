@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use perennial_state::{KeyedState, Places};
+use perennial_state::{KeyedState, Places, SnapshotCount};
 use perennial_types::{
     CLUSTER_MARK, CheckpointId, Declined, ExecutionAttemptId, JobId, MaxParallelism, OperatorSnapshot, TaskSnapshot,
     VertexId,
@@ -50,8 +50,8 @@ impl SnapshotOf {
 pub(crate) struct Taken {
     pub(crate) of: SnapshotOf,
     pub(crate) writer: SnapshotWriter,
-    /// Whether it may share files with other checkpoints.
-    pub(crate) is_incremental: bool,
+    /// Set if it may share files with other checkpoints.
+    pub(crate) incremental: Option<SnapshotCount>,
     /// From the first barrier to the last.
     pub(crate) align: Duration,
     /// How long the task did nothing else.
@@ -237,7 +237,7 @@ struct NotShared {
 /// Makes a snapshot durable.
 pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<TaskSnapshot, Declined> {
     let started = Instant::now();
-    let Taken { of, writer, is_incremental, align, sync } = taken;
+    let Taken { of, writer, incremental, align, sync } = taken;
     let (checkpoint, finished) = (writer.checkpoint(), writer.is_finished());
     let kind = writer.kind();
     writer.durable.into_iter().try_for_each(|work| work())?;
@@ -252,7 +252,7 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
         }));
     }
     let elements = operators.iter().flat_map(|(_, lists, broadcast)| lists.iter().flatten().chain(broadcast));
-    let mut files = keyed::write(places, of, (checkpoint, kind), is_incremental, directory, keyed)?;
+    let mut files = keyed::write(places, of, (checkpoint, kind), incremental.as_ref(), directory, keyed)?;
     let bytes = elements.map(|element| element.len() as u64).sum::<u64>() + files.written_bytes;
     let operators = operators.into_iter().map(|(operator, [list, union_list], broadcast)| {
         let keyed = files.by_operator.remove(&operator).unwrap_or_default();
@@ -295,7 +295,7 @@ mod tests {
         let attempt = ExecutionAttemptId { vertex: VertexId::from_bytes([1; 16]), subtask: 0, attempt: 0 };
         let (job, max_parallelism) = (JobId::from_bytes([2; 16]), MaxParallelism::default_for(1));
         let of = SnapshotOf { job, attempt, parallelism: 1, max_parallelism };
-        Taken { of, writer, is_incremental: false, align: Duration::ZERO, sync: Duration::ZERO }
+        Taken { of, writer, incremental: None, align: Duration::ZERO, sync: Duration::ZERO }
     }
 
     fn of_other_vertex(mut taken: Taken) -> Taken {

@@ -170,7 +170,8 @@ pub struct RunHeader {
     pub key_groups: KeyGroupRange,
     /// Number of its entries. Newer runs may have the same keys.
     pub entries: u64,
-    /// Length of its file.
+    /// Length of its file, or 0 if it must not be searched because equal keys may have different encodings. Releases up to 0.1.4
+    /// search the runs of a state only if they are large.
     pub bytes: u64,
 }
 

@@ -21,6 +21,7 @@ pub struct Frozen {
     pub(crate) queues: Vec<QueueHeader>,
     pub(crate) stores: Vec<StoreHeader>,
     pub(crate) memory_bytes: Option<u64>,
+    pub(crate) has_unique_keys: bool,
 }
 
 impl Frozen {
@@ -31,13 +32,26 @@ impl Frozen {
 
     pub(crate) fn new(base: bool, entries: Entries, removed: Option<Entries>) -> Self {
         let (runs, queue_runs, named, queues, stores) = Default::default();
-        Self { base, entries, removed, runs, queue_runs, named, queues, stores, memory_bytes: None }
+        Self {
+            base,
+            entries,
+            removed,
+            runs,
+            queue_runs,
+            named,
+            queues,
+            stores,
+            memory_bytes: None,
+            has_unique_keys: true,
+        }
     }
 
     /// Adds its runs to the upload of a snapshot. Sorts the changes, and so waits for the sweeps of their tables.
     pub fn name_runs(&mut self, upload: &mut RunUpload<'_>) -> io::Result<()> {
-        for (part, runs) in self.runs.drain(..) {
-            self.named.extend(upload.add(runs, part)?.into_iter().map(|(run, _)| run));
+        for ((part, runs), store) in self.runs.drain(..).zip(&self.stores) {
+            let is_searchable = self.has_unique_keys || store.memory_bytes.is_none();
+            let runs = upload.add(runs, part)?.into_iter();
+            self.named.extend(runs.map(|(run, _)| if is_searchable { run } else { RunHeader { bytes: 0, ..run } }));
         }
         for (name, runs) in self.queue_runs.drain(..) {
             self.queues.push(QueueHeader { name, runs: upload.add(runs, None)? });

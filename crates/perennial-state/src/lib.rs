@@ -27,6 +27,7 @@ mod table;
 mod table_view;
 mod time_queue;
 
+pub use background::concurrently;
 pub use budget::{Budget, StateHome, StateMeter};
 pub use copy::{as_savepoint, copy_as_savepoint, copy_files, note_output, stand_alone};
 pub use downgrade::{Downgrade, DowngradeError, LegacyFormat};
@@ -44,7 +45,7 @@ pub use metadata::{
 };
 pub use pages::{PageStore, Pages};
 pub use purge::Purger;
-pub use run::{Destination, Run, RunUpload, read_runs};
+pub use run::{Destination, Run, RunUpload, SnapshotCount, read_runs};
 pub use selector::{ByOwned, ByRef, KeySelector};
 pub use spill_directory::SpillDirectory;
 #[cfg(feature = "s3")]

@@ -6,12 +6,13 @@
 //! One line of JSON says what the file is and the CRC-32 of the rest, which is [`CheckpointMetadata`] as JSON. The files of its
 //! tasks are named relative to the directory, so that it can be moved; those of an incremental checkpoint relative to the one above.
 
-use std::{io, thread};
+use std::collections::HashSet;
+use std::io;
 
 use perennial_types::{CheckpointMetadata, StateFile};
 use serde::{Deserialize, Serialize};
 
-use crate::{Places, Run, StateFileError, StateFileReader, StateHeader};
+use crate::{Places, Run, StateFileError, StateFileReader, StateHeader, concurrently};
 
 /// Name of the file.
 pub const METADATA_FILE: &str = "_metadata";
@@ -164,52 +165,25 @@ pub fn check_files(
     metadata: &CheckpointMetadata,
 ) -> Result<Vec<StateHeader>, MetadataError> {
     let read = |source| MetadataError::Read { location: location.to_owned(), source };
-    let files: Vec<&StateFile> = files(metadata).collect();
-    thread::scope(|scope| {
-        let mut readers = Vec::new();
-        for share in files.chunks(files.len().div_ceil(CONCURRENT_CHECKS).max(1)) {
-            let check = move || check_each(places, location, share);
-            readers.push(thread::Builder::new().spawn_scoped(scope, check).map_err(read)?);
-        }
-        let mut states = Vec::new();
-        for reader in readers {
-            states.extend(reader.join().map_err(|_| {
-                read(io::Error::other("internal error: a thread that checked the checkpoint's files has panicked"))
-            })??);
-        }
-        Ok(states)
-    })
-}
-
-fn check_each(places: &Places, location: &str, files: &[&StateFile]) -> Result<Vec<StateHeader>, MetadataError> {
-    let read = |source| MetadataError::Read { location: location.to_owned(), source };
-    let mut states = Vec::new();
-    for file in files {
+    let partial = |source| MetadataError::Partial { location: location.to_owned(), source };
+    let check = |file: &&StateFile| {
         let at = file.location(location);
         let (storage, name) = places.open_file(file, &at).map_err(read)?;
-        let partial = |source| MetadataError::Partial { location: location.to_owned(), source };
         if file.is_run() {
-            Run::check(&*storage, name, file.bytes).map_err(partial)?;
-            continue;
+            return Run::check(&*storage, name, file.bytes).map(|()| Vec::new()).map_err(partial);
         }
-        let opened = StateFileReader::open(storage, name, file.bytes).map_err(partial)?;
-        states.extend(opened.header().states.iter().cloned());
-    }
-    Ok(states)
+        Ok(StateFileReader::open(storage, name, file.bytes).map_err(partial)?.header().states.clone())
+    };
+    Ok(concurrently(&Vec::from_iter(files(metadata)), CONCURRENT_CHECKS, &check)?.concat())
 }
 
 /// The files of a checkpoint, each once.
 pub(crate) fn files(metadata: &CheckpointMetadata) -> impl Iterator<Item = &StateFile> {
     let subtasks = metadata.vertices.iter().flat_map(|vertex| &vertex.subtasks);
     subtasks.flat_map(|subtask| {
-        let mut files: Vec<&StateFile> = Vec::new();
-        // The operators of a subtask share theirs.
-        for file in subtask.operators.iter().flat_map(|operator| &operator.keyed) {
-            if files.iter().all(|other| other.name != file.name) {
-                files.push(file);
-            }
-        }
-        files
+        // The operators of a subtask share its state file.
+        let mut seen = HashSet::new();
+        subtask.operators.iter().flat_map(|operator| &operator.keyed).filter(move |file| seen.insert(&file.name))
     })
 }
 

@@ -46,7 +46,7 @@ pub(crate) use sample::{LiveEntry, SAMPLED_BYTES, sample_live};
 pub(crate) use search::{Each, Search};
 pub(crate) use sort::sort;
 use upload::Stored;
-pub use upload::{Destination, RunUpload};
+pub use upload::{Destination, RunUpload, SnapshotCount};
 pub(crate) use write::{RunShape, RunSizes, RunWriter};
 
 /// The version that is written and read.

@@ -141,8 +141,12 @@ struct Shown {
 }
 
 impl Shown {
-    /// Adds up the files of one state. `checksums` has the CRC of each file of the checkpoint, by name.
-    fn add_keyed<'a>(&mut self, headers: impl Iterator<Item = &'a StateHeader>, checksums: &BTreeMap<&str, u32>) {
+    /// Adds up the files of one state. `checksums` has the length and CRC of each file of the checkpoint, by name.
+    fn add_keyed<'a>(
+        &mut self,
+        headers: impl Iterator<Item = &'a StateHeader>,
+        checksums: &BTreeMap<&str, (u64, u32)>,
+    ) {
         // Incremental files repeat the runs below them, and rescaled subtasks have the same run under different names.
         let mut counted = BTreeSet::new();
         for header in headers {
@@ -153,9 +157,11 @@ impl Shown {
             self.entries += live_entries.unwrap_or(0);
             self.entries_is_upper_bound |= !header.base || (!header.runs.is_empty() && live_entries.is_none());
             for run in &header.runs {
-                if checksums.get(run.name.as_str()).is_some_and(|crc| counted.insert((run.part, run.bytes, *crc))) {
+                if let Some(&(bytes, crc)) = checksums.get(run.name.as_str())
+                    && counted.insert((run.part, bytes, crc))
+                {
                     self.entries += if live_entries.is_none() { run.entries } else { 0 };
-                    self.bytes += run.bytes;
+                    self.bytes += bytes;
                 }
             }
         }
@@ -260,7 +266,7 @@ fn shown(metadata: &CheckpointMetadata, states: &[StateHeader]) -> Vec<Shown> {
             }
         }
         let files = vertex.subtasks.iter().flat_map(|subtask| &subtask.operators).flat_map(|operator| &operator.keyed);
-        let checksums = files.map(|file| (file.name.as_str(), file.crc)).collect();
+        let checksums = files.map(|file| (file.name.as_str(), (file.bytes, file.crc))).collect();
         for ((operator, name), mut of) in of_vertex {
             of.add_keyed(states.iter().filter(|state| state.operator == operator && state.name == name), &checksums);
             let info = vertex.operators.iter().find(|info| info.id == operator);
@@ -353,7 +359,7 @@ mod tests {
         };
         let sum = |headers: &[StateHeader]| {
             let mut shown = Shown::default();
-            shown.add_keyed(headers.iter(), &[("a", 1), ("same-as-a", 1), ("b", 2)].into());
+            shown.add_keyed(headers.iter(), &[("a", (1000, 1)), ("same-as-a", (1000, 1)), ("b", (1000, 2))].into());
             (shown.entries, shown.entries_is_upper_bound, shown.bytes)
         };
         assert_eq!(sum(&[header(&[]), header(&[])]), (2, false, 32));

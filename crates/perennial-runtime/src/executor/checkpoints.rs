@@ -137,7 +137,7 @@ mod tests {
         Taken {
             of: SnapshotOf { job: JobId::from_bytes([2; 16]), attempt, parallelism: 1, max_parallelism },
             writer: SnapshotWriter::new(CheckpointId(checkpoint), SnapshotKind::Checkpoint),
-            is_incremental: false,
+            incremental: None,
             align: Duration::ZERO,
             sync: Duration::ZERO,
         }

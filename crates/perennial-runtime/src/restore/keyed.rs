@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use perennial_state::{
-    Block, KeyedStore, Pages, Run, RunHeader, StateFileError, StateFileReader, StateHeader, StateHome, read_runs,
+    Block, KeyedStore, Pages, Run, RunHeader, StateFileError, StateFileReader, StateHeader, StateHome, concurrently,
+    read_runs,
 };
 use perennial_types::layout::{Conversion, type_name};
 use perennial_types::{Key, KeyGroupRange, Record};
@@ -15,6 +16,9 @@ use crate::keyed::STATE;
 
 /// Smaller runs are loaded before the task starts, which takes no longer than the first remote lookups would.
 const LAZY_BYTES_MIN: u64 = 2 << 20;
+
+/// Opening a run takes several round trips to its storage.
+const CONCURRENT_OPENS: usize = 8;
 
 /// A file, what it says of one state, and how that is read.
 pub(super) struct StateOfFile<'a> {
@@ -257,22 +261,30 @@ impl StateContext {
         header: &StateHeader,
     ) -> Result<BTreeMap<Option<i64>, Vec<Run>>, StateFileError> {
         let mut parts = BTreeMap::<_, Vec<Run>>::new();
-        for named in &header.runs {
-            if let Some(run) = self.restore_run(state, named)? {
-                parts.entry(named.part).or_default().push(run);
-            }
+        let named = Vec::from_iter(header.runs.iter().map(|run| (run, run.part)));
+        for (run, part) in self.restore_each(state, &named)? {
+            parts.entry(part).or_default().push(run);
         }
         Ok(parts)
     }
 
-    /// Opens a run and starts its download, if it has key groups of this subtask.
-    pub(super) fn restore_run(&self, state: &OperatorState, named: &RunHeader) -> Result<Option<Run>, StateFileError> {
+    /// Opens those runs that have key groups of this subtask, and starts their downloads.
+    pub(super) fn restore_each<T: Copy + Send + Sync>(
+        &self,
+        state: &OperatorState,
+        named: &[(&RunHeader, T)],
+    ) -> Result<Vec<(Run, T)>, StateFileError> {
+        let restore = |(run, tag): &(&RunHeader, T)| Ok(self.restore_run(state, run)?.map(|run| (run, *tag)));
+        concurrently(named, CONCURRENT_OPENS, &restore).map(|runs| runs.into_iter().flatten().collect())
+    }
+
+    fn restore_run(&self, state: &OperatorState, named: &RunHeader) -> Result<Option<Run>, StateFileError> {
         let RunHeader { name, key_groups, .. } = named;
         let (first, last) = (key_groups.first.max(state.groups.first), key_groups.last.min(state.groups.last));
         if first > last {
             return Ok(None);
         }
-        let Some((address, file)) = state.runs.iter().find(|(_, file)| file.name == *name) else {
+        let Some((address, file)) = state.runs.get(name) else {
             let problem = "the checkpoint does not have this state file".to_owned();
             return Err(StateFileError::Damaged { path: name.clone(), offset: 0, problem });
         };

@@ -38,11 +38,8 @@ impl StateContext {
                 None => return Ok(None),
             }
         }
-        let mut runs = Vec::new();
-        for (named, consumed) in queues.iter().flat_map(|queue| &queue.runs) {
-            let run = self.restore_run(restored, named).map_err(|error| self.error(error))?;
-            runs.extend(run.map(|run| (run, *consumed)));
-        }
+        let named = Vec::from_iter(queues.iter().flat_map(|queue| &queue.runs).map(|(run, consumed)| (run, *consumed)));
+        let runs = self.restore_each(restored, &named).map_err(|error| self.error(error))?;
         Ok((!queues.is_empty()).then_some(runs))
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_exchange::{Barrier, Cork};
+use perennial_state::SnapshotCount;
 use perennial_types::{CheckpointId, Declined, SnapshotKind};
 
 use super::{Input, Stage, Task};
@@ -34,7 +35,7 @@ pub(crate) struct Checkpointing {
     pub(crate) is_backfilling: bool,
     /// The pending checkpoints of that backfill, with the times of their triggers.
     backfill_triggers: Vec<(CheckpointId, Instant)>,
-    is_incremental: bool,
+    incremental: Option<SnapshotCount>,
     /// Tables are being encoded for the last snapshot.
     pub(crate) sweeping: bool,
     /// Snapshots that the owner of the slot is to be given, oldest first.
@@ -83,7 +84,7 @@ impl Checkpointing {
             deferred: Vec::new(),
             is_backfilling: false,
             backfill_triggers: Vec::new(),
-            is_incremental,
+            incremental: is_incremental.then(SnapshotCount::default),
             sweeping: false,
             cuts: Vec::new(),
             declined: Vec::new(),
@@ -261,7 +262,7 @@ impl Task {
         self.checkpointing.cuts.push(Taken {
             of: self.checkpointing.of,
             writer,
-            is_incremental: self.checkpointing.is_incremental,
+            incremental: self.checkpointing.incremental.clone(),
             align: aligned,
             sync: started.elapsed(),
         });

@@ -98,7 +98,7 @@ fn checkpoint<T>(operator: &mut dyn Output<T>, location: &str) -> Result<TaskSna
     let of = SnapshotOf { job, attempt, parallelism: 1, max_parallelism };
     upload(
         &Places::default(),
-        Taken { of, writer, is_incremental: false, align: Duration::ZERO, sync: Duration::ZERO },
+        Taken { of, writer, incremental: None, align: Duration::ZERO, sync: Duration::ZERO },
         location,
     )
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use perennial_state::{ClusterFiles, Kept, KeyedStore, LocalDirectory, Places, StateHome};
+use perennial_state::{ClusterFiles, Kept, KeyedStore, LocalDirectory, Places, SnapshotCount, StateHome};
 use perennial_types::{
     CheckpointId, DecodeError, ExecutionAttemptId, FileDigest, JobId, Key, KeyGroupRange, MaxParallelism, OperatorId,
     OperatorRestore, Record, SnapshotKind, StateFile, VertexId, key_group,
@@ -67,6 +67,7 @@ struct Subtask {
     of: SnapshotOf,
     context: StateContext,
     table: KeyedStore<u64, String>,
+    count: SnapshotCount,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -164,7 +165,7 @@ impl Job {
                 max_parallelism: max_parallelism(),
             };
             let table = context.take_store("state").unwrap();
-            self.subtasks.push(Subtask { of, context, table });
+            self.subtasks.push(Subtask { of, context, table, count: SnapshotCount::default() });
         }
     }
 
@@ -212,7 +213,7 @@ impl Job {
         let directory = self.checkpoint_directory();
         let is_incremental = self.storage != Storage::External { is_incremental: false };
         self.files.clear();
-        for Subtask { of, context, table } in &mut self.subtasks {
+        for Subtask { of, context, table, count } in &mut self.subtasks {
             let mut writer = SnapshotWriter::new(CheckpointId(self.checkpoint), kind);
             ChainEvent::Snapshot(&mut writer).keyed(context, "state", table).unwrap();
             for _ in 0..4 {
@@ -220,7 +221,8 @@ impl Job {
                     .keyed(context, "state", table)
                     .unwrap();
             }
-            let taken = Taken { of: *of, writer, is_incremental, align: Duration::ZERO, sync: Duration::ZERO };
+            let incremental = is_incremental.then(|| count.clone());
+            let taken = Taken { of: *of, writer, incremental, align: Duration::ZERO, sync: Duration::ZERO };
             let mut snapshot = upload(&places, taken, &directory).unwrap();
             ChainEvent::Completed(CheckpointId(self.checkpoint)).keyed(context, "state", table).unwrap();
             bytes += snapshot.bytes;
@@ -471,7 +473,7 @@ fn keys_that_may_be_equal_with_different_encodings_are_never_searched_in_runs() 
 
     assert!(<(u64, Option<String>, Vec<u8>)>::has_unique_encoding() && !<(u64, Option<Manual>)>::has_unique_encoding());
     let mut job = Job::new(UNLIMITED);
-    let (Subtask { of, mut context, .. }, directory) = (job.subtasks.remove(0), job.checkpoint_directory());
+    let (Subtask { of, mut context, count, .. }, directory) = (job.subtasks.remove(0), job.checkpoint_directory());
     let mut table = KeyedStore::new(&context.home);
     (0..12_000).for_each(|key| table.set(Manual(key, 0), Some("v".repeat(VALUE_BYTES))).unwrap());
     for checkpoint in 1..=6 {
@@ -480,7 +482,7 @@ fn keys_that_may_be_equal_with_different_encodings_are_never_searched_in_runs() 
         let mut writer = SnapshotWriter::new(CheckpointId(checkpoint), SnapshotKind::Checkpoint);
         ChainEvent::Snapshot(&mut writer).keyed(&context, "state", &mut table).unwrap();
         assert!(!table.sweep(Instant::now() + PATIENCE));
-        let taken = Taken { of, writer, is_incremental: true, align: Duration::ZERO, sync: Duration::ZERO };
+        let taken = Taken { of, writer, incremental: Some(count.clone()), align: Duration::ZERO, sync: Duration::ZERO };
         let snapshot = upload(&Places::default(), taken, &directory).unwrap();
         if checkpoint % 2 == 0 {
             assert!(snapshot.bytes < 2000, "checkpoints between restores are incremental");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use perennial_state::{KeyedStore, StateHome};
+use perennial_state::{KeyedStore, SnapshotCount, StateHome};
 use perennial_types::{
     CheckpointId, Declined, ExecutionAttemptId, JobId, KeyGroupRange, MaxParallelism, OperatorId, OperatorRestore,
     SnapshotKind, StateFile, VertexId,
@@ -28,6 +28,7 @@ struct Subtask {
     state: StateContext,
     table: KeyedStore<u64, u64>,
     model: BTreeMap<u64, u64>,
+    count: SnapshotCount,
 }
 
 impl Subtask {
@@ -40,13 +41,19 @@ impl Subtask {
         let max_parallelism = MaxParallelism::new(MAX_PARALLELISM).unwrap();
         let of = SnapshotOf { job: JobId::from_bytes([2; 16]), attempt, parallelism, max_parallelism };
         let table = state.take_store("state").unwrap();
-        Self { of, state, table, model: BTreeMap::new() }
+        Self { of, state, table, model: BTreeMap::new(), count: SnapshotCount::default() }
     }
 
     fn take(&mut self, checkpoint: u64, kind: SnapshotKind) -> Taken {
         let mut writer = SnapshotWriter::new(CheckpointId(checkpoint), kind);
         ChainEvent::Snapshot(&mut writer).keyed(&self.state, "state", &mut self.table).unwrap();
-        Taken { of: self.of, writer, is_incremental: true, align: Duration::ZERO, sync: Duration::ZERO }
+        Taken {
+            of: self.of,
+            writer,
+            incremental: Some(self.count.clone()),
+            align: Duration::ZERO,
+            sync: Duration::ZERO,
+        }
     }
 
     fn write(&mut self, key: u64, value: u64) {

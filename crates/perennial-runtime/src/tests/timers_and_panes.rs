@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use perennial_state::KeyedStore;
+use perennial_state::{KeyedStore, SnapshotCount};
 use perennial_types::{
     CheckpointId, ExecutionAttemptId, JobId, Key, SnapshotKind, StateFile, VertexId, key_group, murmur,
 };
@@ -18,7 +18,7 @@ use crate::{ByOwned, ChainEvent, SnapshotWriter, StateContext, Sweeping, TaskErr
 /// The subtasks of an operator whose state is an `S`.
 struct Job<S> {
     directory: TempDir,
-    subtasks: Vec<(StateContext, S)>,
+    subtasks: Vec<(StateContext, S, SnapshotCount)>,
     checkpoint: u64,
     files: Vec<StateFile>,
     restore: fn(&mut StateContext) -> Result<S, TaskError>,
@@ -45,13 +45,13 @@ impl<S> Job<S> {
         for subtask in 0..parallelism {
             let mut context = restoring(&self.files, &self.location(), subtask, parallelism, budget);
             let state = (self.restore)(&mut context).unwrap();
-            self.subtasks.push((context, state));
+            self.subtasks.push((context, state, SnapshotCount::default()));
         }
     }
 
-    fn owner(&mut self, key: u64) -> &mut (StateContext, S) {
+    fn owner(&mut self, key: u64) -> &mut (StateContext, S, SnapshotCount) {
         let owns = |of: &StateContext| of.home.groups.contains(key_group(key.key_hash(), of.home.max_parallelism));
-        self.subtasks.iter_mut().find(|(of, _)| owns(of)).unwrap()
+        self.subtasks.iter_mut().find(|(of, ..)| owns(of)).unwrap()
     }
 
     /// Returns the written bytes.
@@ -59,7 +59,7 @@ impl<S> Job<S> {
         self.checkpoint += 1;
         self.files.clear();
         let (location, parallelism, mut bytes) = (self.location(), self.subtasks.len() as u32, 0);
-        for (subtask, (context, state)) in (0..).zip(&mut self.subtasks) {
+        for (subtask, (context, state, count)) in (0..).zip(&mut self.subtasks) {
             let mut writer = SnapshotWriter::new(CheckpointId(self.checkpoint), SnapshotKind::Checkpoint);
             (self.control)(state, context, &mut ChainEvent::Snapshot(&mut writer)).unwrap();
             (self.control)(state, context, &mut ChainEvent::Sweep(&mut Sweeping::new(Instant::now() + PATIENCE)))
@@ -68,7 +68,8 @@ impl<S> Job<S> {
                 ExecutionAttemptId { vertex: VertexId::from_bytes([1; 16]), subtask, attempt: self.checkpoint as u32 };
             let max_parallelism = context.home.max_parallelism;
             let of = SnapshotOf { job: JobId::from_bytes([2; 16]), attempt, parallelism, max_parallelism };
-            let taken = Taken { of, writer, is_incremental: true, align: Duration::ZERO, sync: Duration::ZERO };
+            let taken =
+                Taken { of, writer, incremental: Some(count.clone()), align: Duration::ZERO, sync: Duration::ZERO };
             let mut snapshot = upload(&Default::default(), taken, &location).unwrap();
             self.files.append(&mut snapshot.operators[0].keyed);
             bytes += snapshot.bytes;
@@ -86,7 +87,7 @@ impl Job<Timers<u64>> {
 
     fn fire(&mut self, until: i64) -> Vec<(i64, u64)> {
         let mut all = Vec::new();
-        for (_, timers) in &mut self.subtasks {
+        for (_, timers, _) in &mut self.subtasks {
             let due = std::iter::from_fn(|| timers.pop(TimeDomain::EventTime, until).unwrap());
             let due = Vec::from_iter(due.map(|(timer, key)| (timer.timestamp, key)));
             assert!(due.is_sorted_by_key(|(time, _)| *time));
@@ -108,6 +109,19 @@ fn restored_timers_are_not_written_again() {
         assert!(job.checkpoint() < 10_000);
     }
     assert!(job.fire(i64::MAX).into_iter().eq((3..10_000).map(|key| (key as i64, key))));
+}
+
+/// The leader may be deleting such a file.
+#[test]
+fn a_file_that_one_checkpoint_has_omitted_is_not_named_again() {
+    let mut job = Job::new(Timers::restore, Timers::control);
+    let [first, hot, last] = [(1, 3000), (2, 3000), (3, 0)].map(|(time, keys)| {
+        (0..keys).for_each(|key| assert!(job.timers(key).register(&key, Timer::event_time(time))));
+        job.checkpoint();
+        BTreeSet::from_iter(job.files.iter().map(|file| file.name.clone()))
+    });
+    assert_eq!([first.len(), hot.len(), last.len()], [3, 1, 4]);
+    assert!(first.is_disjoint(&last), "{first:?} {last:?}");
 }
 
 /// Set `PERENNIAL_COMPACTION_SEEDS` for a longer run.
@@ -148,7 +162,7 @@ fn a_checkpoint_writes_only_the_changes_of_large_panes_also_after_a_restore() {
     let mut model = BTreeMap::new();
     let mut count = |job: &mut Job<BTreeMap<_, _>>, pane: i64, keys: u64| {
         for key in 0..keys {
-            let (of, panes) = job.owner(key);
+            let (of, panes, _) = job.owner(key);
             let store = panes.entry(pane).or_insert_with(|| KeyedStore::new(&of.home));
             store.load(&key).unwrap();
             let (value, expected) = (store.get_or_insert_with(&key, || 0), model.entry((pane, key)).or_insert(0_u64));

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use perennial_state::{
-    Destination, EntryOrder, KeyedState, Places, RunUpload, StateFileHeader, WrittenFile, write_state_file,
+    Destination, EntryOrder, KeyedState, Places, RunUpload, SnapshotCount, StateFileHeader, WrittenFile,
+    write_state_file,
 };
 use perennial_types::{
     CheckpointId, Declined, ExecutionAttemptId, KeyGroupRange, OperatorId, SHARED_DIRECTORY, SnapshotKind, StateFile,
@@ -25,7 +26,7 @@ pub(super) fn write(
     places: &Places,
     of: SnapshotOf,
     (checkpoint, kind): (CheckpointId, SnapshotKind),
-    is_incremental: bool,
+    incremental: Option<&SnapshotCount>,
     directory: &str,
     mut states: Vec<KeyedState>,
 ) -> Result<KeyedFiles, Declined> {
@@ -34,7 +35,8 @@ pub(super) fn write(
     }
     let SnapshotOf { job, attempt: ExecutionAttemptId { vertex, subtask, attempt }, max_parallelism, parallelism } = of;
     // A savepoint outside the cluster's store is a self-contained directory.
-    let shared = is_incremental && (!kind.is_savepoint() || places.uploader(directory).is_some());
+    let incremental = incremental.filter(|_| !kind.is_savepoint() || places.uploader(directory).is_some());
+    let shared = incremental.is_some();
     let directory = directory.trim_end_matches('/');
     let directory = &match directory.rsplit_once('/') {
         Some((above, _)) if shared => format!("{above}/{SHARED_DIRECTORY}"),
@@ -42,7 +44,7 @@ pub(super) fn write(
     };
     let storage = &SerialLargeFiles(places.open(directory)?);
     let (owner, is_full) = (&format!("{vertex}-{subtask}-{attempt}"), kind != SnapshotKind::Checkpoint);
-    let destination = Destination { places, directory, storage, is_shared: shared, is_full, owner, checkpoint };
+    let destination = Destination { places, directory, storage, shared: incremental, is_full, owner, checkpoint };
 
     let mut runs = RunUpload::new(&destination);
     let mut by_operator = BTreeMap::<OperatorId, Vec<StateFile>>::new();

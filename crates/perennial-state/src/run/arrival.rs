@@ -55,7 +55,9 @@ impl Progress {
             let source = self.sources().front().cloned().ok_or(io::ErrorKind::NotFound)?;
             let read = source.0.get(&source.1, Some(range.clone()));
             let mut sources = self.sources();
-            if read.is_ok() || sources.back().is_some_and(|newest| Arc::ptr_eq(newest, &source)) {
+            let kind = read.as_ref().err().map(io::Error::kind);
+            let is_deleted = matches!(kind, Some(io::ErrorKind::NotFound | io::ErrorKind::StaleNetworkFileHandle));
+            if !is_deleted || sources.back().is_some_and(|newest| Arc::ptr_eq(newest, &source)) {
                 return read;
             }
             sources.pop_front_if(|oldest| Arc::ptr_eq(oldest, &source));

@@ -70,7 +70,7 @@ impl Run {
         if Home::of(address) == Home::Cluster || places.is_carried(address) {
             run.stored().digest = digest;
         } else if file.inline.is_none() {
-            run.stored().copy = Some(StoredCopy::new(address.to_owned()));
+            run.stored().copy = Some(StoredCopy::new(address.to_owned(), 0));
         }
         Ok(run)
     }

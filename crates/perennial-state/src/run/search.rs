@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use perennial_types::KeyGroup;
 
 use super::{Rank, Run};
-use crate::background::thread;
+use crate::background::concurrently;
 use crate::{StateFileError, StateMeter};
 
 /// A longer read has waited for a disk or a network.
@@ -150,18 +150,13 @@ fn read_side_by_side<'k>(
     if probes.is_empty() {
         return Ok(Vec::new());
     }
-    let read = |probes: &[Probe]| {
+    let read = |probes: &&[Probe]| {
         let (mut found, mut block) = (Found::new(), Vec::new());
-        for probe in probes {
+        for probe in *probes {
             let value = run.find(probe.extent.clone(), key_of(probe), &mut block)?;
             found.extend(value.map(|value| (probe.wanted, value.map(<[u8]>::to_vec))));
         }
         Ok(found)
     };
-    std::thread::scope(|scope| {
-        let parts = probes.chunks(probes.len().div_ceil(READERS_MAX));
-        let readers: Result<Vec<_>, _> = parts.map(|part| thread().spawn_scoped(scope, move || read(part))).collect();
-        let ended = readers.map_err(StateFileError::Read)?.into_iter().map(|reader| reader.join());
-        ended.map(|ended| ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
-    })
+    concurrently(&Vec::from_iter(probes.chunks(probes.len().div_ceil(READERS_MAX))), READERS_MAX, &read)
 }

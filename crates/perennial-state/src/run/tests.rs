@@ -151,7 +151,7 @@ impl ClusterFiles for Slow {
         self.2.lock().unwrap().insert(thread::current().id());
         thread::sleep(Duration::from_micros(100));
         if bytes.len() == self.0.len() && !self.1.wait() {
-            Err(io::Error::other("it is gone"))
+            Err(io::Error::new(io::ErrorKind::NotFound, "it is gone"))
         } else {
             Ok(bytes.to_vec())
         }

@@ -4,7 +4,7 @@
 //! inputs meanwhile.
 
 use std::collections::HashSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -12,7 +12,7 @@ use std::{io, thread};
 use perennial_types::{CheckpointId, Declined, FileDigest, StateFile, error_chain};
 
 use super::{FrozenRuns, Run, RunAt};
-use crate::background::{Background, Patience, drop_aside};
+use crate::background::{Background, Patience, concurrently, drop_aside};
 use crate::{Places, RunHeader, Storage};
 
 /// A smaller run is uploaded with the checkpoint that first names it; in the cluster's store, as part of a pack.
@@ -54,11 +54,13 @@ pub(super) struct StoredCopy {
     address: String,
     written_at: Instant,
     named_at: Instant,
+    /// The last incremental snapshot that has named the file, as [`SnapshotCount`] counts. The restored one is 0.
+    named_by: u64,
 }
 
 impl StoredCopy {
-    pub(super) fn new(address: String) -> Self {
-        Self { address, written_at: Instant::now(), named_at: Instant::now() }
+    pub(super) fn new(address: String, named_by: u64) -> Self {
+        Self { address, written_at: Instant::now(), named_at: Instant::now(), named_by }
     }
 
     fn is_stale(&self, run: &Run) -> bool {
@@ -97,6 +99,11 @@ impl Run {
     }
 }
 
+/// Counts the incremental snapshots of one attempt. A shared file is garbage once a checkpoint omits it, so a snapshot may reuse only
+/// the files of its predecessor.
+#[derive(Debug, Clone, Default)]
+pub struct SnapshotCount(Arc<AtomicU64>);
+
 /// Where a snapshot is written.
 pub struct Destination<'a> {
     /// The storages of this process.
@@ -105,8 +112,8 @@ pub struct Destination<'a> {
     pub directory: &'a str,
     /// The storage at that directory.
     pub storage: &'a dyn Storage,
-    /// Whether the directory is that of the files which incremental checkpoints share.
-    pub is_shared: bool,
+    /// Set if the directory is that of the files which incremental checkpoints share.
+    pub shared: Option<&'a SnapshotCount>,
     /// Whether the snapshot is a savepoint, or was requested as a full checkpoint.
     pub is_full: bool,
     /// Distinguishes the files of this attempt from all others of the job.
@@ -122,6 +129,9 @@ pub struct RunUpload<'a> {
     is_in_cluster: bool,
     /// The names in a shared directory, once they are needed. Somebody may have deleted a file.
     existing: Option<HashSet<String>>,
+    /// The count of the previous snapshot.
+    previous: u64,
+    reused: Vec<Arc<Run>>,
     missing: Vec<(Arc<Run>, StateFile)>,
     files: Vec<StateFile>,
 }
@@ -129,7 +139,9 @@ pub struct RunUpload<'a> {
 impl<'a> RunUpload<'a> {
     /// An upload without runs.
     pub fn new(to: &'a Destination<'a>) -> Self {
-        Self { to, is_in_cluster: !to.storage.is_durable(), existing: None, missing: Vec::new(), files: Vec::new() }
+        let previous = to.shared.map_or(0, |count| count.0.load(Ordering::Relaxed));
+        let (existing, reused, missing, files) = Default::default();
+        Self { to, is_in_cluster: !to.storage.is_durable(), existing, previous, reused, missing, files }
     }
 
     /// The files that were named since the last call.
@@ -154,7 +166,7 @@ impl<'a> RunUpload<'a> {
     /// Whether the snapshot may name files of earlier ones. The cluster's store scrubs its files, so a full snapshot gains nothing
     /// there by writing them again.
     fn reuses_files(&self) -> bool {
-        self.to.is_shared && (self.is_in_cluster || !self.to.is_full)
+        self.to.shared.is_some() && (self.is_in_cluster || !self.to.is_full)
     }
 
     /// The run, or its inputs while it is uploaded in the background.
@@ -167,7 +179,7 @@ impl<'a> RunUpload<'a> {
             match upload.take(Patience::NONE) {
                 Some(Ok(Uploaded::InCluster(digest))) => stored.digest = Some(digest),
                 Some(Ok(Uploaded::External { address, deadline })) if self.to.checkpoint <= deadline => {
-                    stored.copy = Some(StoredCopy::new(address));
+                    stored.copy = Some(StoredCopy::new(address, self.previous));
                     // The file may be newer than the listing.
                     self.existing = None;
                 }
@@ -199,7 +211,8 @@ impl<'a> RunUpload<'a> {
         // The leader deletes no file whose name has the number of a future checkpoint.
         let checkpoints = run.bytes / UPLOAD_RATE_MIN / (interval.as_millis() as u64).max(100);
         let deadline = CheckpointId(checkpoint.0 + 2 + checkpoints);
-        let file = run.as_file(owner, deadline, true);
+        // That checkpoint may write the run itself, and must not share a name with this upload.
+        let file = run.as_file(&format!("{owner}-after{checkpoint}"), deadline, true);
         let (storage, address) = (places.open(directory)?, self.address(&file));
         let upload = move |stop: &AtomicBool| {
             let _guard = BACKGROUND_WRITE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -212,20 +225,20 @@ impl<'a> RunUpload<'a> {
     }
 
     fn name(&mut self, run: &Arc<Run>) -> io::Result<StateFile> {
-        let Destination { places, directory, storage, is_shared, is_full, owner, checkpoint } = *self.to;
-        let digest = run.stored().digest.filter(|_| is_shared && places.uploader(directory).is_some());
-        let file = StateFile { digest, ..run.as_file(owner, checkpoint, is_shared) };
+        let Destination { places, directory, storage, shared, is_full, owner, checkpoint } = *self.to;
+        let digest = run.stored().digest.filter(|_| shared.is_some() && places.uploader(directory).is_some());
+        let file = StateFile { digest, ..run.as_file(owner, checkpoint, shared.is_some()) };
         // A savepoint must not keep the pack of a small run.
         let may_reuse = self.reuses_files() && (!is_full || run.bytes >= LARGE_BYTES_MIN);
         if may_reuse && self.existing.is_none() {
             self.existing = Some(HashSet::from_iter(storage.list("")?));
         }
-        if let Some(copy) = run.stored().copy.as_mut().filter(|_| may_reuse)
+        if let Some(copy) = run.stored().copy.as_ref().filter(|copy| may_reuse && copy.named_by == self.previous)
             && let Some((stored_in, name)) = copy.address.rsplit_once('/')
             && stored_in == directory
         {
             if self.existing.as_ref().is_some_and(|existing| existing.contains(name)) {
-                copy.named_at = Instant::now();
+                self.reused.push(Arc::clone(run));
                 return Ok(StateFile { name: name.to_owned(), ..file });
             }
             tracing::warn!("the checkpoint file {} was deleted externally, and is written again", copy.address);
@@ -243,18 +256,15 @@ impl<'a> RunUpload<'a> {
 
     /// Stores the missing runs, and returns their bytes. Their names are durable with the next file that is put beside them. Blocks.
     pub fn finish(self) -> Result<u64, Declined> {
+        self.to.shared.inspect(|count| count.0.store(self.previous + 1, Ordering::Relaxed));
+        for run in &self.reused {
+            if let Some(copy) = &mut run.stored().copy {
+                (copy.named_at, copy.named_by) = (Instant::now(), self.previous + 1);
+            }
+        }
         let (deadline, large_write) = (Instant::now() + DOWNLOAD_TIMEOUT, Mutex::new(()));
         let store = |(run, file): &(Arc<Run>, StateFile)| self.store(run, file, deadline, &large_write);
-        for group in self.missing.chunks(if self.is_in_cluster { 1 } else { CONCURRENT_WRITES }) {
-            thread::scope(|scope| {
-                let spawn = |missing| thread::Builder::new().spawn_scoped(scope, move || store(missing));
-                let others = group.iter().skip(1).map(spawn).collect::<io::Result<Vec<_>>>()?;
-                group.first().map_or(Ok(()), store)?;
-                others
-                    .into_iter()
-                    .try_for_each(|other| other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-            })?;
-        }
+        concurrently(&self.missing, if self.is_in_cluster { 1 } else { CONCURRENT_WRITES }, &store)?;
         Ok(self.missing.iter().filter(|(_, file)| file.digest.is_none()).map(|(_, file)| file.bytes).sum())
     }
 
@@ -268,7 +278,8 @@ impl<'a> RunUpload<'a> {
             && storage.adopt(&file.name, &copy.address, file.bytes)?
         {
             run.file.add_source(places, file, &address)?;
-            run.stored().copy = Some(StoredCopy { written_at: copy.written_at, ..StoredCopy::new(address) });
+            run.stored().copy =
+                Some(StoredCopy { written_at: copy.written_at, ..StoredCopy::new(address, self.previous + 1) });
             return Ok(());
         }
         while !is_full && run.is_under_way() {
@@ -286,7 +297,7 @@ impl<'a> RunUpload<'a> {
             Err(damage) if run.stored().copy.is_some() => Declined::BaseGone(error_chain(&damage)),
             _ => error.into(),
         })?;
-        run.stored().copy = Some(StoredCopy::new(address));
+        run.stored().copy = Some(StoredCopy::new(address, self.previous + 1));
         Ok(())
     }
 }

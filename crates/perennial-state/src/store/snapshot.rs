@@ -9,7 +9,7 @@ use super::{Behind, KeyedStore, means};
 use crate::entries::Entries;
 use crate::{EntryBuffer, Freeze, Frozen, KeyedTable, StateFileError, StateHome, StoreHeader};
 
-/// The memory of all entries that one snapshot of a subtask may leave unsorted. A restore reads them before its task starts.
+/// The memory of all hot stores that one snapshot of a subtask may leave unsorted. A restore reads them before its task starts.
 pub const UNSORTED_BYTES_MAX: u64 = 16 << 20;
 
 /// A smaller store is not worth files of its own.
@@ -47,7 +47,7 @@ enum Plan {
 
 impl Measures {
     fn plan(&self, unsorted_bytes: u64) -> Plan {
-        if self.bytes <= unsorted_bytes.min(SORTED_BYTES_MIN) {
+        if self.bytes <= SORTED_BYTES_MIN {
             return Plan::Unsorted(Freeze::Whole);
         }
         if self.bytes <= unsorted_bytes && self.replaced * SORTING_COST >= self.entries {
@@ -101,7 +101,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             self.frozen_len = measures.entries;
             match plan {
                 Plan::Unsorted(how) => {
-                    *unsorted_bytes -= measures.bytes;
+                    *unsorted_bytes = unsorted_bytes.saturating_sub(measures.bytes);
                     self.tables().for_each(|table| table.freeze_unsorted(how, part, &mut state.entries));
                     within_budget(&state.entries, self.home());
                     return Ok(());
@@ -121,6 +121,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         let memory_bytes = (!self.has_spilled()).then(|| self.memory_bytes().max(expected_bytes));
         // Release 0.1.4 looks keys up in the runs of a state with this field.
         state.memory_bytes = memory_bytes.filter(|_| part.is_none() && K::has_unique_encoding());
+        state.has_unique_keys = K::has_unique_encoding();
         state.stores.push(StoreHeader { part, memory_bytes, live_entries });
         state.runs.push((part, self.runs.freeze()));
         Ok(())
@@ -199,7 +200,7 @@ mod tests {
         ] {
             let measures = Measures { entries: 1000, bytes, changed, replaced, run_entries };
             assert_eq!(measures.plan(UNSORTED_BYTES_MAX), expected, "{bytes} {changed:?} {run_entries:?}");
-            assert!(matches!(measures.plan(0), Sorted(_)));
+            assert_eq!(matches!(measures.plan(0), Sorted(_)), bytes >= small);
         }
     }
 }

@@ -7,8 +7,8 @@ use perennial_tests::Report;
 
 use crate::{Bench, SLOTS, median, metadata};
 
-/// Keys of the job, and of one with a larger state.
-const KEYS: u64 = 100_000;
+/// Keys of the job, and of one with a larger state. With fewer, each checkpoint would be written whole.
+const KEYS: u64 = 400_000;
 const LARGER: u64 = 4;
 
 /// Records per second, each of another key than those of some seconds before.
@@ -60,16 +60,16 @@ fn bytes(bench: &mut Bench, keys: u64) -> Result<Bytes> {
     std::thread::sleep(Duration::from_secs_f64(keys as f64 / RATE as f64 + 1.0));
     let found = metadata::of_checkpoints(&bench.directory().join(&job.job), 2 * bench.window())?;
     bench.end(&job)?;
-    let (mut whole, mut changes) = (Vec::new(), Vec::new());
+    let (mut whole, mut changes) = (u64::MAX, Vec::new());
     for subtask in found.iter().flat_map(|metadata| &metadata.vertices).flat_map(|vertex| &vertex.subtasks) {
-        // One file has everything, others go on top of it.
-        match subtask.operators.iter().map(|operator| operator.keyed.len()).max() {
-            None | Some(0) => {}
-            Some(1) => whole.push(subtask.bytes as f64),
-            Some(_) => changes.push(subtask.bytes as f64),
+        let runs = subtask.operators.iter().flat_map(|operator| &operator.keyed).filter(|file| file.is_run());
+        let bytes: u64 = runs.map(|run| run.bytes).sum();
+        if bytes > 0 {
+            // The smallest snapshot has the least garbage.
+            whole = whole.min(bytes);
+            changes.push(subtask.bytes as f64);
         }
     }
-    let (wholes, increments) = (whole.len(), changes.len());
-    ensure!(wholes > 0 && increments > 0, "{wholes} whole and {increments} incremental snapshots were seen");
-    Ok(Bytes { whole: median(&mut whole), changes: median(&mut changes) })
+    ensure!(!changes.is_empty(), "no incremental snapshot was seen");
+    Ok(Bytes { whole: whole as f64, changes: median(&mut changes) })
 }

@@ -125,7 +125,7 @@ fn checkpoint(operator: &mut Operator, directory: &str) -> OperatorRestore {
     let attempt = ExecutionAttemptId { vertex: VertexId::from_bytes([2; 16]), subtask: 0, attempt: 0 };
     let max_parallelism = MaxParallelism::new(MAX_PARALLELISM).unwrap();
     let of = SnapshotOf { job: JobId::from_bytes([3; 16]), attempt, parallelism: 1, max_parallelism };
-    let taken = Taken { of, writer, is_incremental: false, align: Duration::ZERO, sync: Duration::ZERO };
+    let taken = Taken { of, writer, incremental: None, align: Duration::ZERO, sync: Duration::ZERO };
     let mut snapshot = upload(&Default::default(), taken, directory).unwrap();
     let operator = snapshot.operators.remove(0);
     OperatorRestore {

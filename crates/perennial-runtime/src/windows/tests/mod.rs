@@ -8,6 +8,7 @@ mod panes;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use perennial_state::SnapshotCount;
 use perennial_types::{
     CheckpointId, ExecutionAttemptId, JobId, KeyGroupRange, MaxParallelism, OperatorId, OperatorRestore, SnapshotKind,
     TaskSnapshot, VertexId,
@@ -85,8 +86,9 @@ fn restored_after<T, R>(
     // Shared files lie beside the directory of a checkpoint.
     let location = directory.path().join("chk-1");
     let location = location.to_str().unwrap();
-    write(operator, 1, |_| {}, location);
-    let snapshot = write(operator, 2, meanwhile, location);
+    let count = SnapshotCount::default();
+    write(operator, (1, &count), |_| {}, location);
+    let snapshot = write(operator, (2, &count), meanwhile, location);
     let [operator] = snapshot.operators.as_slice() else { panic!("{} operators", snapshot.operators.len()) };
     let keyed = operator.keyed.iter().map(|file| (file.location(location), file.clone())).collect();
     let restore = OperatorRestore {
@@ -105,7 +107,7 @@ fn restored_after<T, R>(
 /// Takes a snapshot, and writes it.
 fn write<T>(
     operator: &mut dyn Output<T>,
-    number: u64,
+    (number, count): (u64, &SnapshotCount),
     meanwhile: impl FnOnce(&mut dyn Output<T>),
     location: &str,
 ) -> TaskSnapshot {
@@ -124,7 +126,7 @@ fn write<T>(
     let of = SnapshotOf { job: JobId::from_bytes([3; 16]), attempt, parallelism: 1, max_parallelism };
     upload(
         &Default::default(),
-        Taken { of, writer, is_incremental: true, align: Duration::ZERO, sync: Duration::ZERO },
+        Taken { of, writer, incremental: Some(count.clone()), align: Duration::ZERO, sync: Duration::ZERO },
         location,
     )
     .unwrap()
