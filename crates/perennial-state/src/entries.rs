@@ -41,7 +41,7 @@ impl EntryLayout {
     }
 
     /// The hash of an encoded entry's key, the key, and the value.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn split<'e>(&self, entry: &'e [u8]) -> Result<(u32, &'e [u8], &'e [u8]), DecodeError> {
         let mut rest = entry;
         let hash = (self.key_hash)(&mut rest)?;

@@ -12,6 +12,7 @@ use perennial_types::key_group;
 use super::{Entry, Located, Rank, Run, RunShape, RunWriter, foreign_key};
 use crate::StateHome;
 use crate::entries::Entries;
+use crate::memory::{CACHE_LINE, prefetch};
 use crate::spool::{Held, SPOOLED_BYTES_MIN, Spool};
 
 /// Bounds of the memory for sorting, which is 1/32 of the budget between them.
@@ -21,6 +22,13 @@ const MEMORY_MAX: u64 = 64 << 20;
 /// The intended size of a partition.
 const PARTITION_BYTES: usize = 128 << 10;
 const PARTITIONS_MAX: usize = 1024;
+
+/// A partition is radix-sorted by two digits of so many bits, which leave few ties.
+const DIGIT_BITS: u32 = 11;
+const OFFSET_BITS: u32 = u64::BITS - 2 * DIGIT_BITS;
+
+/// Records are read in random order, so they are prefetched this far ahead.
+const PREFETCHED_RECORDS: usize = 8;
 
 /// Sorts about so many bytes of tombstones and entries. An entry replaces the tombstone of its key. Waits for their sweeps.
 pub(crate) fn sort(
@@ -86,7 +94,7 @@ impl Sorter {
         Self { partitions, lowest: *ranks.start(), shift, memory, chunk_bytes, full_bytes: 0, spool }
     }
 
-    #[inline]
+    #[inline(always)]
     fn push(&mut self, entry: Entry<'_>) {
         let Rank(rank) = entry.rank;
         #[expect(clippy::indexing_slicing, reason = "the partitions cover the sorter's ranks")]
@@ -103,20 +111,22 @@ impl Sorter {
         partition.highest = partition.highest.max(rank);
         partition.open.extend_from_slice(&rank.to_ne_bytes());
         entry.encode(&mut partition.open);
+        // The CPU follows fewer streams than there are partitions.
+        prefetch(partition.open.as_ptr_range().end.wrapping_add(CACHE_LINE));
         if bytes > self.chunk_bytes {
             partition.full.push(Held::new(std::mem::take(&mut partition.open), Some(&self.spool)));
         }
     }
 
     fn write(self, writer: &mut RunWriter) -> io::Result<()> {
-        let (mut records, mut order) = (Vec::new(), Vec::new());
+        let (mut records, mut order) = (Vec::new(), [Vec::new(), Vec::new()]);
         for Partition { mut full, open, lowest, highest } in self.partitions {
             full.push(Held::InMemory(open));
             let bytes: usize = full.iter().map(Held::len).sum();
             if bytes > self.memory / 4 && lowest < highest {
                 let mut nested = Self::new(lowest..=highest, bytes, self.memory, Arc::clone(&self.spool));
                 for chunk in full {
-                    entries_from(&chunk.take()?, 0).for_each(|(_, entry)| nested.push(entry));
+                    entries_of(&chunk.take()?).for_each(|(_, entry)| nested.push(entry));
                 }
                 nested.write(writer)?;
             } else if bytes > 0 {
@@ -136,36 +146,60 @@ impl Sorter {
 fn write_sorted(
     records: &[u8],
     ranks: RangeInclusive<u64>,
-    order: &mut Vec<u64>,
+    [order, scratch]: &mut [Vec<u64>; 2],
     writer: &mut RunWriter,
 ) -> io::Result<()> {
-    let mask = records.len().next_power_of_two() as u64 - 1;
+    let mask = (1 << OFFSET_BITS) - 1;
     let shift = ((ranks.end() - ranks.start()) | 1).leading_zeros();
     order.clear();
-    order.extend(
-        entries_from(records, 0).map(|(at, entry)| (entry.rank.0 - ranks.start()) << shift & !mask | at as u64),
-    );
-    order.sort_unstable();
-    let entry = |word: &u64| entries_from(records, (word & mask) as usize).next().map(|(_, entry)| entry);
-    let key = |word: &u64| entry(word).map(|entry| (entry.rank, entry.key));
-    for tied in order.chunk_by_mut(|one, next| one ^ next <= mask) {
-        tied.sort_by_key(key);
-        for last in tied.chunk_by(|one, next| key(one) == key(next)).filter_map(|same| entry(same.last()?)) {
-            writer.push(last)?;
+    order.extend(entries_of(records).map(|(at, entry)| (entry.rank.0 - ranks.start()) << shift & !mask | at as u64));
+    sort_by_digit(order, scratch, OFFSET_BITS);
+    sort_by_digit(scratch, order, OFFSET_BITS + DIGIT_BITS);
+    let key = |word: &u64| entry_at(records, (word & mask) as usize).map(|(entry, _)| (entry.rank, entry.key));
+    let are_tied = |one: &u64, next: &u64| one ^ next <= mask;
+    order.chunk_by_mut(are_tied).for_each(|tied| tied.sort_by_key(key));
+    for (index, word) in order.iter().enumerate() {
+        if let Some(later) = order.get(index + PREFETCHED_RECORDS) {
+            prefetch(records.as_ptr().wrapping_add((later & mask) as usize));
+        }
+        let is_replaced = order.get(index + 1).is_some_and(|next| are_tied(word, next) && key(word) == key(next));
+        if !is_replaced && let Some((entry, _)) = entry_at(records, (word & mask) as usize) {
+            writer.push(entry)?;
         }
     }
     Ok(())
 }
 
-/// The entries of the records from an offset on, each with its own offset.
+/// A stable counting sort by the digit that begins at bit `shift`.
+#[expect(clippy::indexing_slicing, reason = "each digit has a counter, and the counters add up to the number of words")]
+fn sort_by_digit(words: &[u64], sorted: &mut Vec<u64>, shift: u32) {
+    let digit = |word: &u64| (word >> shift) as usize % (1 << DIGIT_BITS);
+    let mut positions = [0; 1 << DIGIT_BITS];
+    words.iter().for_each(|word| positions[digit(word)] += 1);
+    let mut start = 0;
+    for position in &mut positions {
+        start += std::mem::replace(position, start);
+    }
+    sorted.resize(words.len(), 0);
+    for word in words {
+        sorted[positions[digit(word)]] = *word;
+        positions[digit(word)] += 1;
+    }
+}
+
+/// The entry of the record at an offset, and where that record ends.
 #[inline(always)]
-fn entries_from(records: &[u8], mut at: usize) -> impl Iterator<Item = (usize, Entry<'_>)> {
-    std::iter::from_fn(move || {
-        let rank = Rank(u64::from_ne_bytes(*records.get(at..)?.first_chunk()?));
-        let Located { key, value, end } = Located::at(records, at + size_of::<u64>())?;
-        let entry = Entry { rank, key: records.get(key)?, value: value.and_then(|value| records.get(value)) };
-        Some((std::mem::replace(&mut at, end), entry))
-    })
+fn entry_at(records: &[u8], at: usize) -> Option<(Entry<'_>, usize)> {
+    let rank = Rank(u64::from_ne_bytes(*records.get(at..)?.first_chunk()?));
+    let Located { key, value, end } = Located::at(records, at + size_of::<u64>())?;
+    Some((Entry { rank, key: records.get(key)?, value: value.and_then(|value| records.get(value)) }, end))
+}
+
+/// The entries of all records, each with its offset.
+#[inline(always)]
+fn entries_of(records: &[u8]) -> impl Iterator<Item = (usize, Entry<'_>)> {
+    let mut at = 0;
+    std::iter::from_fn(move || entry_at(records, at).map(|(entry, end)| (std::mem::replace(&mut at, end), entry)))
 }
 
 #[cfg(test)]

@@ -106,6 +106,7 @@ impl RunWriter {
         })
     }
 
+    #[inline(always)]
     pub(crate) fn push(&mut self, entry: Entry<'_>) -> io::Result<()> {
         let rank = entry.rank;
         debug_assert!(self.last <= rank, "entries come in their order");
@@ -124,6 +125,7 @@ impl RunWriter {
         Ok(())
     }
 
+    #[inline(never)]
     fn end_block(&mut self) -> io::Result<()> {
         if let Some(at) = self.block_at.take() {
             let crc = crc32fast::hash(self.buffer.get(at..).unwrap_or_default());
