@@ -7,7 +7,7 @@ load:
   every: 1
   options: {execution.checkpointing.incremental: true}
 steps:
-  - until test -n "$(find checkpoints/$JOB/shared -type f)"
+  - until test -n "$(find checkpoints/$JOB/shared -ignore_readdir_race -name '*-run*' -mmin +0.02)"
   - do find checkpoints/$JOB/shared -ignore_readdir_race -type f -mmin +0.02 -print -delete
   - wait 6 checkpoints
   - sh perennial job get $JOB | grep -E '^Restarts +0$'

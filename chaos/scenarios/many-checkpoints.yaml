@@ -41,12 +41,12 @@ steps:
     sh # the numbers rise, nothing restarts, and the metadata grows by at most 64 MB after the first third
     . ./functions
     test "$(cat metadata-6)" -le $(($(cat metadata-2) + (64 << 20)))
-    curl -fsS "$leader_rest/jobs/$(cat kept)/checkpoints" | grep -o '"latest":{"completed":{.*' | grep -o '"state_size":[0-9]*' | sed -n '1s/.*://p' >state
     for job in kept outside; do
       completed $job | sort -cnu
       perennial job get "$(cat $job)" | grep -E '^Restarts +0$'
       perennial cancel "$(cat $job)"
     done
+    curl -fsS "$leader_rest/jobs/$(cat kept)/checkpoints" | grep -o '"latest":{"completed":{.*' | grep -o '"state_size":[0-9]*' | sed -n '1s/.*://p' >state
   - until test -z "$(ls "checkpoints/$(cat outside)")"
   # Three replicas and their checksums, and less garbage than one more.
   - until . ./functions; stored=$(bytes blobs); echo "$stored of $(cat state)"; ((stored > 2 * $(cat state) && stored <= 4 * $(cat state)))

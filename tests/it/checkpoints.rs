@@ -193,6 +193,12 @@ fn state_larger_than_memory_loses_and_repeats_nothing() -> Result<()> {
 fn state_on_disk_goes_on_at_another_machine() -> Result<()> {
     const KEYS: u64 = 130_000;
     let mut cluster = cluster().taskmanagers(2, 2).config("taskmanager.memory.managed.size", "300 kb").start()?;
+    // The spare starts only just before the loss, so that it prefetches nothing.
+    cluster.take_taskmanager(1)?.kill()?;
+    wait_for("the spare to be gone", LIMIT, || {
+        ensure!(cluster.rest("/overview")?["taskmanagers"] == 1);
+        Ok(())
+    })?;
     let out = cluster.dir().join("out");
     let options = ["-D", "execution.checkpointing.interval=200ms", "-D", "execution.checkpointing.incremental=true"];
     let job = submit_with(&cluster, &out, &options, KEYS)?;
@@ -203,15 +209,12 @@ fn state_on_disk_goes_on_at_another_machine() -> Result<()> {
         ensure!(bytes.as_u64() > Some(2 << 20), "it has {bytes} bytes");
         Ok(())
     })?;
-    let lost = usize::from(cluster.executors_on(0).is_empty());
-    // A TaskManager that starts deletes the runs that it has prefetched.
-    cluster.kill_whole_taskmanager(1 - lost)?;
-    cluster.start_taskmanager(1 - lost)?;
+    cluster.start_taskmanager(1)?;
     cluster.wait_ready()?;
-    cluster.kill_whole_taskmanager(lost)?;
+    cluster.kill_whole_taskmanager(0)?;
     wait_restarts(&cluster, &job, 1)?;
     more(&mut cluster, 2)?;
-    let log = cluster.taskmanager(1 - lost)?.log();
+    let log = cluster.taskmanager(1)?.log();
     ensure!(log.lines().any(|line| line.contains("relayed=") && !line.contains("relayed=0")), "{log}");
     kill_executor(&cluster)?;
     wait_restarts(&cluster, &job, 2)?;

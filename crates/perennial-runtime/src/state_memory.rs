@@ -30,8 +30,11 @@ pub(crate) struct StateMemory {
 impl StateMemory {
     /// As a TaskManager says. A released one says nothing, and then all state stays in memory.
     pub(crate) fn new(spec: Option<StateSpec>) -> Self {
-        let unlimited = || StateSpec { dir: std::env::temp_dir(), managed_bytes: u64::MAX, resident_bytes: u64::MAX };
-        let spec = spec.unwrap_or_else(unlimited);
+        let spec = spec.unwrap_or_else(|| {
+            let dir = std::env::temp_dir();
+            SpillDirectory::delete_abandoned(&dir);
+            StateSpec { dir, managed_bytes: u64::MAX, resident_bytes: u64::MAX }
+        });
         Self {
             directory: SpillDirectory::below(&spec.dir),
             spec,
@@ -46,9 +49,9 @@ impl StateMemory {
         // No TaskManager cleans up after such a job.
         SpillDirectory::delete_abandoned(config.get(&options::IO_TMP_DIRS).as_ref());
         let size = config.get(&options::MANAGED_MEMORY_SIZE).filter(|size| size.0 > 0);
-        Self::new(size.map(|size| StateSpec {
+        Self::new(Some(StateSpec {
             dir: config.get(&options::IO_TMP_DIRS).into(),
-            managed_bytes: size.0 / u64::from(slots.max(1)),
+            managed_bytes: size.map_or(u64::MAX, |size| size.0 / u64::from(slots.max(1))),
             resident_bytes: u64::MAX,
         }))
     }

@@ -145,7 +145,8 @@ impl SpillFile {
     pub(crate) fn cannot_write(&self, error: io::Error) -> io::Error {
         let text = format!(
             "the local state file {} cannot be written: {error}; free up space on the disk of \
-             process.working-dir, or increase taskmanager.memory.managed.size if the state has spilled",
+             process.working-dir (io.tmp.dirs for a local job), or increase \
+             taskmanager.memory.managed.size if the state has spilled",
             self.path.display()
         );
         io::Error::new(error.kind(), text)

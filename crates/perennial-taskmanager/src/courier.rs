@@ -81,6 +81,8 @@ pub(crate) struct Courier {
     under_way: Arc<Semaphore>,
     background_uploads: Arc<Semaphore>,
     damaged_count: Arc<AtomicU64>,
+    /// Wraps the bytes of each download.
+    throttle: fn(ArtifactBytes) -> ArtifactBytes,
 }
 
 /// What is known of the files of a job.
@@ -137,6 +139,7 @@ impl Courier {
             under_way: Arc::new(Semaphore::new(UNDER_WAY_MAX)),
             background_uploads: Arc::new(Semaphore::new(BACKGROUND_UPLOADS_MAX)),
             damaged_count: Arc::default(),
+            throttle: std::convert::identity,
         }
     }
 
@@ -517,7 +520,9 @@ impl Courier {
             };
             is_missing |= matches!(content, Err(GetBlobError::NotFound { .. }));
             let written = match content {
-                Ok(content) => write(content.bytes, *blob.digest.as_bytes(), blob.bytes, &partial).await,
+                Ok(content) => {
+                    write((self.throttle)(content.bytes), *blob.digest.as_bytes(), blob.bytes, &partial).await
+                }
                 Err(error) => Err(Refused::Peer(error.to_string())),
             };
             match written {

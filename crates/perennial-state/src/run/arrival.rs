@@ -27,7 +27,7 @@ const HEAD_START: Duration = Duration::from_secs(1);
 /// Dropped, it stops its thread.
 pub(super) struct Arrival {
     /// Whether the file only got a second name, and is being checked.
-    is_linked: bool,
+    pub(super) is_linked: bool,
     progress: Arc<Progress>,
     /// Unparked, it ends the head start.
     thread: Option<Thread>,

@@ -35,6 +35,11 @@ impl RunFile {
         self.arrival.as_ref().is_some_and(|arrival| arrival.is_under_way().unwrap_or_default())
     }
 
+    /// Whether each read is a request to the storage of a checkpoint.
+    pub(super) fn is_remote(&self) -> bool {
+        self.is_under_way() && self.arrival.as_ref().is_some_and(|arrival| !arrival.is_linked)
+    }
+
     /// Whether its download has failed.
     pub(crate) fn has_failed(&self) -> bool {
         self.arrival.as_ref().is_some_and(|arrival| arrival.is_under_way().is_err())

@@ -89,7 +89,8 @@ impl Search {
             return Ok(());
         }
         meter.disk_reads.fetch_add(probes.len() as u64, Ordering::Relaxed);
-        let (mut rest, mut slow_reads, mut last) = (probes.as_slice(), 0, Instant::now());
+        let mut slow_reads = if run.file.is_remote() { SLOW_READS_MIN } else { 0 };
+        let (mut rest, mut last) = (probes.as_slice(), Instant::now());
         while let Some((probe, later)) = rest.split_first()
             && (later.is_empty() || slow_reads < SLOW_READS_MIN.max((probes.len() - rest.len()) / 8))
         {

@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use perennial_base::spawn_blocking;
+use perennial_rpc::artifact::ArtifactBytes;
 use perennial_rpc::blob::Blob;
 use perennial_rpc::taskmanager::StoredRun;
 use perennial_types::FileDigest;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_stream::StreamExt;
 use tracing::info;
 
 use super::{Check, Courier, PARTIAL, remove};
@@ -32,6 +34,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A download has this time, and a second for each MiB.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Downloads share the JobManagers' disks and network with checkpoints.
+const BYTES_PER_SECOND_MAX: f64 = 64e6;
 
 /// What to download, and from where.
 #[derive(Debug, Clone, Default)]
@@ -83,7 +88,12 @@ pub(crate) struct RunPrefetcher {
 impl RunPrefetcher {
     /// `checkpoints` is the directory of the [`Courier`] that restores the runs.
     pub(crate) fn new(checkpoints: PathBuf, wanted: watch::Receiver<WantedRuns>) -> Self {
-        Self { dir: checkpoints.join(DIRECTORY), courier: Courier::new(checkpoints), entries: HashMap::new(), wanted }
+        Self {
+            dir: checkpoints.join(DIRECTORY),
+            courier: Courier { throttle, ..Courier::new(checkpoints) },
+            entries: HashMap::new(),
+            wanted,
+        }
     }
 
     /// Downloads one run at a time, and ends with the sender.
@@ -167,6 +177,18 @@ impl RunPrefetcher {
         delete(path.with_extension(PARTIAL)).await;
         false
     }
+}
+
+fn throttle(chunks: ArtifactBytes) -> ArtifactBytes {
+    let mut due = Instant::now();
+    Box::pin(chunks.then(move |chunk| {
+        let bytes = chunk.as_ref().map_or(0, |chunk| chunk.len());
+        due = Instant::now().max(due + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND_MAX));
+        async move {
+            sleep_until(due).await;
+            chunk
+        }
+    }))
 }
 
 async fn delete(path: PathBuf) {

@@ -279,6 +279,7 @@ impl Owner {
             }
             Err(reason) => {
                 warn!(%job, reason, "cannot deploy the job's tasks on this TaskManager");
+                self.courier.forget_unverified_runs(job);
                 self.answer(ReplyTo { stream, id }, Err(CommandError::Failed(reason)));
             }
         }
