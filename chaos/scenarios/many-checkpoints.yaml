@@ -16,7 +16,7 @@ steps:
   - |
     sh . ./functions
     start() { sums "$DIR/$1" '--rate 20000' -d -D execution.checkpointing.interval=10ms -D "${@:2}" | grep -o '[0-9a-f]\{32\}' >"$1"; }
-    # The last step compares the sizes of two checkpoints, which are alike only if both are full.
+    # The last step bounds the garbage, and the packs of incremental checkpoints may be half garbage.
     start kept execution.checkpointing.externalized-checkpoint-retention=RETAIN_ON_CANCELLATION -D execution.checkpointing.incremental=false
     start outside execution.checkpointing.dir=$DIR/checkpoints
   - each: ['1', '2', '3', '4', '5', '6']

@@ -54,7 +54,7 @@ pub(super) struct StoredCopy {
     address: String,
     written_at: Instant,
     named_at: Instant,
-    /// The last incremental snapshot that has named the file, as [`SnapshotCount`] counts. The restored one is 0.
+    /// The last incremental snapshot that has named the file, as [`SnapshotCount`] counts. 0 if none of this attempt has.
     named_by: u64,
 }
 
@@ -82,7 +82,7 @@ impl Run {
         self.stored.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the inputs of the compaction that wrote this run, if a checkpoint would upload much less by naming those.
+    /// Records the inputs of the compaction that wrote this run, if an incremental checkpoint would upload much less by naming those.
     pub(crate) fn replaces(&self, merged: &mut dyn Iterator<Item = (&Self, u64)>) {
         let mut inputs = Vec::new();
         for (run, consumed) in merged {
@@ -91,8 +91,8 @@ impl Run {
                 earlier => inputs.extend_from_slice(earlier),
             }
         }
-        let new_bytes: u64 =
-            inputs.iter().filter(|(run, _)| run.stored().copy.is_none()).map(|(run, _)| run.bytes).sum();
+        let is_new = |run: &Self| run.stored().copy.as_ref().is_none_or(|copy| copy.named_by == 0);
+        let new_bytes: u64 = inputs.iter().filter(|(run, _)| is_new(run)).map(|(run, _)| run.bytes).sum();
         if self.bytes >= LARGE_BYTES_MIN && new_bytes < self.bytes / 2 && inputs.len() <= INPUTS_MAX {
             self.stored().inputs = inputs;
         }
@@ -270,7 +270,7 @@ impl<'a> RunUpload<'a> {
 
     fn store(&self, run: &Run, file: &StateFile, deadline: Instant, large_write: &Mutex<()>) -> Result<(), Declined> {
         let Destination { places, storage, is_full, .. } = *self.to;
-        let address = self.address(file);
+        let (address, named_by) = (self.address(file), self.to.shared.map_or(0, |_| self.previous + 1));
         let earlier = run.stored().copy.clone().filter(|_| !self.is_in_cluster);
         // Staged files are not synced.
         let is_source = |copy: &&StoredCopy| !is_full && !copy.is_stale(run) && !places.is_carried(&copy.address);
@@ -278,8 +278,7 @@ impl<'a> RunUpload<'a> {
             && storage.adopt(&file.name, &copy.address, file.bytes)?
         {
             run.file.add_source(places, file, &address)?;
-            run.stored().copy =
-                Some(StoredCopy { written_at: copy.written_at, ..StoredCopy::new(address, self.previous + 1) });
+            run.stored().copy = Some(StoredCopy { written_at: copy.written_at, ..StoredCopy::new(address, named_by) });
             return Ok(());
         }
         while !is_full && run.is_under_way() {
@@ -297,7 +296,7 @@ impl<'a> RunUpload<'a> {
             Err(damage) if run.stored().copy.is_some() => Declined::BaseGone(error_chain(&damage)),
             _ => error.into(),
         })?;
-        run.stored().copy = Some(StoredCopy::new(address, self.previous + 1));
+        run.stored().copy = Some(StoredCopy::new(address, named_by));
         Ok(())
     }
 }
