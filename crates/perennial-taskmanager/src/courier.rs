@@ -6,7 +6,7 @@
 //!            /shared/<name>
 //!            /offered/<digest>       files of a job that this one may replace
 //!            /downgraded-<number>/   a checkpoint, rewritten for an executor of an older release
-//! <dir>/prefetched/<digest>          runs of subtasks that may move here
+//! <dir>/prefetched.removed/<digest>  runs of subtasks that may move here
 //! ```
 //! An executor writes to this directory and no other place. What it says of its snapshot waits until every file that the snapshot names is in the
 //! cluster's store, or in the report itself if it is small. The files of the newest checkpoint stay, so that a task which starts here again reads them at once.

@@ -232,7 +232,7 @@ pub(crate) fn socket_for(path: PathBuf) -> PathBuf {
     std::env::temp_dir().join(format!("perennial-{:016x}.socket", hash.finish()))
 }
 
-fn is_memory_backed(path: &Path) -> bool {
+pub(crate) fn is_memory_backed(path: &Path) -> bool {
     // TMPFS_MAGIC and RAMFS_MAGIC of linux/magic.h.
     const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
     rustix::fs::statfs(path).is_ok_and(|system| IN_MEMORY.contains(&(system.f_type as u32)))

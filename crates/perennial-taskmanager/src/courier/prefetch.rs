@@ -11,14 +11,16 @@ use perennial_rpc::blob::Blob;
 use perennial_rpc::taskmanager::StoredRun;
 use perennial_types::FileDigest;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::StreamExt;
 use tracing::info;
 
 use super::{Check, Courier, PARTIAL, remove};
+use crate::working_dir::is_memory_backed;
 
-/// Beside the directories of the jobs.
-pub(super) const DIRECTORY: &str = "prefetched";
+/// Beside the directories of the jobs. The files are not synced, so they must not outlive the process: every release deletes a
+/// directory with this suffix when it starts.
+pub(super) const DIRECTORY: &str = "prefetched.removed";
 
 /// A run is downloaded once two checkpoints this far apart have named it. Hot state is rewritten sooner.
 const AGE_MS_MIN: u64 = 5000;
@@ -55,19 +57,27 @@ impl DiskSpace {
     fn of(dir: &Path) -> Option<Self> {
         let disk = rustix::fs::statvfs(dir).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-        Some(Self { free_bytes: bytes(disk.f_bavail), total_bytes: bytes(disk.f_blocks) })
+        // As in the percentage of `df`, reserved blocks do not count.
+        let usable = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_add(disk.f_bavail);
+        Some(Self { free_bytes: bytes(disk.f_bavail), total_bytes: bytes(usable) })
     }
 
-    /// With less free space, all prefetched runs are deleted.
+    /// With less free space, all prefetched runs are deleted. A kubelet evicts pods below 15 %.
     fn reserve(self) -> u64 {
-        (self.total_bytes / 20).max(1 << 30)
+        (self.total_bytes / 5).max(1 << 30)
     }
 
-    /// Leaves twice the reserve, so that downloads and deletions do not alternate.
+    fn is_low(self) -> bool {
+        self.free_bytes < self.reserve()
+    }
+
+    /// Leaves more than the reserve, so that downloads and deletions do not alternate.
     fn fits(self, bytes: u64) -> bool {
-        self.free_bytes.saturating_sub(bytes) >= 2 * self.reserve()
+        self.free_bytes.saturating_sub(bytes) >= self.reserve() / 2 * 3
     }
 }
+
+type MeasureDisk<'a> = &'a (dyn Fn() -> DiskSpace + Sync);
 
 struct Entry {
     first_checkpoint_ms: u64,
@@ -96,22 +106,25 @@ impl RunPrefetcher {
         }
     }
 
-    /// Downloads one run at a time, and ends with the sender.
+    /// Downloads one run at a time, and ends with the sender. On tmpfs it does nothing, because the runs would take the tasks' memory.
     pub(crate) async fn run(mut self) {
-        // The files of an earlier process were not synced.
-        delete(self.dir.clone()).await;
+        let checkpoints = self.courier.dir.clone();
+        if is_memory_backed(&checkpoints) {
+            return;
+        }
+        let measure = || DiskSpace::of(&checkpoints).unwrap_or_default();
         while self.wanted.has_changed().is_ok() {
-            let disk = DiskSpace::of(&self.courier.dir).unwrap_or_default();
-            if !self.step(Instant::now(), disk).await {
+            if !self.step(Instant::now(), &measure).await {
                 _ = timeout(CHECK_INTERVAL, self.wanted.changed()).await;
             }
         }
     }
 
     /// Deletes what has to go, and downloads the next run. Returns whether a download succeeded.
-    pub(super) async fn step(&mut self, now: Instant, disk: DiskSpace) -> bool {
+    pub(super) async fn step(&mut self, now: Instant, measure: MeasureDisk<'_>) -> bool {
         let WantedRuns { runs, jobmanagers } = self.wanted.borrow_and_update().clone();
-        if disk.free_bytes < disk.reserve() {
+        let disk = measure();
+        if disk.is_low() {
             if !std::mem::take(&mut self.entries).is_empty() {
                 info!(free_bytes = disk.free_bytes, "disk space is low, deleting prefetched state files");
                 delete(self.dir.clone()).await;
@@ -124,7 +137,7 @@ impl RunPrefetcher {
         let Some(run) = runs.into_iter().find(|run| self.is_due(run, now) && disk.fits(run.bytes)) else {
             return false;
         };
-        let is_stored = self.download(run, &jobmanagers).await;
+        let is_stored = self.download(run, &jobmanagers, measure).await;
         if let Some(entry) = self.entries.get_mut(&run.digest) {
             entry.due = (!is_stored).then(|| Instant::now() + RETRY_INTERVAL);
         }
@@ -155,15 +168,23 @@ impl RunPrefetcher {
         })
     }
 
-    /// Returns whether the run was stored. Gives up when the run is no longer wanted.
-    async fn download(&self, StoredRun { digest, bytes, .. }: StoredRun, jobmanagers: &[String]) -> bool {
+    /// Returns whether the run was stored. Gives up when the run is no longer wanted, or other writers have used the free space.
+    async fn download(&self, run: StoredRun, jobmanagers: &[String], measure: MeasureDisk<'_>) -> bool {
+        let StoredRun { digest, bytes, .. } = run;
         let path = self.dir.join(digest.to_string());
         let mut wanted = self.wanted.clone();
         let unwanted = async { _ = wanted.wait_for(|wanted| wanted.runs.iter().all(|run| run.digest != digest)).await };
+        let low_space = async {
+            while !measure().is_low() {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
         let download = self.courier.fetch(&path, Blob { digest, bytes }, Check::Digest, jobmanagers);
         let result = tokio::select! {
-            result = timeout(DOWNLOAD_TIMEOUT + Duration::from_secs(bytes >> 20), download) => Some(result),
+            biased;
+            () = low_space => None,
             () = unwanted => None,
+            result = timeout(DOWNLOAD_TIMEOUT + Duration::from_secs(bytes >> 20), download) => Some(result),
         };
         match result {
             Some(Ok(Ok(_))) => {

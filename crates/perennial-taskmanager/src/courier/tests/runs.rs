@@ -42,11 +42,20 @@ impl Spare {
 
     /// Returns the number of downloads and of prefetched files. Without a checkpoint, the run is not wanted.
     async fn step(&mut self, seconds: u64, checkpoint_ms: Option<u64>, free_percent: u64) -> (usize, usize) {
+        self.step_with(seconds, checkpoint_ms, &|| free_percent).await
+    }
+
+    async fn step_with(
+        &mut self,
+        seconds: u64,
+        checkpoint_ms: Option<u64>,
+        free_percent: &(dyn Fn() -> u64 + Sync),
+    ) -> (usize, usize) {
         let (digest, bytes) = (digest_of_bytes(&content(2)), file(2).bytes);
         let run = checkpoint_ms.map(|checkpoint_ms| StoredRun { digest, bytes, checkpoint_ms });
         self.wanted.send_modify(|wanted| wanted.runs = Vec::from_iter(run));
-        let disk = DiskSpace { free_bytes: free_percent << 30, total_bytes: 100 << 30 };
-        self.prefetcher.step(Instant::now() + Duration::from_secs(seconds), disk).await;
+        let disk = || DiskSpace { free_bytes: free_percent() << 30, total_bytes: 100 << 30 };
+        self.prefetcher.step(Instant::now() + Duration::from_secs(seconds), &disk).await;
         (self.store.asked().2, names(&self.directory.path().join(DIRECTORY)).len())
     }
 
@@ -81,11 +90,11 @@ async fn only_lasting_runs_are_prefetched_and_only_while_there_is_space() {
     for (seconds, checkpoint_ms, free_percent, expected, why) in [
         (0, Some(0), 50, (0, 0), "new"),
         (60, Some(0), 50, (0, 0), "only one checkpoint names it"),
-        (61, Some(60_000), 9, (0, 0), "too little space"),
+        (61, Some(60_000), 29, (0, 0), "too little space"),
         (62, Some(60_000), 50, (1, 1), "downloaded"),
-        (63, None, 9, (0, 1), "kept for a deployment"),
+        (63, None, 29, (0, 1), "kept for a deployment"),
         (64, Some(60_000), 50, (0, 1), "wanted again"),
-        (65, Some(60_000), 4, (0, 0), "the disk is nearly full"),
+        (65, Some(60_000), 19, (0, 0), "a kubelet would soon evict pods"),
         (66, Some(60_000), 50, (0, 0), "new again"),
         (67, Some(65_000), 50, (1, 1), "downloaded again"),
         (68, None, 50, (0, 1), "the job has ended"),
@@ -106,10 +115,17 @@ async fn a_damaged_download_leaves_no_file_and_is_retried_later() {
 }
 
 #[tokio::test]
+async fn a_download_stops_when_other_writers_use_the_free_space() {
+    let (mut spare, free_percent) = (Spare::new().await, Mutex::new(50));
+    spare.step(0, Some(0), 50).await;
+    let (_, files) = spare.step_with(0, Some(5000), &|| std::mem::replace(&mut *lock(&free_percent), 10)).await;
+    assert_eq!(files, 0);
+}
+
+#[tokio::test]
 async fn a_new_process_deletes_prefetched_runs() {
     let spare = Spare::with_run().await;
-    let (_, closed) = watch::channel(WantedRuns::default());
-    RunPrefetcher::new(spare.directory.path().to_owned(), closed).run().await;
+    Courier::new(spare.directory.path().to_owned()).forget_all_but(&[JOB]);
     assert!(names(spare.directory.path()).is_empty());
 }
 
