@@ -157,7 +157,7 @@ impl Run {
     fn open(file: Arc<RunFile>, named: &StateFile, groups: KeyGroupRange) -> Result<Self, StateFileError> {
         let read = |range: Range<u64>| {
             let mut bytes = Vec::new();
-            file.read(range, &mut bytes).map(|()| bytes)
+            file.read_and_close(range, &mut bytes).map(|()| bytes)
         };
         let tail = Tail::read(&named.name, named.bytes, &read).or_else(|error| {
             if matches!(error, StateFileError::Read(_)) {

@@ -26,7 +26,8 @@ pub struct SpillDirectory {
     path: PathBuf,
     lock: Mutex<Option<File>>,
     files: AtomicU64,
-    turns: Mutex<()>,
+    /// For small and for large files.
+    turns: [Mutex<()>; 2],
     spool: Mutex<Weak<Spool>>,
     downloads: Mutex<HashMap<FileDigest, Weak<RunFile>>>,
 }
@@ -39,7 +40,7 @@ impl SpillDirectory {
             path,
             lock: Mutex::default(),
             files: AtomicU64::new(0),
-            turns: Mutex::default(),
+            turns: Default::default(),
             spool: Mutex::default(),
             downloads: Mutex::default(),
         })
@@ -67,8 +68,10 @@ impl SpillDirectory {
     }
 
     /// Waits for the turn to bring a file here. Files come one after the other, so that look-ups do not queue behind many copies.
-    pub(crate) fn turn(&self) -> MutexGuard<'_, ()> {
-        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Large files have their own queue, because a task may wait for a small one before it starts.
+    pub(crate) fn turn(&self, is_large: bool) -> MutexGuard<'_, ()> {
+        let [small, large] = &self.turns;
+        (if is_large { large } else { small }).lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A spool for a snapshot. Stores that are frozen together share it, because a job may have thousands of them.

@@ -110,7 +110,8 @@ impl<K: Key> TimeQueue<K> {
     /// Adds the queue to the snapshot of its store, if that is in runs. A restore reads any other store whole.
     #[inline(never)]
     pub fn freeze(&mut self, state: &mut Frozen) -> Result<(), StateFileError> {
-        if state.stores.is_empty() {
+        // A file that a checkpoint omits is deleted from the storage, which would fail its download.
+        if state.stores.is_empty() && !self.files.is_downloading() {
             return Ok(());
         }
         self.look(Evict::Always)?;

@@ -1,15 +1,15 @@
 //! The time queue of a restored store.
 
 use perennial_state::{DueTimes, KeyedStore, Run, StateHeader, TimeQueue};
-use perennial_types::{Key, Record};
+use perennial_types::{Key, Record, error_chain};
 
 use super::keyed::StateOfFile;
 use super::{Restored, StateContext};
 use crate::TaskError;
 
 impl StateContext {
-    /// Opens the queue `name` of a state. If the checkpoint lacks it, the whole store is read instead. So `name` has to include every
-    /// setting that `times` depends on.
+    /// Opens the queue `name` of a state. If the checkpoint lacks it, or it cannot be opened, the whole store is read instead. So `name`
+    /// has to include every setting that `times` depends on.
     #[cold]
     #[inline(never)]
     pub(crate) fn take_queue<K: Key, V: Record>(
@@ -19,11 +19,13 @@ impl StateContext {
         store: &mut KeyedStore<K, V>,
         times: DueTimes<'_, V>,
     ) -> Result<TimeQueue<K>, TaskError> {
-        let queue = match self.queue_runs(state, name)? {
-            Some(runs) => TimeQueue::open(name, &self.home, runs),
-            None => store.finish_loading().and_then(|()| TimeQueue::of(name, store, times)),
-        };
-        queue.map_err(|error| self.error(error))
+        let open = |runs| TimeQueue::open(name, &self.home, runs).map_err(|error| self.error(error));
+        match self.queue_runs(state, name).and_then(|runs| runs.map(open).transpose()) {
+            Ok(Some(queue)) => return Ok(queue),
+            Ok(None) => {}
+            Err(error) => warn_of_rebuild(&error),
+        }
+        store.finish_loading().and_then(|()| TimeQueue::of(name, store, times)).map_err(|error| self.error(error))
     }
 
     /// None unless every former subtask that had entries has stored the queue.
@@ -42,4 +44,8 @@ impl StateContext {
         let runs = self.restore_each(restored, &named).map_err(|error| self.error(error))?;
         Ok((!queues.is_empty()).then_some(runs))
     }
+}
+
+fn warn_of_rebuild(error: &TaskError) {
+    tracing::warn!("a timer queue cannot be opened, so it is rebuilt from the state: {}", error_chain(error));
 }

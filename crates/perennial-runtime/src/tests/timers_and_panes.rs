@@ -111,6 +111,17 @@ fn restored_timers_are_not_written_again() {
     assert!(job.fire(i64::MAX).into_iter().eq((3..10_000).map(|key| (key as i64, key))));
 }
 
+#[test]
+fn a_queue_whose_file_is_missing_is_rebuilt_from_the_state() {
+    let mut job = Job::new(Timers::restore, Timers::control);
+    (0..3000).for_each(|key| assert!(job.timers(key).register(&key, Timer::event_time(key as i64))));
+    job.checkpoint();
+    let [_store, queue, _state] = &job.files[..] else { panic!("{:?}", job.files) };
+    std::fs::remove_file(queue.location(&job.location())).unwrap();
+    job.restart(2, u64::MAX);
+    assert!(job.fire(i64::MAX).into_iter().eq((0..3000).map(|key| (key as i64, key))));
+}
+
 /// The leader may be deleting such a file.
 #[test]
 fn a_file_that_one_checkpoint_has_omitted_is_not_named_again() {

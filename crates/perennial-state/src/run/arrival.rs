@@ -76,10 +76,11 @@ impl Arrival {
         let (address, progress, place) = (address.to_owned(), Arc::clone(&arrival.progress), Arc::clone(place));
         let bring = move || {
             let go_on = || !progress.is_unwanted.load(Ordering::Relaxed);
-            if file.bytes >= LARGE_BYTES_MIN {
+            let is_large = file.bytes >= LARGE_BYTES_MIN;
+            if is_large {
                 std::thread::park_timeout(HEAD_START);
             }
-            let turn = (!is_small).then(|| place.directory.turn());
+            let turn = (!is_small).then(|| place.directory.turn(is_large));
             let brought = match is_linked {
                 true => check_file(&here, &file, &address, &go_on),
                 false => read_checked(&|range| progress.get(range), &file, &address, &go_on, |pieces| {

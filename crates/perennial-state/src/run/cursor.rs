@@ -71,7 +71,7 @@ impl Cursor {
             let ends = self.blocks.clone().map(|next| self.run.extent(next..next + 1).end);
             let end = ends.take_while(|end| end - extent.start <= READ_BYTES).last().unwrap_or(extent.end);
             self.buffered = extent.start..end;
-            let read = if self.waits { RunFile::read_in_order } else { RunFile::read_in_order_now };
+            let read = if self.waits { RunFile::read_in_order } else { RunFile::read_and_close };
             read(&self.run.file, self.buffered.clone(), &mut self.buffer).map_err(StateFileError::Read)?;
         }
         let [start, end] = [extent.start, extent.end].map(|offset| (offset - self.buffered.start) as usize);

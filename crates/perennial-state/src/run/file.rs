@@ -47,11 +47,18 @@ impl RunFile {
 
     /// Reads a range into `buffer`: where the checkpoint has it, until the file is here.
     pub(super) fn read(&self, range: Range<u64>, buffer: &mut Vec<u8>) -> io::Result<()> {
-        if let Some(bytes) = self.arrival.as_ref().map_or(Ok(None), |arrival| arrival.get(range.clone()))? {
-            *buffer = bytes;
-            return Ok(());
-        }
-        self.read_from(self.local()?, range, buffer)
+        if self.read_remote(&range, buffer)? { Ok(()) } else { self.read_from(self.local()?, range, buffer) }
+    }
+
+    /// The same, but the file does not stay open. A job may have thousands of runs that it never searches.
+    pub(super) fn read_and_close(&self, range: Range<u64>, buffer: &mut Vec<u8>) -> io::Result<()> {
+        if self.read_remote(&range, buffer)? { Ok(()) } else { self.read_from(&self.open()?, range, buffer) }
+    }
+
+    /// Returns false if the file is local.
+    fn read_remote(&self, range: &Range<u64>, buffer: &mut Vec<u8>) -> io::Result<bool> {
+        let bytes = self.arrival.as_ref().map_or(Ok(None), |arrival| arrival.get(range.clone()))?;
+        Ok(bytes.map(|bytes| *buffer = bytes).is_some())
     }
 
     /// Reads a range for somebody who goes through the whole file, and so waits for it. No file stays open, because a job may have
@@ -59,11 +66,6 @@ impl RunFile {
     pub(super) fn read_in_order(&self, range: Range<u64>, buffer: &mut Vec<u8>) -> io::Result<()> {
         self.wait_until_here()?;
         self.read_from(&self.open()?, range, buffer)
-    }
-
-    /// The same without waiting for the file.
-    pub(super) fn read_in_order_now(&self, range: Range<u64>, buffer: &mut Vec<u8>) -> io::Result<()> {
-        if self.is_under_way() { self.read(range, buffer) } else { self.read_in_order(range, buffer) }
     }
 
     /// Waits until the file is here, and on the disk.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use perennial_types::{CheckpointId, FileDigest};
 
 use super::*;
-use crate::{ClusterFiles, LocalDirectory, Places, StateHome, StateMeter};
+use crate::{ClusterFiles, EntryBuffer, Frozen, LocalDirectory, Places, StateHome, StateMeter, TimeQueue};
 
 type Entries = BTreeMap<(Rank, Vec<u8>), Option<Vec<u8>>>;
 
@@ -197,6 +197,41 @@ fn a_download_continues_from_a_newer_checkpoint_when_the_restored_one_is_deleted
     }
     gate.set(false).unwrap();
     run.verify().unwrap();
+}
+
+#[test]
+fn a_restored_run_keeps_no_file_open_and_waits_for_no_large_download() {
+    let home = StateHome::alone(0);
+    let written = write(&home, &sample(5000));
+    let (file, address) = (written.as_file("a", CheckpointId(1), false), written.file.place.path.to_str().unwrap());
+    let _large_download = home.directory.turn(true);
+    let run = Run::restore(&Places::default(), &file, address, &home.directory, home.groups).unwrap();
+    run.file.wait_until_here().unwrap();
+    let path = run.file.place.path.canonicalize().unwrap();
+    let mut open = fs::read_dir("/proc/self/fd").unwrap().filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
+    assert!(open.all(|open| open != path));
+}
+
+#[test]
+fn the_snapshot_of_an_unsorted_store_names_its_queue_until_that_is_downloaded() {
+    let home = StateHome::alone(u64::MAX);
+    let entry = |key: u64| ((Rank(key), key.to_le_bytes().to_vec()), Some(key.to_le_bytes().to_vec()));
+    let written = write(&home, &(0..20_000).map(entry).collect());
+    let (bytes, file) = (fs::read(&written.file.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
+    let (gate, address) = (Arc::new(OnceLock::new()), format!("cluster:/{}", FileDigest::from_bytes([1; 32])));
+    let places = Places::default().with_cluster(Slow(bytes, Arc::clone(&gate), Arc::default()));
+    let run = Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap();
+    let local = Arc::clone(&run.file);
+    let mut queue = TimeQueue::<u64>::open("timers", &home, vec![(run, 0)]).unwrap();
+    let mut named_queues = || {
+        let mut state = Frozen::whole(EntryBuffer::new::<u64, ()>());
+        queue.freeze(&mut state).unwrap();
+        state.queue_runs.len()
+    };
+    assert_eq!(named_queues(), 1);
+    gate.set(true).unwrap();
+    local.wait_until_here().unwrap();
+    assert_eq!(named_queues(), 0);
 }
 
 #[test]

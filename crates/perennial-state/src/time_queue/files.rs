@@ -102,6 +102,10 @@ impl Files {
         self.by_age().into_values().map(|reader| (Arc::clone(reader.cursor.run()), reader.position)).collect()
     }
 
+    pub(super) fn is_downloading(&self) -> bool {
+        self.cursors.values().any(|reader| reader.run().is_under_way())
+    }
+
     fn by_age(&self) -> BTreeMap<u64, &Reader> {
         self.cursors.iter().map(|((_, number), reader)| (*number, &**reader)).collect()
     }
