@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
 
-use perennial_state::{EntryBuffer, Frozen, KeyedStore, TimeQueue, UNSORTED_BYTES_MAX};
+use perennial_state::{EntryBuffer, Frozen, KeyedStore, TimeQueue, UnsortedBudget};
 use perennial_types::{CheckpointId, Key, OperatorId, OperatorInfo, Record, SnapshotKind};
 
 use crate::{StateContext, TaskError, UserError};
@@ -21,8 +21,7 @@ pub type Flushing = Box<dyn FnMut() -> Result<bool, UserError> + Send>;
 pub struct SnapshotWriter {
     checkpoint: CheckpointId,
     kind: SnapshotKind,
-    /// What is left of [`UNSORTED_BYTES_MAX`].
-    unsorted_bytes: u64,
+    unsorted: UnsortedBudget,
     finished: bool,
     pub(crate) parts: BTreeMap<OperatorId, SnapshotPart>,
     pub(crate) durable: Vec<Durable>,
@@ -48,13 +47,18 @@ impl SnapshotWriter {
         Self {
             checkpoint,
             kind,
-            unsorted_bytes: UNSORTED_BYTES_MAX,
+            unsorted: UnsortedBudget::new(false),
             finished: false,
             parts: BTreeMap::new(),
             durable: Vec::new(),
             later: Vec::new(),
             flushes: Vec::new(),
         }
+    }
+
+    /// An empty snapshot of a task whose periodic checkpoints are incremental.
+    pub(crate) fn incremental(checkpoint: CheckpointId, kind: SnapshotKind) -> Self {
+        Self { unsorted: UnsortedBudget::new(kind == SnapshotKind::Checkpoint), ..Self::new(checkpoint, kind) }
     }
 
     /// An empty snapshot of a finished chain: nothing will be done again, so no state is kept but what waits to be committed.
@@ -117,7 +121,7 @@ impl SnapshotWriter {
     ) -> Result<(), TaskError> {
         if !self.finished {
             let mut frozen = Frozen::whole(EntryBuffer::new::<K, V>());
-            store.freeze(&mut frozen, None, &mut self.unsorted_bytes)?;
+            store.freeze(&mut frozen, None, &mut self.unsorted)?;
             self.frozen(of, name, frozen);
         }
         Ok(())
@@ -145,7 +149,7 @@ impl SnapshotWriter {
         if !self.finished {
             let mut frozen = Frozen::whole(EntryBuffer::new::<K, (i64, V)>());
             for (part, store) in parts {
-                store.freeze(&mut frozen, Some(part), &mut self.unsorted_bytes)?;
+                store.freeze(&mut frozen, Some(part), &mut self.unsorted)?;
             }
             self.frozen(of, name, frozen);
         }

@@ -53,7 +53,7 @@ pub use storage::s3;
 pub use storage::{
     AtJobManager, CHECKPOINTS_PATH, ClusterFiles, LocalDirectory, Places, Storage, Uploader, marked_directory,
 };
-pub use store::{KeyedStore, ScanCursor, UNSORTED_BYTES_MAX, Visitor};
+pub use store::{KeyedStore, ScanCursor, UnsortedBudget, Visitor};
 pub use sweep::Freeze;
 pub use table::KeyedTable;
 pub use time_queue::{DueTimes, TimeQueue};

@@ -40,7 +40,7 @@ use runs::Runs;
 pub(crate) use runs::{JOINS_TIMES, first_to_merge};
 pub use scan::{ScanCursor, Visitor};
 use sizes::{Sizes, is_large};
-pub use snapshot::UNSORTED_BYTES_MAX;
+pub use snapshot::UnsortedBudget;
 pub(crate) use spilled::decode;
 use spilled::{Means, Spilled};
 

@@ -248,6 +248,8 @@ impl Task {
             let (first, newest) = taken.unwrap_or((barrier.checkpoint, barrier.checkpoint));
             *taken = Some((first, newest.max(barrier.checkpoint)));
             SnapshotWriter::of_finished(barrier.checkpoint, barrier.kind)
+        } else if self.checkpointing.incremental.is_some() {
+            SnapshotWriter::incremental(barrier.checkpoint, barrier.kind)
         } else {
             SnapshotWriter::new(barrier.checkpoint, barrier.kind)
         };

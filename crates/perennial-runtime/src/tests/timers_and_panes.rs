@@ -60,7 +60,7 @@ impl<S> Job<S> {
         self.files.clear();
         let (location, parallelism, mut bytes) = (self.location(), self.subtasks.len() as u32, 0);
         for (subtask, (context, state, count)) in (0..).zip(&mut self.subtasks) {
-            let mut writer = SnapshotWriter::new(CheckpointId(self.checkpoint), SnapshotKind::Checkpoint);
+            let mut writer = SnapshotWriter::incremental(CheckpointId(self.checkpoint), SnapshotKind::Checkpoint);
             (self.control)(state, context, &mut ChainEvent::Snapshot(&mut writer)).unwrap();
             (self.control)(state, context, &mut ChainEvent::Sweep(&mut Sweeping::new(Instant::now() + PATIENCE)))
                 .unwrap();
@@ -164,30 +164,61 @@ fn random_changes_checkpoints_and_restores_fire_each_timer_once() {
     }
 }
 
-#[test]
-fn a_checkpoint_writes_only_the_changes_of_large_panes_also_after_a_restore() {
-    let mut job = Job::<BTreeMap<i64, KeyedStore<u64, u64>>>::new(
-        |of| Ok(of.take_parts("panes")?.into_iter().collect()),
-        |panes, of, event| event.keyed_parts(of, "panes", panes.iter_mut().map(|(start, store)| (*start, store))),
-    );
-    let mut model = BTreeMap::new();
-    let mut count = |job: &mut Job<BTreeMap<_, _>>, pane: i64, keys: u64| {
+/// Counts by pane and key, and what they should be.
+struct Counts {
+    job: Job<BTreeMap<i64, KeyedStore<u64, u64>>>,
+    model: BTreeMap<(i64, u64), u64>,
+}
+
+impl Counts {
+    fn new() -> Self {
+        let job = Job::<BTreeMap<_, _>>::new(
+            |of| Ok(of.take_parts("panes")?.into_iter().collect()),
+            |panes, of, event| event.keyed_parts(of, "panes", panes.iter_mut().map(|(start, store)| (*start, store))),
+        );
+        Self { job, model: BTreeMap::new() }
+    }
+
+    /// Checks and increments the counts of the first `keys` keys.
+    fn count(&mut self, pane: i64, keys: u64) {
         for key in 0..keys {
-            let (of, panes, _) = job.owner(key);
+            let (of, panes, _) = self.job.owner(key);
             let store = panes.entry(pane).or_insert_with(|| KeyedStore::new(&of.home));
             store.load(&key).unwrap();
-            let (value, expected) = (store.get_or_insert_with(&key, || 0), model.entry((pane, key)).or_insert(0_u64));
+            let (value, expected) = (store.get_or_insert_with(&key, || 0), self.model.entry((pane, key)).or_default());
             assert_eq!(value, expected);
             (*value, *expected) = (*value + 1, *expected + 1);
         }
-    };
-    let sizes = [(-10, 15_000), (0, 20), (10, 15_000)];
-    sizes.into_iter().for_each(|(pane, keys)| count(&mut job, pane, keys));
-    assert!(job.checkpoint() + job.checkpoint() > 500_000);
-    for parallelism in [1, 3, 2] {
-        sizes.into_iter().for_each(|(pane, _)| count(&mut job, pane, 10));
-        assert!(job.checkpoint() < 20_000);
-        job.restart(parallelism, u64::MAX);
     }
-    sizes.into_iter().for_each(|(pane, keys)| count(&mut job, pane, keys));
+}
+
+#[test]
+fn a_checkpoint_writes_only_the_changes_of_large_panes_also_after_a_restore() {
+    let mut counts = Counts::new();
+    let sizes = [(-10, 15_000), (0, 20), (10, 15_000)];
+    sizes.into_iter().for_each(|(pane, keys)| counts.count(pane, keys));
+    assert!(counts.job.checkpoint() + counts.job.checkpoint() > 500_000);
+    for parallelism in [1, 3, 2] {
+        sizes.into_iter().for_each(|(pane, _)| counts.count(pane, 10));
+        assert!(counts.job.checkpoint() < 20_000);
+        counts.job.restart(parallelism, u64::MAX);
+    }
+    sizes.into_iter().for_each(|(pane, keys)| counts.count(pane, keys));
+}
+
+#[test]
+#[ignore = "slow: takes several CPU-seconds"]
+fn many_small_panes_are_not_written_by_every_checkpoint() {
+    let (mut counts, panes, keys) = (Counts::new(), 0..200, 2000);
+    panes.clone().for_each(|pane| counts.count(pane, keys));
+    let all_bytes = counts.job.checkpoint();
+    // This checkpoint finds the panes unchanged, and sorts them.
+    counts.job.checkpoint();
+    for parallelism in [1, 2, 1] {
+        counts.count(100, 10);
+        let bytes = counts.job.checkpoint();
+        assert!(bytes < all_bytes / 2, "{bytes} of {all_bytes} bytes");
+        counts.job.restart(parallelism, u64::MAX);
+    }
+    panes.for_each(|pane| counts.count(pane, keys));
 }

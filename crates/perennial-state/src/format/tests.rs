@@ -136,7 +136,7 @@ fn a_snapshot_waits_on_disk_when_the_budget_has_no_room_for_it() {
         let spool = home.directory.spool();
         let mut state = part::<u64, (i64, String)>(WORDS, "words", &[]);
         // A new pane is written unsorted.
-        store.freeze(&mut state.frozen, Some(7), &mut { crate::UNSORTED_BYTES_MAX }).unwrap();
+        store.freeze(&mut state.frozen, Some(7), &mut crate::UnsortedBudget::new(false)).unwrap();
         while store.sweep(Instant::now()) {}
         assert!(store.unspilled().is_some());
         assert_eq!(spool.is_empty(), budget == u64::MAX);

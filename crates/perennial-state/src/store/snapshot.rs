@@ -10,10 +10,16 @@ use crate::entries::Entries;
 use crate::{EntryBuffer, Freeze, Frozen, KeyedTable, StateFileError, StateHome, StoreHeader};
 
 /// The memory of all hot stores that one snapshot of a subtask may leave unsorted. A restore reads them before its task starts.
-pub const UNSORTED_BYTES_MAX: u64 = 16 << 20;
+const UNSORTED_BYTES_MAX: u64 = 16 << 20;
 
 /// A smaller store is not worth files of its own.
 const SORTED_BYTES_MIN: u64 = 64 << 10;
+
+/// A subtask may have thousands of small panes. Once an incremental checkpoint has so much unsorted, [`SORTED_PANE_BYTES_MIN`] applies.
+const SMALL_PANES_BYTES_MAX: u64 = 1 << 20;
+
+/// Writing a smaller pane costs a checkpoint little more than naming its run.
+const SORTED_PANE_BYTES_MIN: u64 = 4 << 10;
 
 /// Sorting and compacting an entry costs about as much as writing so many unsorted.
 const SORTING_COST: usize = 8;
@@ -27,8 +33,30 @@ const REWRITE_TIMES: usize = 16;
 /// With so many runs, compactions do not keep up.
 const RUNS_MAX: usize = 128;
 
+/// The memory of the stores that one snapshot of a subtask may still leave unsorted.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct UnsortedBudget {
+    pub(super) hot_bytes: u64,
+    pub(super) small_pane_bytes: u64,
+}
+
+impl UnsortedBudget {
+    /// The budget of a new snapshot. Only an incremental checkpoint gains by runs of small panes; any other would store each again.
+    pub fn new(is_incremental: bool) -> Self {
+        let small_pane_bytes = if is_incremental { SMALL_PANES_BYTES_MAX } else { u64::MAX };
+        Self { hot_bytes: UNSORTED_BYTES_MAX, small_pane_bytes }
+    }
+
+    fn deduct(&mut self, bytes: u64) {
+        self.hot_bytes = self.hot_bytes.saturating_sub(bytes);
+        self.small_pane_bytes = self.small_pane_bytes.saturating_sub(bytes);
+    }
+}
+
 /// What a store in memory knows at a barrier.
 struct Measures {
+    is_pane: bool,
     entries: usize,
     bytes: u64,
     /// Entries that were written or removed since the last snapshot, if the tables know.
@@ -46,11 +74,14 @@ enum Plan {
 }
 
 impl Measures {
-    fn plan(&self, unsorted_bytes: u64) -> Plan {
-        if self.bytes <= SORTED_BYTES_MIN {
+    fn plan(&self, budget: UnsortedBudget) -> Plan {
+        let is_one_of_many = self.is_pane && budget.small_pane_bytes == 0;
+        if self.bytes <= if is_one_of_many { SORTED_PANE_BYTES_MIN } else { SORTED_BYTES_MIN } {
             return Plan::Unsorted(Freeze::Whole);
         }
-        if self.bytes <= unsorted_bytes && self.replaced * SORTING_COST >= self.entries {
+        // The changes of a small pane are not worth a run of their own.
+        let is_small_and_changed = self.bytes <= SORTED_BYTES_MIN && self.changed != Some(0);
+        if self.bytes <= budget.hot_bytes && (is_small_and_changed || self.replaced * SORTING_COST >= self.entries) {
             return Plan::Unsorted(Freeze::Base);
         }
         let Some((changed, run_entries)) = self.changed.zip(self.run_entries) else {
@@ -71,13 +102,13 @@ pub(super) struct Changes {
 
 impl<K: Key, V: Record> KeyedStore<K, V> {
     /// Adds the store to a state, as it is now. If the state has several stores, `part` precedes each value. Unsorted entries are
-    /// deducted from `unsorted_bytes`.
+    /// deducted from `budget`.
     #[inline(never)]
     pub fn freeze(
         &mut self,
         state: &mut Frozen,
         part: Option<i64>,
-        unsorted_bytes: &mut u64,
+        budget: &mut UnsortedBudget,
     ) -> Result<(), StateFileError> {
         self.compact()?;
         let (entries, removed) = (EntryBuffer::new::<K, V>().into(), EntryBuffer::new::<K, ()>().into());
@@ -87,7 +118,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         } else {
             let measures = self.measure(part.is_some());
             let plan = match &self.loading {
-                None => measures.plan(*unsorted_bytes),
+                None => measures.plan(*budget),
                 Some(_) if measures.changed.is_some() => Plan::Sorted(Freeze::Delta),
                 Some(loading) => {
                     changes.removed = loading.tombstones();
@@ -101,7 +132,7 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
             self.frozen_len = measures.entries;
             match plan {
                 Plan::Unsorted(how) => {
-                    *unsorted_bytes = unsorted_bytes.saturating_sub(measures.bytes);
+                    budget.deduct(measures.bytes);
                     self.tables().for_each(|table| table.freeze_unsorted(how, part, &mut state.entries));
                     within_budget(&state.entries, self.home());
                     return Ok(());
@@ -147,18 +178,18 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         }
     }
 
-    fn measure(&mut self, is_part: bool) -> Measures {
+    fn measure(&mut self, is_pane: bool) -> Measures {
         let entries: usize = self.tables().map(|table| table.len()).sum();
         let changed: Option<usize> = self.tables().map(|table| table.changed()).sum();
         let replaced = match changed {
             Some(changed) => changed.saturating_sub(entries.saturating_sub(self.frozen_len)),
             // Most panes are gone before their second snapshot.
-            None if is_part => entries,
+            None if is_pane => entries,
             None => 0,
         };
         let bytes = if entries == 0 { 0 } else { self.bytes_of(entries) + self.sizes.outlier_bytes };
         let run_entries = (1..RUNS_MAX).contains(&self.runs.len()).then(|| self.runs.entries());
-        Measures { entries, bytes, changed, replaced, run_entries }
+        Measures { is_pane, entries, bytes, changed, replaced, run_entries }
     }
 
     fn bytes_of(&self, entries: usize) -> u64 {
@@ -183,6 +214,12 @@ pub(super) fn within_budget(entries: &Entries, StateHome { budget, directory, ..
 mod tests {
     use super::*;
 
+    fn budget(is_incremental: bool, used_bytes: u64) -> UnsortedBudget {
+        let mut budget = UnsortedBudget::new(is_incremental);
+        budget.deduct(used_bytes);
+        budget
+    }
+
     #[test]
     fn only_small_stores_stay_unsorted_and_only_hot_ones_are_rewritten() {
         use Freeze::{Base, Delta, Whole};
@@ -198,9 +235,29 @@ mod tests {
             (large, Some(500), 500, Some(1500), Sorted(Base)),
             (large, Some(10), 10, Some(5000), Sorted(Delta)),
         ] {
-            let measures = Measures { entries: 1000, bytes, changed, replaced, run_entries };
-            assert_eq!(measures.plan(UNSORTED_BYTES_MAX), expected, "{bytes} {changed:?} {run_entries:?}");
-            assert_eq!(matches!(measures.plan(0), Sorted(_)), bytes >= small);
+            let measures = Measures { is_pane: false, entries: 1000, bytes, changed, replaced, run_entries };
+            assert_eq!(measures.plan(budget(true, 0)), expected, "{bytes} {changed:?} {run_entries:?}");
+            assert_eq!(matches!(measures.plan(budget(true, UNSORTED_BYTES_MAX)), Sorted(_)), bytes >= small);
+        }
+    }
+
+    #[test]
+    fn small_panes_are_sorted_if_they_are_many_and_unchanged() {
+        use Freeze::{Base, Delta, Whole};
+        use Plan::{Sorted, Unsorted};
+        let (few, many) = (0, SMALL_PANES_BYTES_MAX);
+        for (bytes, used_bytes, changed, run_entries, expected) in [
+            (16 << 10, few, Some(0), None, Unsorted(Whole)),
+            (1 << 10, many, Some(0), None, Unsorted(Whole)),
+            (16 << 10, many, None, None, Unsorted(Base)),
+            (16 << 10, many, Some(0), None, Sorted(Base)),
+            (16 << 10, many, Some(0), Some(1000), Sorted(Delta)),
+            (16 << 10, many, Some(1), Some(1000), Unsorted(Base)),
+            (16 << 10, UNSORTED_BYTES_MAX, Some(1), Some(1000), Sorted(Delta)),
+        ] {
+            let measures = Measures { is_pane: true, entries: 1000, bytes, changed, replaced: 0, run_entries };
+            assert_eq!(measures.plan(budget(true, used_bytes)), expected, "{bytes} {used_bytes} {changed:?}");
+            assert_eq!(measures.plan(budget(false, used_bytes)), Unsorted(Whole));
         }
     }
 }

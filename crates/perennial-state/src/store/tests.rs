@@ -102,7 +102,8 @@ proptest! {
                 }
                 Op::Freeze => {
                     let mut state = Frozen::whole(EntryBuffer::new::<u64, u64>());
-                    store.freeze(&mut state, None, &mut (256 << 10)).unwrap();
+                    let mut budget = UnsortedBudget { hot_bytes: 256 << 10, small_pane_bytes: 0 };
+                    store.freeze(&mut state, None, &mut budget).unwrap();
                     frozen.push((state, model.clone()));
                 }
                 Op::Sweep => drop(store.sweep(Instant::now())),
