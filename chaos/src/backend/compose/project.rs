@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use perennial_base::free_ports;
+use perennial_types::JobId;
 
 use super::container::{self, Container, Role};
 use super::docker::{self, docker, output};
@@ -31,7 +32,9 @@ pub(super) struct Project {
 impl Project {
     /// Starts a copy of the user's file, or else the scenario's cluster.
     pub(super) fn up(source: Option<&Path>, setup: &Setup, directory: &Path) -> Result<Self> {
-        let name = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+        let run = directory.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+        // Runs with the same scenario and seed may share a Docker engine, and must not remove each other's containers.
+        let name = format!("{run}-{:.8}", JobId::random().to_string());
         let mut file = match source {
             Some(source) => File::read(source)?.isolate()?,
             None => File::generate(setup, &name, directory)?,
