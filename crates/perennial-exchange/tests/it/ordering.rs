@@ -221,14 +221,14 @@ fn each_channel_delivers_what_was_written_in_order() {
     ];
     let scripts = prop::collection::vec(prop::collection::vec(step, 0..50), PRODUCERS);
     let cases = (scripts, prop::sample::select(&[2, 9, 30]), prop::sample::select(&[0, 2, 1000]));
-    for (seed, members) in (1..).zip([None, Some(certificate())]) {
+    for (offset, members) in (0..).zip([None, Some(certificate())]) {
         let job = JobId::random();
         let executors = ["a", "b", "c"].map(|name| network_with(job, name, CREDIT, members.clone()));
-        let config = ProptestConfig {
-            rng_seed: RngSeed::Fixed(seed),
-            max_shrink_time: 10_000,
-            ..ProptestConfig::with_cases(40)
-        };
+        let mut config = ProptestConfig { max_shrink_time: 10_000, ..ProptestConfig::with_cases(40) };
+        // The run with TLS gets other cases.
+        if let RngSeed::Fixed(seed) = &mut config.rng_seed {
+            *seed = seed.wrapping_add(offset);
+        }
         let result = TestRunner::new(config).run(&cases, |(scripts, width, interval_ms)| {
             run(&executors, scripts, width, Duration::from_millis(interval_ms));
             Ok(())

@@ -85,7 +85,7 @@ fn scan(from: u16, count: u16, map: &mut MapState<u16, String>, plain: &mut BTre
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, rng_seed: prop::test_runner::RngSeed::Fixed(35), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
     fn collections_in_pages_equal_plain_ones_and_leave_no_page_behind(

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use perennial::prelude::*;
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 /// Key, event time and value. Times are odd, so no record lies exactly at the end of a session.
 type Row = (u64, u64, u64);
@@ -219,7 +218,7 @@ fn stage() -> impl Strategy<Value = Stage> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 40, rng_seed: RngSeed::Fixed(1), max_shrink_iters: 40, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 40, max_shrink_iters: 40, ..ProptestConfig::default() })]
 
     #[test]
     #[ignore = "slow: takes several CPU-seconds"]
