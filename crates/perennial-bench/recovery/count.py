@@ -9,7 +9,7 @@ workloads, with 10,000 keys for each megabyte:
   windows     each key is in an open tumbling window of SQL
   panes       the Rust job window_count, with much smaller keys in panes and sessions. Its bulk load ends with an upgrade
 
-cases, each of which kills a busy TaskManager with its executors and removes its files:
+cases, each of which kills a busy TaskManager with its executors, and moves its files away:
   bulk        as soon as the bulk load is committed. The input is idle until the fault, which adds to the pause
   steady      after the cluster has settled, as in the cases below
   twice       right after the first commit of `steady`, which it implies
@@ -43,10 +43,12 @@ import contextlib
 import itertools
 import tempfile
 import time
+from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
+from statistics import fmean
 from typing import Any, TypeVar, get_args
 
 from run import Cluster, running_job, subtasks
@@ -65,6 +67,8 @@ TASKMANAGERS = [f"tm-{index}" for index in range(4)]
 # What a settled cluster uses at most in a second.
 SETTLED_STATE_CPU_NS = 150e6
 SETTLED_SENT_BYTES = 20e6
+# The limits also apply to the mean of this many seconds, which span the gap between the upload of a run and its prefetching.
+SETTLED_SECONDS = 8
 
 
 def print_row(label: str, cells: Iterable[float | str]) -> None:
@@ -135,6 +139,7 @@ class Benchmark:
                 self.cluster.start(name)
         self.load.run_until(lambda: self.cluster.get("/overview")["taskmanagers"] == len(TASKMANAGERS))
         self.load.run_for(self.arguments.seconds)
+        loads: deque[float] = deque(maxlen=SETTLED_SECONDS)
         for _ in range(self.arguments.settle):
             sampler, start = Sampler(self.cluster, without=[]), time.time()
             with sampler.running(0.1):
@@ -142,7 +147,8 @@ class Benchmark:
             usage = sampler.between(start, start + 1)
             cpu = sum(usage[Account(name, "state"), "cpu"] for name in TASKMANAGERS)
             sent = sum(amount for (_, metric), amount in usage.items() if metric == "sent")
-            if cpu < SETTLED_STATE_CPU_NS and sent < SETTLED_SENT_BYTES:
+            loads.append(max(cpu / SETTLED_STATE_CPU_NS, sent / SETTLED_SENT_BYTES))
+            if max(loads[-1], fmean(loads)) < 1:
                 return
         print(f"\nthe cluster has not settled within {self.arguments.settle} s", flush=True)
 
@@ -240,7 +246,7 @@ def main() -> None:
     parser.add_argument("--jobmanager", choices=["follower", "leader"], default="follower", help="the JobManager that is lost")
     parser.add_argument("--rate", type=int, default=10_000, help="new keys per second")
     parser.add_argument("--seconds", type=float, default=2, help="the time after a recovery, and again after the spares are replaced")
-    parser.add_argument("--settle", type=int, default=60, metavar="SECONDS", help="the longest wait for background work before a fault")
+    parser.add_argument("--settle", type=int, default=180, metavar="SECONDS", help="the longest wait for background work before a fault")
     parser.add_argument("--sample", type=float, default=20, metavar="MS", help="the time between two samples")
     parser.add_argument("--logs", type=lambda path: Path(path).resolve(), metavar="DIRECTORY", help="keep the logs of the processes here")
     parser.add_argument("-D", dest="options", action="append", default=[], metavar="KEY=VALUE", help="an option of the cluster")

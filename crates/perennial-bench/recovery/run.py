@@ -6,7 +6,6 @@ import contextlib
 import itertools
 import json
 import os
-import shutil
 import signal
 import socket
 import subprocess
@@ -114,13 +113,14 @@ class Cluster:
             os.kill(pid, number)
 
     def kill(self, *names: str) -> None:
-        """Kills all the processes, and then removes their files."""
+        """Kills all the processes, and moves their files away. Deleting gigabytes would stall the disk that the other members share."""
         alive = [name for name in names if self.processes[name].poll() is None]
         for name in alive:
             self.send(name, signal.SIGKILL)
         for name in alive:
             self.processes[name].wait()
-            shutil.rmtree(name, ignore_errors=True)
+            with contextlib.suppress(FileNotFoundError):
+                Path(name).rename(f"lost-{name}-{self.processes[name].pid}")
 
     def jobmanager(self, role: str) -> str:
         rows = [line.split() for line in self.command("member", "list").splitlines()]
