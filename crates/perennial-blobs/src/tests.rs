@@ -393,6 +393,31 @@ async fn a_large_file_passes_a_hanging_minority_that_includes_the_receiver() {
     assert_eq!(group.holders(file), [3, 4, 5]);
 }
 
+#[tokio::test]
+async fn small_files_pass_a_large_upload_that_waits_for_the_disk() {
+    let group = Group::start(1, &[]).await;
+    let _hanging = hang_disk(&group, 1).await;
+    let (client, sent) = (group.client(1), Arc::new(AtomicUsize::new(0)));
+    let count = Arc::clone(&sent);
+    let chunks = std::iter::repeat_with(move || {
+        count.fetch_add(1, Ordering::Relaxed);
+        Ok(Bytes::from_static(&CONTENT[..1 << 18]))
+    });
+    let large = Blob { bytes: 64 << 20, ..blob(b"never stored") };
+    let large_upload = client.put(large, Duration::ZERO, PutScope::Replicated, Box::pin(tokio_stream::iter(chunks)));
+    let small_uploads = async {
+        // The member takes four chunks before it waits for its disk.
+        wait_until(|| sent.load(Ordering::Relaxed) > 5).await;
+        for content in (0..8).map(|index| &CONTENT[..60_000 + index]) {
+            client.put(blob(content), Duration::ZERO, PutScope::Replicated, stream(content)).await.unwrap();
+        }
+    };
+    tokio::select! {
+        ended = large_upload => panic!("the large upload has ended first: {ended:?}"),
+        () = small_uploads => {}
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_upload_whose_sender_stays_silent_ends() {
     let group = Group::start(1, &[]).await;

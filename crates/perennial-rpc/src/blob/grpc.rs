@@ -30,6 +30,10 @@ use crate::wire::{id, pb};
 /// Files that a message names at most: with 48 bytes each they fit into one.
 const FILES_MAX: usize = 4096;
 
+/// Uploads of this size use a connection of their own. The streams of a connection share one flow-control window, which an upload fills
+/// while it waits for the receiver's disk. A large compaction result would so delay the claims and small files of many checkpoints.
+const LARGE_UPLOAD_BYTES_MIN: u64 = 16 << 20;
+
 /// Offers a gateway as a gRPC service.
 #[derive(Clone)]
 pub struct BlobServer {
@@ -222,6 +226,7 @@ impl pb::blobs_server::Blobs for BlobServer {
 #[derive(Debug, Clone)]
 pub struct BlobClient {
     client: pb::blobs_client::BlobsClient,
+    large_uploads: pb::blobs_client::BlobsClient,
     peer: Peer,
     /// Whether the last call of this client or a clone got no answer.
     is_silent: Arc<AtomicBool>,
@@ -232,15 +237,16 @@ pub struct BlobClient {
 impl BlobClient {
     /// A client of the JobManager with this address, as one process of the cluster has it of another.
     pub fn new(address: &str) -> Result<Self, Unavailable> {
-        let channel = member(address).map_err(|error| Unavailable::Unreachable { reason: error.to_string() })?;
-        Ok(Self::over(channel, address))
+        let channel = || member(address).map_err(|error| Unavailable::Unreachable { reason: error.to_string() });
+        Ok(Self { large_uploads: grpc_client(channel()?), ..Self::over(channel()?, address) })
     }
 
     /// A client of the JobManager behind `channel`; `endpoint` names it in errors.
     pub fn over(channel: Channel, endpoint: impl Into<String>) -> Self {
-        let caller = Caller::new(channel).with_token().message_bytes_max(PART_BYTES_MAX);
+        let client = grpc_client(channel);
         Self {
-            client: pb::blobs_client::BlobsClient(caller),
+            large_uploads: client.clone(),
+            client,
             peer: Peer(endpoint.into()),
             is_silent: Arc::default(),
             failed_to_replicate: Arc::default(),
@@ -296,6 +302,10 @@ impl BlobClient {
     }
 }
 
+fn grpc_client(channel: Channel) -> pb::blobs_client::BlobsClient {
+    pb::blobs_client::BlobsClient(Caller::new(channel).with_token().message_bytes_max(PART_BYTES_MAX))
+}
+
 #[async_trait]
 impl BlobGateway for BlobClient {
     async fn claim(&self, files: Vec<Blob>, keep: Duration, scope: PutScope) -> Result<Vec<bool>, Unavailable> {
@@ -336,8 +346,9 @@ impl BlobGateway for BlobClient {
             bytes,
         );
         let (parts, taken) = Upload::new(first, chunk, bytes);
+        let client = if file.bytes < LARGE_UPLOAD_BYTES_MIN { &self.client } else { &self.large_uploads };
         let response = self.peer.answer_upload(taken, async {
-            let mut answers = self.client.put_blob(parts).await?.into_inner();
+            let mut answers = client.put_blob(parts).await?.into_inner();
             let first = answers.message().await?.unwrap_or_default();
             if !matches!(first.result, Some(Answer::Send(_))) {
                 return Ok(first);
