@@ -14,7 +14,8 @@ use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use perennial_types::FileDigest;
 
@@ -35,6 +36,9 @@ const UPLOAD_MARK: u64 = u64::MAX;
 
 /// Linux's `PATH_MAX`.
 const PATH_BYTES_MAX: u64 = 4096;
+
+/// How often a waiting upload checks whether it is cancelled.
+const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A run that is to be uploaded before a checkpoint names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,11 +66,23 @@ impl Upload {
     }
 
     /// Requests it once, and returns the file's digest. Fails with `ResourceBusy` if it has to be requested again. Blocks.
-    pub fn request(&self, socket: &Path, timeout: Duration) -> io::Result<FileDigest> {
+    ///
+    /// Once `is_cancelled` is set, the connection is closed, which aborts the upload.
+    pub fn request(&self, socket: &Path, timeout: Duration, is_cancelled: &AtomicBool) -> io::Result<FileDigest> {
         let path = self.path.as_os_str().as_bytes();
         let lease_ms = u64::try_from(self.lease.as_millis()).unwrap_or(u64::MAX);
         let words = [self.bytes, self.crc.into(), lease_ms, 0, UPLOAD_MARK, path.len() as u64].map(u64::to_le_bytes);
-        let digest = exchange(socket, &[words.as_flattened(), path].concat(), size_of::<FileDigest>() as u64, timeout)?;
+        let mut stream = send(socket, &[words.as_flattened(), path].concat(), CANCEL_POLL_INTERVAL)?;
+        let deadline = Instant::now() + timeout;
+        let kind = loop {
+            match read_kind(&mut stream) {
+                Err(_) if is_cancelled.load(Ordering::Relaxed) => return Err(io::ErrorKind::Interrupted.into()),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock && Instant::now() < deadline => {}
+                kind => break kind?,
+            }
+        };
+        stream.set_read_timeout(Some(timeout))?;
+        let digest = read_answer(stream, kind, size_of::<FileDigest>() as u64)?;
         Ok(FileDigest::from_bytes(digest.try_into().map_err(|_| io::ErrorKind::InvalidData)?))
     }
 }
@@ -85,22 +101,33 @@ pub fn decode(question: &Question) -> Option<(FileDigest, Range<u64>)> {
 /// Asks once, and waits for each part of the answer for so long. Blocks.
 pub fn ask(socket: &Path, digest: FileDigest, range: Range<u64>, patience: Duration) -> io::Result<Vec<u8>> {
     let question = [&digest.as_bytes()[..], &range.start.to_le_bytes(), &range.end.to_le_bytes()].concat();
-    exchange(socket, &question, range.end.saturating_sub(range.start), patience)
+    let mut stream = send(socket, &question, patience)?;
+    let kind = read_kind(&mut stream)?;
+    read_answer(stream, kind, range.end.saturating_sub(range.start))
 }
 
-/// Sends a request, and returns the `wanted` bytes of its answer.
-fn exchange(socket: &Path, request: &[u8], wanted: u64, timeout: Duration) -> io::Result<Vec<u8>> {
+fn send(socket: &Path, request: &[u8], read_timeout: Duration) -> io::Result<UnixStream> {
     let mut stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(timeout))?;
+    stream.set_read_timeout(Some(read_timeout))?;
     stream.write_all(request)?;
+    Ok(stream)
+}
+
+/// Reads the first byte of an answer.
+fn read_kind(stream: &mut UnixStream) -> io::Result<u8> {
     let mut kind = [0];
     stream.read_exact(&mut kind)?;
+    Ok(u8::from_le_bytes(kind))
+}
+
+/// Reads the rest of an answer, and returns its `wanted` bytes.
+fn read_answer(stream: UnixStream, kind: u8, wanted: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(wanted.min(RANGE_BYTES_MAX) as usize);
     stream.take(RANGE_BYTES_MAX).read_to_end(&mut bytes)?;
     match kind {
-        [GIVEN] if bytes.len() as u64 == wanted => Ok(bytes),
-        [GIVEN] => Err(io::ErrorKind::UnexpectedEof.into()),
-        [BUSY] => Err(io::ErrorKind::ResourceBusy.into()),
+        GIVEN if bytes.len() as u64 == wanted => Ok(bytes),
+        GIVEN => Err(io::ErrorKind::UnexpectedEof.into()),
+        BUSY => Err(io::ErrorKind::ResourceBusy.into()),
         _ => Err(io::Error::other(String::from_utf8_lossy(&bytes))),
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use perennial_rpc::executor::relay::{RANGE_BYTES_MAX, Upload, ask};
@@ -21,12 +22,13 @@ const UPLOADED_PER_SECOND_MIN: u64 = 1 << 20;
 /// Uploads runs through the TaskManager. The store keeps each until a checkpoint names it, for which it allows two intervals.
 pub(super) fn uploader(socket: PathBuf, checkpoint_interval: Duration) -> Uploader {
     let lease = checkpoint_interval.saturating_mul(2).saturating_add(PATIENCE);
-    Arc::new(move |path: &Path, bytes, crc| {
+    Arc::new(move |path: &Path, bytes, crc, is_cancelled: &AtomicBool| {
         let upload = Upload { path: path.to_owned(), bytes, crc, lease };
         let timeout = PATIENCE + Duration::from_secs(bytes / UPLOADED_PER_SECOND_MIN);
         let mut first_failure = None;
         loop {
-            match upload.request(&socket, timeout) {
+            match upload.request(&socket, timeout, is_cancelled) {
+                Err(error) if is_cancelled.load(Ordering::Relaxed) => return Err(error),
                 // The other uploads have deadlines of their own.
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
                 Err(_) if first_failure.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {}
@@ -83,4 +85,29 @@ fn only_ranges() -> io::Error {
         io::ErrorKind::Unsupported,
         "internal error: a job's process can read checkpoint files on the JobManagers only by byte range",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+
+    #[test]
+    fn a_cancelled_upload_closes_its_connection_and_is_not_repeated() {
+        let directory = tempfile::tempdir().unwrap();
+        let socket = directory.path().join("relay");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let (upload, is_cancelled) = (uploader(socket, Duration::ZERO), AtomicBool::new(false));
+        std::thread::scope(|scope| {
+            let uploaded = scope.spawn(|| upload(Path::new("run"), 1, 0, &is_cancelled));
+            let (mut connection, _) = listener.accept().unwrap();
+            is_cancelled.store(true, Ordering::Relaxed);
+            connection.read_to_end(&mut Vec::new()).unwrap();
+            assert_eq!(uploaded.join().unwrap().unwrap_err().kind(), io::ErrorKind::Interrupted);
+        });
+        listener.set_nonblocking(true).unwrap();
+        assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, io};
@@ -27,6 +28,9 @@ const UNLIMITED: u64 = u64::MAX;
 struct Store {
     files: Arc<Mutex<HashMap<FileDigest, Vec<u8>>>>,
     holds_downloads: Arc<(Mutex<bool>, Condvar)>,
+    /// Whether background uploads end only when they are cancelled.
+    stalls_uploads: bool,
+    stalled_uploads: Arc<AtomicUsize>,
 }
 
 impl Store {
@@ -36,6 +40,18 @@ impl Store {
         let digest = FileDigest::from_bytes([hasher.finish().to_le_bytes(); 4].as_flattened().try_into().unwrap());
         self.files.lock().unwrap().insert(digest, bytes);
         Ok(digest)
+    }
+
+    fn upload(&self, path: &Path, is_cancelled: &AtomicBool) -> io::Result<FileDigest> {
+        if !self.stalls_uploads {
+            return self.add(path);
+        }
+        self.stalled_uploads.fetch_add(1, Ordering::Relaxed);
+        while !is_cancelled.load(Ordering::Relaxed) {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        self.stalled_uploads.fetch_sub(1, Ordering::Relaxed);
+        Err(io::ErrorKind::Interrupted.into())
     }
 
     fn hold_downloads(&self, hold: bool) {
@@ -122,7 +138,8 @@ impl Job {
         }
         let store = self.store.clone();
         let places = Places::default().with_carried(Some(self.directory.path().to_owned()));
-        places.with_cluster(self.store.clone()).with_uploader(Arc::new(move |path, _, _| store.add(path)))
+        let uploader = move |path: &Path, _, _, is_cancelled: &AtomicBool| store.upload(path, is_cancelled);
+        places.with_cluster(self.store.clone()).with_uploader(Arc::new(uploader))
     }
 
     fn checkpoint_directory(&self) -> String {
@@ -314,6 +331,26 @@ fn a_restored_subtask_works_and_takes_small_checkpoints_before_its_runs_are_down
     job.store.hold_downloads(false);
     assert!(job.checkpoint_until("the state is in memory", Job::is_loaded) < 100_000);
     job.verify();
+    job.restore(1, UNLIMITED);
+    job.verify();
+}
+
+#[test]
+fn the_upload_of_a_compaction_result_ends_with_its_task() {
+    let mut job = Job::new(UNLIMITED);
+    job.store.stalls_uploads = true;
+    for first in (0..4000).step_by(1000) {
+        job.write(first..first + 1000);
+        job.checkpoint(SnapshotKind::Checkpoint);
+    }
+    let uploads = |job: &Job| job.store.stalled_uploads.load(Ordering::Relaxed);
+    job.checkpoint_until("the upload begins", |job| uploads(job) > 0);
+    job.subtasks.clear();
+    let begun = Instant::now();
+    while uploads(&job) > 0 {
+        assert!(begun.elapsed() < PATIENCE, "the upload continues without its task");
+        std::thread::sleep(Duration::from_millis(5));
+    }
     job.restore(1, UNLIMITED);
     job.verify();
 }

@@ -205,8 +205,10 @@ impl<'a> RunUpload<'a> {
         let run = Run { stored: Arc::default(), ..run.without_index() };
         if self.is_in_cluster {
             let Some(uploader) = places.uploader(directory).cloned() else { return Ok(None) };
-            let upload = move || uploader(&std::path::absolute(&run.file.place.path)?, run.bytes, run.crc);
-            return Background::start(usize::MAX, move || upload().map(Uploaded::InCluster)).map(Some);
+            let upload = move |stop: &AtomicBool| {
+                uploader(&std::path::absolute(&run.file.place.path)?, run.bytes, run.crc, stop).map(Uploaded::InCluster)
+            };
+            return Background::start_stoppable(usize::MAX, upload).map(Some);
         }
         // The leader deletes no file whose name has the number of a future checkpoint.
         let checkpoints = run.bytes / UPLOAD_RATE_MIN / (interval.as_millis() as u64).max(100);

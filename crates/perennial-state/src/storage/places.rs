@@ -4,14 +4,16 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use perennial_types::{Configuration, FileDigest, Home, StateFile, local_path};
 
 use super::cluster::{ClusterFiles, InCluster};
 use super::{AtJobManager, LocalDirectory, Storage};
 
-/// Uploads the local file with this path, length and CRC-32 to the cluster's store, ahead of the checkpoint that names it. Blocks.
-pub type Uploader = Arc<dyn Fn(&Path, u64, u32) -> io::Result<FileDigest> + Send + Sync>;
+/// Uploads the local file with this path, length and CRC-32 to the cluster's store, ahead of the checkpoint that names it. Blocks until
+/// the file is stored, or the flag cancels the upload.
+pub type Uploader = Arc<dyn Fn(&Path, u64, u32, &AtomicBool) -> io::Result<FileDigest> + Send + Sync>;
 
 /// The places that a process reaches. Each process makes this once, from its options, and hands it to whatever reads or writes files of
 /// checkpoints. Cheap to clone.
