@@ -404,7 +404,7 @@ async fn small_files_pass_a_large_upload_that_waits_for_the_disk() {
         Ok(Bytes::from_static(&CONTENT[..1 << 18]))
     });
     let large = Blob { bytes: 64 << 20, ..blob(b"never stored") };
-    let large_upload = client.put(large, Duration::ZERO, PutScope::Replicated, Box::pin(tokio_stream::iter(chunks)));
+    let large_upload = client.put(large, Duration::ZERO, PutScope::LocalOnly, Box::pin(tokio_stream::iter(chunks)));
     let small_uploads = async {
         // The member takes four chunks before it waits for its disk.
         wait_until(|| sent.load(Ordering::Relaxed) > 5).await;
@@ -415,6 +415,24 @@ async fn small_files_pass_a_large_upload_that_waits_for_the_disk() {
     tokio::select! {
         ended = large_upload => panic!("the large upload has ended first: {ended:?}"),
         () = small_uploads => {}
+    }
+}
+
+#[tokio::test]
+async fn a_cancelled_upload_reads_no_more_of_its_file() {
+    let group = Group::start(1, &[]).await;
+    let (chunks, source) = tokio::sync::mpsc::channel(1);
+    let (client, source) = (group.client(1), Box::pin(tokio_stream::wrappers::ReceiverStream::new(source)));
+    let send = || chunks.send(Ok(Bytes::from_static(&CONTENT[..1000])));
+    tokio::select! {
+        ended = client.put(blob(CONTENT), Duration::ZERO, PutScope::LocalOnly, source) => panic!("it has ended: {ended:?}"),
+        // The second chunk fits once the first is taken.
+        sent = async { send().await.and(send().await) } => sent.unwrap(),
+    }
+    let mut accepted = 0;
+    while send().await.is_ok() {
+        accepted += 1;
+        assert!(accepted < 3, "the upload continues");
     }
 }
 

@@ -79,7 +79,7 @@ pub(crate) struct Upload<M> {
 }
 
 impl<M> Upload<M> {
-    /// With the number of messages that were taken, as it grows.
+    /// With the number of messages that were taken, as it grows. Dropping that receiver ends the upload early.
     pub(crate) fn new(header: M, chunk: fn(Bytes) -> M, bytes: ArtifactBytes) -> (Self, watch::Receiver<u64>) {
         let (taken, moved) = watch::channel(0);
         (Self { header: Some(header), chunk, bytes, taken }, moved)
@@ -90,6 +90,10 @@ impl<M: Unpin> Stream for Upload<M> {
     type Item = M;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<M>> {
+        // hyper sends a request's body from its own task, which outlives a cancelled call.
+        if self.taken.is_closed() {
+            return Poll::Ready(None);
+        }
         let message = match self.header.take() {
             Some(header) => Some(header),
             None => ready!(self.bytes.as_mut().poll_next(context)).and_then(Result::ok).map(self.chunk),
