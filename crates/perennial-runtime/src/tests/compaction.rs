@@ -225,10 +225,13 @@ impl Job {
 
     /// Takes a checkpoint, and returns the bytes that it had to wait for.
     fn checkpoint(&mut self, kind: SnapshotKind) -> u64 {
+        self.snapshot(kind, self.storage != Storage::External { is_incremental: false })
+    }
+
+    fn snapshot(&mut self, kind: SnapshotKind, is_incremental: bool) -> u64 {
         self.checkpoint += 1;
         let (places, mut bytes) = (self.places(), 0);
         let directory = self.checkpoint_directory();
-        let is_incremental = self.storage != Storage::External { is_incremental: false };
         self.files.clear();
         for Subtask { of, context, table, count } in &mut self.subtasks {
             let mut writer = SnapshotWriter::new(CheckpointId(self.checkpoint), kind);
@@ -336,7 +339,7 @@ fn a_restored_subtask_works_and_takes_small_checkpoints_before_its_runs_are_down
 }
 
 #[test]
-fn the_upload_of_a_compaction_result_ends_with_its_task() {
+fn the_upload_of_a_compaction_result_outlasts_a_savepoint_and_ends_with_its_task() {
     let mut job = Job::new(UNLIMITED);
     job.store.stalls_uploads = true;
     for first in (0..4000).step_by(1000) {
@@ -345,6 +348,12 @@ fn the_upload_of_a_compaction_result_ends_with_its_task() {
     }
     let uploads = |job: &Job| job.store.stalled_uploads.load(Ordering::Relaxed);
     job.checkpoint_until("the upload begins", |job| uploads(job) > 0);
+    let runs = |job: &Job| job.files.iter().filter(|file| file.is_run()).count();
+    let inputs = runs(&job);
+    job.snapshot(SnapshotKind::Savepoint, false);
+    assert!(runs(&job) < inputs, "the savepoint has the result");
+    job.checkpoint(SnapshotKind::Checkpoint);
+    assert_eq!((runs(&job), uploads(&job)), (inputs, 1));
     job.subtasks.clear();
     let begun = Instant::now();
     while uploads(&job) > 0 {

@@ -172,6 +172,10 @@ impl<'a> RunUpload<'a> {
     /// The run, or its inputs while it is uploaded in the background.
     fn substitute(&mut self, (run, consumed): RunAt) -> io::Result<Vec<RunAt>> {
         let mut stored = run.stored();
+        // A self-contained savepoint leaves the upload running, or the next checkpoint would wait for the whole run.
+        if self.to.shared.is_none() && stored.upload.is_some() {
+            return Ok(vec![(Arc::clone(&run), consumed)]);
+        }
         let is_stale = !self.is_in_cluster && stored.copy.as_ref().is_some_and(|copy| copy.is_stale(&run));
         if !self.reuses_files() {
             stored.upload = None;
