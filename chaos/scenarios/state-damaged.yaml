@@ -3,7 +3,7 @@ finds: [UploadUnverified, DamagedReplicaServed]
 cluster:
   options: {taskmanager.memory.managed.size: 1mb}
 load:
-  # No key is read again, so only an upload or a restore finds the damage.
+  # No key is read again, so lookups rarely find damage in a large run.
   rate: 3000
   keys: 1000000
   every: 1
@@ -22,5 +22,14 @@ steps:
   - wait progress
   # No task got bytes of a damaged replica. Progress does not show that, because the next scrub removes the replica.
   - sh test -z "$(grep -E 'cluster:/[0-9a-f]+ is damaged' tm-*.log 2>&1)"
+  # Tasks read their small runs all the time. With those intact, an upload is the first to meet the damage.
+  - |
+    do # damage the large runs of the TaskManagers
+    until find tm-*/checkpoints -name '*-run*' -size +128k -exec sh -c 'echo damage | dd of="$0" bs=1 seek=50000 conv=nocreat,notrunc' {} ';' -print | grep run; do sleep 0.1; done
+  - wait 2 checkpoints
+  - kill machines
+  - heal
+  - wait healthy
+  - wait progress
   - repeat: 3
     steps: [damage machine, wait progress, kill machines, heal, wait healthy]
