@@ -394,26 +394,29 @@ async fn a_large_file_passes_a_hanging_minority_that_includes_the_receiver() {
 }
 
 #[tokio::test]
-async fn small_files_pass_a_large_upload_that_waits_for_the_disk() {
+async fn small_files_pass_large_uploads_that_wait_for_the_disk() {
     let group = Group::start(1, &[]).await;
     let _hanging = hang_disk(&group, 1).await;
     let (client, sent) = (group.client(1), Arc::new(AtomicUsize::new(0)));
-    let count = Arc::clone(&sent);
-    let chunks = std::iter::repeat_with(move || {
-        count.fetch_add(1, Ordering::Relaxed);
-        Ok(Bytes::from_static(&CONTENT[..1 << 18]))
-    });
-    let large = Blob { bytes: 64 << 20, ..blob(b"never stored") };
-    let large_upload = client.put(large, Duration::ZERO, PutScope::LocalOnly, Box::pin(tokio_stream::iter(chunks)));
+    let large_upload = |name: &'static [u8]| {
+        let sent = Arc::clone(&sent);
+        let chunks = std::iter::repeat_with(move || {
+            sent.fetch_add(1, Ordering::Relaxed);
+            Ok(Bytes::from_static(&CONTENT[..1 << 18]))
+        });
+        let file = Blob { bytes: 64 << 20, ..blob(name) };
+        client.put(file, Duration::ZERO, PutScope::LocalOnly, Box::pin(tokio_stream::iter(chunks)))
+    };
     let small_uploads = async {
-        // The member takes four chunks before it waits for its disk.
-        wait_until(|| sent.load(Ordering::Relaxed) > 5).await;
+        // The member takes four chunks of a file before it waits for its disk. One stalled stream leaves a part of the window free.
+        wait_until(|| sent.load(Ordering::Relaxed) > 8).await;
         for content in (0..8).map(|index| &CONTENT[..60_000 + index]) {
-            client.put(blob(content), Duration::ZERO, PutScope::Replicated, stream(content)).await.unwrap();
+            client.put(blob(content), Duration::ZERO, PutScope::LocalOnly, stream(content)).await.unwrap();
         }
     };
     tokio::select! {
-        ended = large_upload => panic!("the large upload has ended first: {ended:?}"),
+        ended = large_upload(b"first") => panic!("a large upload has ended first: {ended:?}"),
+        ended = large_upload(b"second") => panic!("a large upload has ended first: {ended:?}"),
         () = small_uploads => {}
     }
 }
