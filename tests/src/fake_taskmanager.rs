@@ -295,6 +295,7 @@ impl FakeTaskManager {
                 | ToTaskManager::LogLevel(_)
                 | ToTaskManager::ProbeLinks(_)
                 | ToTaskManager::Prefetch { .. }
+                | ToTaskManager::PauseTransfers
                 | ToTaskManager::GroupWatermark(_)
                 | ToTaskManager::Lease(_)
                 | ToTaskManager::Inquiry { .. } => {}

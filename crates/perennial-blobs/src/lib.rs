@@ -35,7 +35,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use perennial_base::{OnError, TaskGroup, boxed, next_output};
 use perennial_rpc::artifact::{ArtifactBytes, PutScope};
-use perennial_rpc::blob::{Blob, BlobContent, BlobGateway, BlobPeers, GetBlobError, PutBlobError};
+use perennial_rpc::blob::{Blob, BlobContent, BlobGateway, BlobPeers, GetBlobError, PutBlobError, TransferPause};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::transport::replica_timeout;
 use perennial_types::{FileDigest, JobManagerId};
@@ -110,6 +110,9 @@ pub struct BlobHandle {
     peers: Arc<dyn Peers>,
     /// Writes have their own connections, because one that waits for a slow disk takes the whole flow-control window.
     write_peers: Arc<dyn Peers>,
+    /// The same for the reads of background copies, which stall during a pause.
+    background_peers: Arc<dyn Peers>,
+    transfer_pause: TransferPause,
     feeds: Arc<feed::Feeds>,
     late_calls: Arc<late_calls::LateCalls>,
     repaired_count: Arc<AtomicU64>,
@@ -132,7 +135,8 @@ impl BlobHandle {
         peers: BlobPeers,
     ) -> Self {
         let packs = Some(Arc::new(PackIndex::new(log)));
-        Self { packs, write_peers: Arc::new(BlobPeers::default()), ..Self::among(roster, store, peers) }
+        let (write_peers, background_peers) = (Arc::new(BlobPeers::default()), Arc::new(BlobPeers::default()));
+        Self { packs, write_peers, background_peers, ..Self::among(roster, store, peers) }
     }
 
     fn among(
@@ -145,6 +149,8 @@ impl BlobHandle {
             roster: Arc::new(roster),
             store,
             write_peers: Arc::clone(&peers),
+            background_peers: Arc::clone(&peers),
+            transfer_pause: TransferPause::default(),
             peers,
             feeds: Arc::default(),
             late_calls: Arc::default(),
@@ -172,6 +178,11 @@ impl BlobHandle {
     /// What this member keeps, and the damage that it has found.
     pub fn counts(&self) -> StoreCounts {
         self.store.counts()
+    }
+
+    /// Pauses the repair of files that a majority has already.
+    pub fn transfer_pause(&self) -> TransferPause {
+        self.transfer_pause.clone()
     }
 
     /// Stores a file at one member.
@@ -206,6 +217,15 @@ impl BlobHandle {
         let content = self.get_at(from, file.digest, None).await;
         let content = content.map_err(|error| CopyError::Read(from.name.clone(), error))?;
         self.put_at(to, file, keep, content.bytes).await.map_err(|error| CopyError::Write(to.name.clone(), error))
+    }
+
+    /// The same for a copy that can wait while tasks restart.
+    async fn copy_in_background(&self, file: Blob, from: &Member, to: &Member) -> Result<(), CopyError> {
+        let reader = Self { peers: Arc::clone(&self.background_peers), ..self.clone() };
+        let content = reader.get_at(from, file.digest, None).await;
+        let content = content.map_err(|error| CopyError::Read(from.name.clone(), error))?;
+        let written = self.put_at(to, file, Duration::ZERO, self.transfer_pause.apply(content.bytes)).await;
+        written.map_err(|error| CopyError::Write(to.name.clone(), error))
     }
 
     /// What each of these members has; an error for those that do not say it.

@@ -142,7 +142,7 @@ impl Leader {
         let takeover = Takeover::new(meta.state(), settings.is_drill)?;
         let tasks = TaskGroup::new();
         let masters = Arc::new(Masters::default());
-        let sessions = Arc::new(Sessions::new(epoch, settings.command_deadline));
+        let sessions = Arc::new(Sessions::new(epoch, settings.command_deadline, settings.blobs.transfer_pause()));
         let (manager, resources) = ResourceManager::new(
             (cluster, epoch),
             &settings,

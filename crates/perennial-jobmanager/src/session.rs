@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use perennial_coordination::job::CommandKind;
+use perennial_rpc::blob::TransferPause;
 use perennial_rpc::taskmanager::{
     Action, Command, Finding, Hardware, Inquiry, NotifyCheckpoint, ProbePort, ToTaskManager,
 };
@@ -240,12 +241,13 @@ pub(crate) struct Sessions {
     lives: Mutex<HashMap<TaskManagerId, Vec<Incarnation>>>,
     /// Counts registrations.
     registrations: watch::Sender<u64>,
+    transfer_pause: TransferPause,
 }
 
 impl Sessions {
-    pub(crate) fn new(epoch: LeaderEpoch, command_deadline: Duration) -> Self {
+    pub(crate) fn new(epoch: LeaderEpoch, command_deadline: Duration, transfer_pause: TransferPause) -> Self {
         let (by_name, lives) = (RwLock::default(), Mutex::default());
-        Self { epoch, command_deadline, by_name, lives, registrations: watch::Sender::new(0) }
+        Self { epoch, command_deadline, by_name, lives, registrations: watch::Sender::new(0), transfer_pause }
     }
 
     /// The session of a TaskManager.
@@ -299,6 +301,17 @@ impl Sessions {
         let mut by_name = self.by_name.write().unwrap_or_else(PoisonError::into_inner);
         if by_name.get(taskmanager).is_some_and(|session| session.number == number) {
             by_name.remove(taskmanager);
+            drop(by_name);
+            // The tasks of that TaskManager are likely to restart.
+            self.pause_transfers();
+        }
+    }
+
+    /// Pauses the repair of replicas here, and the background transfers of all TaskManagers.
+    fn pause_transfers(&self) {
+        if self.transfer_pause.begin() {
+            let sessions = self.by_name.read().unwrap_or_else(PoisonError::into_inner);
+            sessions.values().for_each(|session| session.send(ToTaskManager::PauseTransfers));
         }
     }
 
@@ -338,6 +351,9 @@ impl Sessions {
         }
         if let Action::Deploy(deploy) = &mut action {
             deploy.compact = to.reads_compact_deploy;
+            if deploy.tasks.iter().any(|task| task.restore.is_some()) {
+                self.pause_transfers();
+            }
         }
         let id = NEXT_COMMAND.fetch_add(1, Ordering::Relaxed);
         let pending = Pending { job, kind, due: Instant::now() + self.command_deadline + fetch_time(&action), caller };
@@ -375,7 +391,7 @@ mod tests {
 
     #[test]
     fn deployments_are_compact_only_for_taskmanagers_that_announce_it() {
-        let sessions = Sessions::new(LeaderEpoch(1), Duration::from_secs(30));
+        let sessions = Sessions::new(LeaderEpoch(1), Duration::from_secs(30), TransferPause::default());
         let deploy = |compact| {
             Action::Deploy(Deploy { tasks: vec![], placement: vec![], executors: vec![], vertices: vec![], compact })
         };
@@ -389,10 +405,24 @@ mod tests {
     }
 
     #[test]
+    fn the_loss_of_a_taskmanager_pauses_the_transfers_of_the_others() {
+        let sessions = Sessions::new(LeaderEpoch(1), Duration::from_secs(30), TransferPause::default());
+        let [(lost, _), (_, mut sent)] = ["lost", "other"].map(|name| {
+            let (id, (stream, sent)) = (TaskManagerId(name.to_owned()), mpsc::channel(1));
+            sessions.insert(Arc::new(Session::new(2, &Registration { id: id.clone(), ..registration() }, stream)));
+            (id, sent)
+        });
+        sessions.remove(&lost, 1);
+        assert!(sent.try_recv().is_err(), "a newer session has replaced that one");
+        sessions.remove(&lost, 2);
+        assert_eq!(sent.try_recv(), Ok(ToTaskManager::PauseTransfers));
+    }
+
+    #[test]
     fn an_answer_from_before_a_new_registration_matches_no_command() {
         let registration = registration();
         let (stream, mut sent) = mpsc::channel(2);
-        let sessions = Sessions::new(LeaderEpoch(1), Duration::from_secs(30));
+        let sessions = Sessions::new(LeaderEpoch(1), Duration::from_secs(30), TransferPause::default());
         let [old, new] = [1, 2].map(|number| Session::new(number, &registration, stream.clone()));
         let [old_id, new_id] = [&old, &new].map(|session| {
             sessions.command(session, 1, JobId::random(), Some(CommandKind::StopExecutor), Action::StopExecutor);

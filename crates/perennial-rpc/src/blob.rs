@@ -3,6 +3,7 @@
 //! A TaskManager brings a file to any JobManager, which has it copied to a majority before it answers. Everybody reads from any of them.
 
 mod grpc;
+mod pause;
 mod peers;
 
 use std::ops::Range;
@@ -16,6 +17,7 @@ use crate::artifact::{ArtifactBytes, PutScope};
 use crate::dispatcher::Unavailable;
 
 pub use grpc::{BlobClient, BlobServer};
+pub use pause::TransferPause;
 pub use peers::BlobPeers;
 
 /// A file of the store.

@@ -216,6 +216,8 @@ pub enum ToTaskManager {
         /// The runs of the subtasks that this TaskManager would take over.
         runs: Vec<StoredRun>,
     },
+    /// Tasks are restarting, here or elsewhere: pause background transfers briefly. Older TaskManagers see a heartbeat.
+    PauseTransfers,
     /// Answers the report of an alignment group with the minimum watermark of all other executors.
     GroupWatermark(GroupWatermark),
     /// Answers a lease request.

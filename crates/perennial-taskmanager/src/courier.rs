@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use perennial_base::{Sha256, boxed, spawn_blocking};
 use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX, PutScope};
-use perennial_rpc::blob::{Blob, BlobGateway, BlobPeers, GetBlobError, PutBlobError, persist};
+use perennial_rpc::blob::{Blob, BlobGateway, BlobPeers, GetBlobError, PutBlobError, TransferPause, persist};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::taskmanager::{CheckpointReport, Deploy};
 use perennial_types::{
@@ -81,8 +81,10 @@ pub(crate) struct Courier {
     under_way: Arc<Semaphore>,
     background_uploads: Arc<Semaphore>,
     damaged_count: Arc<AtomicU64>,
+    /// Applies to prefetching, and to the uploads of compactions.
+    pub(crate) transfer_pause: TransferPause,
     /// Wraps the bytes of each download.
-    throttle: fn(ArtifactBytes) -> ArtifactBytes,
+    throttle: fn(&TransferPause, ArtifactBytes) -> ArtifactBytes,
 }
 
 /// What is known of the files of a job.
@@ -139,7 +141,8 @@ impl Courier {
             under_way: Arc::new(Semaphore::new(UNDER_WAY_MAX)),
             background_uploads: Arc::new(Semaphore::new(BACKGROUND_UPLOADS_MAX)),
             damaged_count: Arc::default(),
-            throttle: std::convert::identity,
+            transfer_pause: TransferPause::default(),
+            throttle: |_, chunks| chunks,
         }
     }
 
@@ -521,7 +524,8 @@ impl Courier {
             is_missing |= matches!(content, Err(GetBlobError::NotFound { .. }));
             let written = match content {
                 Ok(content) => {
-                    write((self.throttle)(content.bytes), *blob.digest.as_bytes(), blob.bytes, &partial).await
+                    let chunks = (self.throttle)(&self.transfer_pause, content.bytes);
+                    write(chunks, *blob.digest.as_bytes(), blob.bytes, &partial).await
                 }
                 Err(error) => Err(Refused::Peer(error.to_string())),
             };

@@ -273,7 +273,7 @@ impl Owner {
         self.prober = Prober::start(&self.settings, self.incarnation, &self.tasks).await;
         self.start_relay();
         let programs = prefetch::run(self.cache.clone(), self.prefetched.subscribe());
-        let runs = RunPrefetcher::new(self.dir.checkpoints(), self.prefetched_runs.subscribe()).run();
+        let runs = RunPrefetcher::new(&self.courier, self.prefetched_runs.subscribe()).run();
         let prefetching = Box::pin(async { tokio::join!(programs, runs) });
         let prefetching = self.tasks.token().clone().run_until_cancelled_owned(prefetching);
         self.tasks.spawn("prefetch", OnError::Report, async move {
@@ -330,6 +330,7 @@ impl Owner {
         match message {
             ToTaskManager::Heartbeat => self.prefetch(Vec::new(), Vec::new()),
             ToTaskManager::Prefetch { programs, runs } => self.prefetch(programs, runs),
+            ToTaskManager::PauseTransfers => _ = self.courier.transfer_pause.begin(),
             ToTaskManager::GroupWatermark(answer) => {
                 if let Some(executor) = self.executors.get(&answer.job) {
                     executor.handle.pass_answer(ExecutorAction::GroupWatermark(answer));

@@ -112,7 +112,12 @@ pub(super) fn copy_to(
                 break;
             }
             for from in sources.iter().filter(|member| gap.from.contains(&member.id)) {
-                let Err(error) = handle.copy(gap.file, Duration::ZERO, from, &to).await else {
+                let result = if gap.copies < needed {
+                    handle.copy(gap.file, Duration::ZERO, from, &to).await
+                } else {
+                    handle.copy_in_background(gap.file, from, &to).await
+                };
+                let Err(error) = result else {
                     handle.repaired_count.fetch_add(1, Ordering::Relaxed);
                     copied.files.push(gap.file);
                     break;

@@ -87,6 +87,17 @@ async fn a_member_that_returns_gets_the_files_that_it_has_missed() {
 }
 
 #[tokio::test]
+async fn a_pause_delays_the_repair_of_a_file_that_a_majority_has() {
+    let group = Group::start(3, &[]).await;
+    let file = group.put_only_at(&[2, 3], b"state").await;
+    let start = tokio::time::Instant::now();
+    assert!(group.handles[0].transfer_pause().begin());
+    repeat_until(&repair(&group, &[file]), "{} {}").await;
+    assert!(start.elapsed() >= Duration::from_secs(2));
+    assert_eq!(group.holders(file), [1, 2, 3]);
+}
+
+#[tokio::test]
 async fn a_full_member_keeps_no_backlog() {
     let group = Group::start(3, &[3]).await;
     let file = group.put(1, b"state").await.unwrap();

@@ -67,6 +67,7 @@ impl TaskManager {
             | ToTaskManager::LogLevel(_)
             | ToTaskManager::ProbeLinks(_)
             | ToTaskManager::Prefetch { .. }
+            | ToTaskManager::PauseTransfers
             | ToTaskManager::GroupWatermark(_)
             | ToTaskManager::Lease(_)
             | ToTaskManager::Inquiry { .. } => {}

@@ -489,6 +489,7 @@ pub(crate) fn to_taskmanager() -> impl Strategy<Value = ToTaskManager> {
             let runs = vec![super::StoredRun { digest, bytes: size, checkpoint_ms: !size }];
             ToTaskManager::Prefetch { programs, runs }
         }),
+        Just(ToTaskManager::PauseTransfers),
         group_watermark().prop_map(ToTaskManager::GroupWatermark),
         lease_grant().prop_map(ToTaskManager::Lease),
         command().prop_map(ToTaskManager::Command),

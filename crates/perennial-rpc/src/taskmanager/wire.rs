@@ -277,6 +277,9 @@ impl From<ToTaskManager> for pb::JobManagerMessage {
                 runs: all(runs),
                 ..Default::default()
             }),
+            ToTaskManager::PauseTransfers => {
+                Message::Heartbeat(pb::JobManagerHeartbeat { pause_transfers: true, ..Default::default() })
+            }
             ToTaskManager::GroupWatermark(answer) => Message::Heartbeat(pb::JobManagerHeartbeat {
                 group_watermark: Some(answer.into()),
                 ..Default::default()
@@ -312,6 +315,7 @@ impl TryFrom<pb::JobManagerMessage> for ToTaskManager {
                 Self::GroupWatermark(answer.try_into()?)
             }
             Message::Heartbeat(pb::JobManagerHeartbeat { lease: Some(grant), .. }) => Self::Lease(grant.try_into()?),
+            Message::Heartbeat(heartbeat) if heartbeat.pause_transfers => Self::PauseTransfers,
             Message::Heartbeat(heartbeat) if heartbeat.programs.is_empty() && heartbeat.runs.is_empty() => {
                 Self::Heartbeat
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use perennial_base::spawn_blocking;
 use perennial_rpc::artifact::ArtifactBytes;
-use perennial_rpc::blob::Blob;
+use perennial_rpc::blob::{Blob, TransferPause};
 use perennial_rpc::taskmanager::StoredRun;
 use perennial_types::FileDigest;
 use tokio::sync::watch;
@@ -96,11 +96,12 @@ pub(crate) struct RunPrefetcher {
 }
 
 impl RunPrefetcher {
-    /// `checkpoints` is the directory of the [`Courier`] that restores the runs.
-    pub(crate) fn new(checkpoints: PathBuf, wanted: watch::Receiver<WantedRuns>) -> Self {
+    /// `restorer` is the [`Courier`] that restores the runs.
+    pub(crate) fn new(restorer: &Courier, wanted: watch::Receiver<WantedRuns>) -> Self {
+        let transfer_pause = restorer.transfer_pause.clone();
         Self {
-            dir: checkpoints.join(DIRECTORY),
-            courier: Courier { throttle, ..Courier::new(checkpoints) },
+            dir: restorer.dir.join(DIRECTORY),
+            courier: Courier { throttle, transfer_pause, ..Courier::new(restorer.dir.clone()) },
             entries: HashMap::new(),
             wanted,
         }
@@ -200,9 +201,9 @@ impl RunPrefetcher {
     }
 }
 
-fn throttle(chunks: ArtifactBytes) -> ArtifactBytes {
+fn throttle(pause: &TransferPause, chunks: ArtifactBytes) -> ArtifactBytes {
     let mut due = Instant::now();
-    Box::pin(chunks.then(move |chunk| {
+    Box::pin(pause.apply(chunks).then(move |chunk| {
         let bytes = chunk.as_ref().map_or(0, |chunk| chunk.len());
         due = Instant::now().max(due + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND_MAX));
         async move {

@@ -10,9 +10,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
-use perennial_base::{boxed, next_output, spawn_blocking};
+use perennial_base::{Sha256, boxed, next_output, spawn_blocking};
 use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX};
-use perennial_rpc::blob::{BlobClient, BlobGateway, GetBlobError};
+use perennial_rpc::blob::{Blob, BlobClient, BlobGateway, GetBlobError};
 use perennial_rpc::executor::relay::{BUSY, GIVEN, Question, REFUSED, Upload, decode};
 use perennial_types::{Declined, FileDigest, MISSING_STATE_HINT};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -24,7 +24,7 @@ use tokio_stream::StreamExt;
 use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 
-use super::{Courier, Purpose, hash_file};
+use super::{Courier, Purpose};
 
 /// Questions that are answered at a time. Each holds its range in memory.
 const QUESTIONS_MAX: usize = 32;
@@ -108,20 +108,34 @@ async fn reply(mut stream: UnixStream, kind: u8, bytes: &[u8]) -> Option<()> {
 /// Returns the digest of the run.
 async fn upload_run(courier: &Courier, upload: Upload, keepers: &[String]) -> Result<Vec<u8>, Declined> {
     let Upload { path, bytes, crc, lease } = upload;
-    let hashed = path.clone();
-    let (blob, found_crc) = spawn_blocking(move || hash_file(&hashed)).await.map_err(io::Error::other).flatten()?;
+    let read = || async {
+        let file = tokio::fs::File::open(&path).await?;
+        Ok::<_, Declined>(courier.transfer_pause.apply(Box::pin(ReaderStream::with_capacity(file, CHUNK_BYTES_MAX))))
+    };
+    let (blob, found_crc) = hash_chunks(read().await?).await?;
     if (blob.bytes, found_crc) != (bytes, crc) {
         return Err(Declined::Failed(format!(
             "sorted state file {} is damaged: its checksum is wrong",
             path.display()
         )));
     }
-    let read = || async {
-        let file = tokio::fs::File::open(&path).await?;
-        Ok(Box::pin(ReaderStream::with_capacity(file, CHUNK_BYTES_MAX)) as ArtifactBytes)
-    };
     courier.put_blob(Purpose::Compaction { lease }, blob, read, keepers).await?;
     Ok(blob.digest.as_bytes().to_vec())
+}
+
+/// The digest, length and CRC-32 of a file. Unlike one blocking call, this pauses with the chunks, and ends when it is dropped.
+async fn hash_chunks(mut chunks: ArtifactBytes) -> io::Result<(Blob, u32)> {
+    let (mut digest, mut crc, mut bytes) = (Sha256::new(), crc32fast::Hasher::new(), 0);
+    while let Some(chunk) = chunks.next().await.transpose()? {
+        bytes += chunk.len() as u64;
+        let update = move || {
+            digest.update(&chunk);
+            crc.update(&chunk);
+            (digest, crc)
+        };
+        (digest, crc) = spawn_blocking(update).await.map_err(io::Error::other)?;
+    }
+    Ok((Blob { digest: FileDigest::from_bytes(digest.finalize()), bytes }, crc.finalize()))
 }
 
 /// Looks for a JobManager that has the file before it lets one forward the read: the links between them may be what has failed.

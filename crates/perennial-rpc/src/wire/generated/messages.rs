@@ -626,6 +626,8 @@ pub struct JobManagerHeartbeat {
     pub lease: ::core::option::Option<LeaseGrant>,
     #[prost(message, repeated, tag = "4")]
     pub runs: ::prost::alloc::vec::Vec<StoredRun>,
+    #[prost(bool, tag = "5")]
+    pub pause_transfers: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoredRun {

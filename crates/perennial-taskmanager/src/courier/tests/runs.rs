@@ -29,8 +29,9 @@ impl Spare {
         let (directory, store) = (tempfile::tempdir().unwrap(), Store::default());
         lock(&store.0).files.insert(digest_of_bytes(&content(2)), content(2));
         let wanted = watch::Sender::new(WantedRuns { runs: Vec::new(), jobmanagers: vec![store.serve().await] });
-        let prefetcher = RunPrefetcher::new(directory.path().to_owned(), wanted.subscribe());
-        Self { courier: Courier::new(directory.path().to_owned()), directory, store, wanted, prefetcher }
+        let courier = Courier::new(directory.path().to_owned());
+        let prefetcher = RunPrefetcher::new(&courier, wanted.subscribe());
+        Self { courier, directory, store, wanted, prefetcher }
     }
 
     async fn with_run() -> Self {
@@ -102,6 +103,15 @@ async fn only_lasting_runs_are_prefetched_and_only_while_there_is_space() {
     ] {
         assert_eq!(spare.step(seconds, checkpoint_ms, free_percent).await, expected, "{why}");
     }
+}
+
+#[tokio::test]
+async fn a_pause_delays_prefetching() {
+    let (mut spare, start) = (Spare::new().await, Instant::now());
+    spare.step(0, Some(0), 50).await;
+    assert!(spare.courier.transfer_pause.begin());
+    assert_eq!(spare.step(0, Some(5000), 50).await, (1, 1));
+    assert!(start.elapsed() >= Duration::from_secs(2));
 }
 
 #[tokio::test]
