@@ -39,7 +39,7 @@ impl Checkpoint {
             let rank = Rank::of(key_group(key.key_hash(), self.home.max_parallelism), &encoded(&key));
             sorted.insert((rank, encoded(&key)), value.as_ref().map(encoded));
         }
-        let shape = RunShape { block_bytes: 1 << 10, filter_bytes_max: 1 << 12 };
+        let shape = RunShape { block_bytes: 1 << 10, filter_bytes_max: 1 << 12, precise_filter_bytes: 0 };
         let mut writer = RunWriter::new(&self.home, sorted.len() as u64, shape).unwrap();
         for ((rank, key), value) in &sorted {
             writer.push(Entry { rank: *rank, key, value: value.as_deref() }).unwrap();

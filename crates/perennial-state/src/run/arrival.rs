@@ -22,7 +22,7 @@ const ASIDE_BYTES_MIN: u64 = 256 << 10;
 
 /// The copy or check of a run with so many bytes begins after a head start for the task, whose first reads would queue behind it.
 const LARGE_BYTES_MIN: u64 = 16 << 20;
-const HEAD_START: Duration = Duration::from_secs(1);
+const HEAD_START: Duration = Duration::from_secs(2);
 
 /// Dropped, it stops its thread.
 pub(super) struct Arrival {

@@ -6,6 +6,9 @@ use crate::memory::{MappedVec, Memory};
 /// With so many bits for each key, two or three of a hundred strangers pass.
 const BITS_PER_KEY: u64 = 10;
 
+/// With so many, fewer than one in a thousand pass.
+const BITS_PER_KEY_MAX: u64 = 32;
+
 /// With so many, a third of the strangers pass. A smaller filter is not worth its memory.
 const BITS_PER_KEY_MIN: u64 = 3;
 
@@ -21,10 +24,12 @@ impl Filter {
         Self(words)
     }
 
-    /// Bytes of a filter for so many keys, if it may take no more than `bytes_max`.
-    pub(super) fn bytes_for(keys: u64, bytes_max: u64) -> u64 {
-        let [fewest, most] = [BITS_PER_KEY_MIN, BITS_PER_KEY].map(|bits| keys.saturating_mul(bits).div_ceil(64));
-        Some(most.min(bytes_max / 8)).filter(|words| *words >= fewest).map_or(0, |words| 8 * words)
+    /// Bytes of a filter for so many keys, if it may take no more than `bytes_max`. Up to `precise_bytes`, it gets more bits than usual.
+    pub(super) fn bytes_for(keys: u64, precise_bytes: u64, bytes_max: u64) -> u64 {
+        let [fewest, usual, most] =
+            [BITS_PER_KEY_MIN, BITS_PER_KEY, BITS_PER_KEY_MAX].map(|bits| keys.saturating_mul(bits).div_ceil(64));
+        let wanted = (precise_bytes / 8).clamp(usual, most);
+        Some(wanted.min(bytes_max / 8)).filter(|words| *words >= fewest).map_or(0, |words| 8 * words)
     }
 
     pub(super) fn bytes(&self) -> u64 {

@@ -25,7 +25,7 @@ fn sample(keys: u16) -> Entries {
 }
 
 fn write(home: &StateHome, entries: &Entries) -> Run {
-    let shape = RunShape { block_bytes: 200, filter_bytes_max: 1 << 20 };
+    let shape = RunShape { block_bytes: 200, filter_bytes_max: 1 << 20, precise_filter_bytes: 0 };
     let mut writer = RunWriter::new(home, entries.len() as u64, shape).unwrap();
     for ((rank, key), value) in entries {
         writer.push(Entry { rank: *rank, key, value: value.as_deref() }).unwrap();
@@ -278,4 +278,17 @@ fn a_run_of_a_newer_version_is_not_called_damaged() {
     let error =
         Run::restore(&Places::default(), &file, path.to_str().unwrap(), &home.directory, home.groups).unwrap_err();
     assert!(matches!(error, StateFileError::Newer { version: 2, .. }), "{error:?}");
+}
+
+#[test]
+fn the_filter_of_a_small_run_passes_few_other_keys_and_stays_a_small_part_of_it() {
+    let (keys, home) = (20_000u64, StateHome::alone(u64::MAX));
+    let rank = |key: u64| Rank::of(KeyGroup(0), &key.to_le_bytes());
+    for (entry_bytes, bits_per_key, false_positives_max) in [(20, 10, 3000), (128, 32, 100), (4000, 32, 100)] {
+        let mut filter = Filter::new(RunShape::for_restore(&home, keys * entry_bytes).filter_bytes(keys));
+        (0..keys).for_each(|key| filter.add(rank(key)));
+        assert_eq!(filter.bytes() * 8 / keys, bits_per_key);
+        let false_positives = (keys..keys + 100_000).filter(|key| filter.may_have(rank(*key))).count();
+        assert!(false_positives <= false_positives_max, "{false_positives} with entries of {entry_bytes} bytes");
+    }
 }

@@ -14,6 +14,10 @@ use crate::spill_directory::SpillFile;
 /// Smallest block. A look-up reads, checks and searches one block, so blocks are as small as the memory for their index allows.
 const BLOCK_BYTES_MIN: u64 = 1 << 10;
 
+/// Until a restored run is downloaded, each false positive of its filter is a remote read. That costs the same in every run, and is
+/// cheapest to avoid in small ones.
+const PRECISE_FILTER_BYTES_MAX: u64 = 2 << 20;
+
 /// Bytes of one write.
 const WRITE_BYTES: usize = 64 << 10;
 
@@ -39,6 +43,8 @@ impl RunSizes {
 pub(crate) struct RunShape {
     pub(crate) block_bytes: u64,
     pub(crate) filter_bytes_max: u64,
+    /// Up to this size, a filter gets more bits for each key than usual.
+    pub(crate) precise_filter_bytes: u64,
 }
 
 impl RunShape {
@@ -50,17 +56,21 @@ impl RunShape {
         // A merge of all runs needs a second index, and newer runs need filters.
         let free_afterwards = memory.saturating_sub(all.memory_bytes - merged.memory_bytes + index_bytes);
         let filter_bytes_max = free_meanwhile.min(free_afterwards / 3 * 2).max(memory / 64).max(1 << 12);
-        Self { block_bytes, filter_bytes_max }
+        Self { block_bytes, filter_bytes_max, precise_filter_bytes: 0 }
     }
 
     /// For so many bytes of a store that is in memory. A restore reads the index before its task starts, so large runs have larger blocks.
     pub(crate) fn for_restore(home: &StateHome, bytes: u64) -> Self {
-        Self { block_bytes: (bytes >> 12).clamp(BLOCK_BYTES_MIN, 8 << 10), filter_bytes_max: home.budget.limit() / 32 }
+        Self {
+            block_bytes: (bytes >> 12).clamp(BLOCK_BYTES_MIN, 8 << 10),
+            filter_bytes_max: home.budget.limit() / 32,
+            precise_filter_bytes: (bytes / 32).min(PRECISE_FILTER_BYTES_MAX),
+        }
     }
 
     /// Bytes of the filter of a run with so many entries.
     pub(crate) fn filter_bytes(self, entries: u64) -> u64 {
-        Filter::bytes_for(entries, self.filter_bytes_max)
+        Filter::bytes_for(entries, self.precise_filter_bytes, self.filter_bytes_max)
     }
 }
 

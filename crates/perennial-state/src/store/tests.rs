@@ -256,7 +256,7 @@ fn evicted_entries_count_until_they_are_freed() {
 #[test]
 fn a_store_that_has_adopted_a_run_takes_memory_only_for_its_keys_and_counts_it() {
     let home = StateHome::alone(8_000_000);
-    let shape = crate::run::RunShape { block_bytes: 1000, filter_bytes_max: 0 };
+    let shape = crate::run::RunShape { block_bytes: 1000, filter_bytes_max: 0, precise_filter_bytes: 0 };
     let mut store = KeyedStore::<u64, u64>::new(&home);
     store.open(vec![crate::run::RunWriter::new(&home, 0, shape).unwrap().finish().unwrap()], Some(u64::MAX));
     store.tidy().unwrap();

@@ -26,7 +26,7 @@ const MERGED_MIN: usize = 16;
 /// With half as many files the task slows down for their merge, and with more it stands still.
 const FILES_MAX: usize = 128;
 
-const SHAPE: RunShape = RunShape { block_bytes: 60 << 10, filter_bytes_max: 0 };
+const SHAPE: RunShape = RunShape { block_bytes: 60 << 10, filter_bytes_max: 0, precise_filter_bytes: 0 };
 
 /// Writes keys with their times as values. They are ranked by their order.
 pub(super) struct Writer(RunWriter, u64);
