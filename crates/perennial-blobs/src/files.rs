@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::fs::{DirBuilder, File};
-use std::io::{self, Read, Seek, Take, Write};
+use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +15,7 @@ use perennial_types::sync_directory;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::disk::Disk;
+use super::open_file::OpenFile;
 
 /// Ending of files that are being written.
 pub const UNFINISHED: &str = ".part";
@@ -70,13 +71,13 @@ impl Files {
         let first = disk.run(move || {
             let mut file = File::open(path)?;
             file.seek(io::SeekFrom::Start(from))?;
-            next_chunk(file.take(length))
+            next_chunk(OpenFile::new(file), length)
         });
         let mut next = Ok(first.await?);
         let (sender, receiver) = tokio::sync::mpsc::channel(READ_AHEAD);
         perennial_base::spawn(async move {
             loop {
-                let (chunk, rest) = match next {
+                let (chunk, file, wanted) = match next {
                     Ok(read) => read,
                     Err(error) => return drop(sender.send(Err(error)).await),
                 };
@@ -84,7 +85,7 @@ impl Files {
                 if chunk.is_empty() || sender.send(Ok(chunk)).await.is_err() || is_last {
                     return;
                 }
-                next = disk.run(move || next_chunk(rest)).await;
+                next = disk.run(move || next_chunk(file, wanted)).await;
             }
         });
         Ok(Box::pin(ReceiverStream::new(receiver)))
@@ -95,7 +96,7 @@ impl Files {
         let path = self.unused_name();
         // For nobody else to read: there may be files of a job behind its program, and secrets in its state.
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-        let (file, disk, durable) = (Arc::new(file), self.disk.clone(), Arc::clone(&self.durable));
+        let (file, disk, durable) = (Arc::new(OpenFile::new(file)), self.disk.clone(), Arc::clone(&self.durable));
         Ok(Draft { path, file, disk, durable, waiting: Vec::new(), waiting_bytes: 0, is_begun: false, is_kept: false })
     }
 }
@@ -103,7 +104,7 @@ impl Files {
 /// A file that is being written.
 pub struct Draft {
     path: PathBuf,
-    file: Arc<File>,
+    file: Arc<OpenFile>,
     disk: Disk,
     durable: Arc<Mutex<HashSet<PathBuf>>>,
     waiting: Vec<Bytes>,
@@ -144,8 +145,9 @@ impl Draft {
     async fn put_down(&mut self, sync: impl FnOnce(&File) -> io::Result<()> + Send + 'static) -> io::Result<()> {
         let (file, waiting) = (Arc::clone(&self.file), std::mem::take(&mut self.waiting));
         let write = move || {
-            waiting.iter().try_for_each(|bytes| (&*file).write_all(bytes))?;
-            sync(&file)
+            let mut file = file.get()?;
+            waiting.iter().try_for_each(|bytes| file.write_all(bytes))?;
+            sync(file)
         };
         self.disk.write(std::mem::take(&mut self.waiting_bytes), write).await
     }
@@ -172,10 +174,10 @@ impl Drop for Draft {
     }
 }
 
-/// A chunk, and what follows it. Only the last chunk is short.
-fn next_chunk(mut rest: Take<File>) -> io::Result<(Bytes, Take<File>)> {
-    let bytes = rest.limit().min(CHUNK_BYTES_MAX as u64);
+/// The next chunk of a file of which so many bytes are wanted. Only the last chunk is short.
+fn next_chunk(file: OpenFile, wanted: u64) -> io::Result<(Bytes, OpenFile, u64)> {
+    let bytes = wanted.min(CHUNK_BYTES_MAX as u64);
     let mut chunk = Vec::with_capacity(bytes as usize);
-    rest.by_ref().take(bytes).read_to_end(&mut chunk)?;
-    Ok((chunk.into(), rest))
+    let read = file.get()?.take(bytes).read_to_end(&mut chunk)?;
+    Ok((chunk.into(), file, wanted - read as u64))
 }

@@ -16,6 +16,7 @@ mod feed;
 mod files;
 mod late_calls;
 mod metadata;
+mod open_file;
 mod packed;
 mod repair;
 pub mod scrub;

@@ -23,7 +23,7 @@ mod relay;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -38,10 +38,10 @@ use perennial_types::{
     CLUSTER_MARK, CheckpointId, ClusterId, Declined, ExecutionAttemptId, FileDigest, Home, JobId, MISSING_STATE_HINT,
     SHARED_DIRECTORY, StateFile, TaskSnapshot,
 };
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
-use tokio_util::io::ReaderStream;
+use tokio_stream::wrappers::ReceiverStream;
 use tracing::{info, warn};
 
 use self::batch::Batches;
@@ -687,9 +687,9 @@ impl Parcel {
     }
 
     async fn read(&self) -> Result<ArtifactBytes, Declined> {
-        let file = tokio::fs::File::open(&self.path).await.map_err(|error| self.declined(&error))?;
+        let chunks = read_chunks(&self.path).await.map_err(|error| self.declined(&error))?;
         let (mut left, unsent) = (self.bytes, Arc::clone(&self.unsent));
-        Ok(Box::pin(ReaderStream::with_capacity(file, CHUNK_BYTES_MAX).map(move |chunk| {
+        Ok(Box::pin(chunks.map(move |chunk| {
             left = left.saturating_sub(chunk.as_ref().map_or(0, |chunk| chunk.len() as u64));
             unsent.store(left, Ordering::Relaxed);
             chunk
@@ -751,6 +751,24 @@ fn unpack(path: &Path, content: &[u8]) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
     fs::write(&partial, content)?;
     fs::rename(partial, path)
+}
+
+/// Reads a file on a thread that also closes it. The last close of a deleted run takes about a second for each gigabyte, and would
+/// stop the pulses if a cancelled upload did it on a thread of the runtime.
+async fn read_chunks(path: &Path) -> io::Result<ArtifactBytes> {
+    let file = tokio::fs::File::open(path).await?.into_std().await;
+    let (sender, receiver) = mpsc::channel(1);
+    drop(spawn_blocking(move || {
+        loop {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES_MAX);
+            let read = (&file).take(CHUNK_BYTES_MAX as u64).read_to_end(&mut chunk);
+            let has_failed = read.is_err();
+            if matches!(read, Ok(0)) || sender.blocking_send(read.map(|_| chunk.into())).is_err() || has_failed {
+                return;
+            }
+        }
+    }));
+    Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
 /// Reads a file once for its digest, length and CRC-32. Blocks.

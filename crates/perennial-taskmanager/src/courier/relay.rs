@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use perennial_base::{Sha256, boxed, next_output, spawn_blocking};
-use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX};
+use perennial_rpc::artifact::ArtifactBytes;
 use perennial_rpc::blob::{Blob, BlobClient, BlobGateway, GetBlobError};
 use perennial_rpc::executor::relay::{BUSY, GIVEN, Question, REFUSED, Upload, decode};
 use perennial_types::{Declined, FileDigest, MISSING_STATE_HINT};
@@ -21,10 +21,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
-use tokio_util::io::ReaderStream;
 use tokio_util::sync::CancellationToken;
 
-use super::{Courier, Purpose};
+use super::{Courier, Purpose, read_chunks};
 
 /// Questions that are answered at a time. Each holds its range in memory.
 const QUESTIONS_MAX: usize = 32;
@@ -108,10 +107,7 @@ async fn reply(mut stream: UnixStream, kind: u8, bytes: &[u8]) -> Option<()> {
 /// Returns the digest of the run.
 async fn upload_run(courier: &Courier, upload: Upload, keepers: &[String]) -> Result<Vec<u8>, Declined> {
     let Upload { path, bytes, crc, lease } = upload;
-    let read = || async {
-        let file = tokio::fs::File::open(&path).await?;
-        Ok::<_, Declined>(courier.transfer_pause.apply(Box::pin(ReaderStream::with_capacity(file, CHUNK_BYTES_MAX))))
-    };
+    let read = || async { Ok::<_, Declined>(courier.transfer_pause.apply(read_chunks(&path).await?)) };
     let (blob, found_crc) = hash_chunks(read().await?).await?;
     if (blob.bytes, found_crc) != (bytes, crc) {
         return Err(Declined::Failed(format!(
