@@ -8,6 +8,7 @@ mod at_least_once;
 mod batch;
 #[cfg(feature = "postgres-cdc")]
 pub(crate) mod cdc;
+mod constraints;
 mod culprit;
 mod error;
 mod exactly_once;

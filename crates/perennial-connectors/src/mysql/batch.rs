@@ -10,20 +10,37 @@ use super::table::{TableName, list, quote};
 /// The server tests each row against each key of a statement. With very many, it also gives up the index and locks the whole table.
 const DELETED_KEYS_MAX: usize = 200;
 
+/// The order in which the changes of a batch are written, which the table's constraints decide.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Order {
+    /// Only the last change of each key: deletions, and then upserts in key order, which avoids deadlocks.
+    Key,
+    /// Deletions, which free unique values, and then all upserts as they arrived: a row may take a value that another has just given up.
+    Upserts,
+    /// All changes as they arrived: a row must be written after the row that it refers to, and deleted before it.
+    Arrival,
+}
+
 /// Rows as tuples of literals, and keys as conditions.
 pub(super) struct Batch {
     columns: Vec<Column>,
     key: Vec<usize>,
-    /// Whether all upserts are written as they arrived: one row may take a unique value that another has just given up. Otherwise only
-    /// the last change of each key is written, in key order, which avoids deadlocks.
-    pub(super) keeps_order: bool,
+    pub(super) order: Order,
     insert: String,
     on_duplicate: String,
     delete: String,
     appended: Vec<String>,
     keyed: BTreeMap<String, KeyChanges>,
+    /// Takes the place of `keyed` with [`Order::Arrival`].
+    steps: Vec<Step>,
     pub(super) records: usize,
     pub(super) bytes: usize,
+}
+
+enum Step {
+    Upserts(Vec<String>),
+    /// Of one key, because the server chooses the order of the rows that a statement deletes.
+    Deletion(String),
 }
 
 #[derive(Default)]
@@ -46,7 +63,8 @@ impl Batch {
             delete: format!("DELETE FROM {table} WHERE "),
             appended: Vec::new(),
             keyed: BTreeMap::new(),
-            keeps_order: false,
+            steps: Vec::new(),
+            order: Order::Key,
             records: 0,
             bytes: 0,
         }
@@ -61,8 +79,15 @@ impl Batch {
         } else {
             let key = self.join(change, self.key.iter().copied(), " AND ", Column::write_match);
             self.bytes += key.len();
+            if self.order == Order::Arrival {
+                return match (row, self.steps.last_mut()) {
+                    (Some(row), Some(Step::Upserts(rows))) => rows.push(row),
+                    (Some(row), _) => self.steps.push(Step::Upserts(vec![row])),
+                    (None, _) => self.steps.push(Step::Deletion(key)),
+                };
+            }
             let changes = self.keyed.entry(key).or_default();
-            if change.is_delete || !self.keeps_order {
+            if change.is_delete || self.order == Order::Key {
                 *changes = KeyChanges { is_deleted: change.is_delete, rows: Vec::new() };
             }
             changes.rows.extend(row.map(|row| (self.records, row)));
@@ -87,10 +112,10 @@ impl Batch {
     pub(super) fn clear(&mut self) {
         self.appended.clear();
         self.keyed.clear();
+        self.steps.clear();
         (self.records, self.bytes) = (0, 0);
     }
 
-    /// Deletions come first, because they free the values of unique indexes.
     pub(super) fn statements(&self, bytes_max: usize) -> Result<Vec<String>, Failure> {
         let deleted = Vec::from_iter(self.keyed.iter().filter(|(_, changes)| changes.is_deleted).map(|(key, _)| key));
         let mut statements = Vec::new();
@@ -98,7 +123,7 @@ impl Batch {
             statements.extend(split(&self.delete, &mut keys.iter().copied(), " OR ", "", bytes_max)?);
         }
         let mut rows = Vec::from_iter(self.keyed.values().flat_map(|changes| &changes.rows));
-        if self.keeps_order {
+        if self.order == Order::Upserts {
             rows.sort();
         }
         statements.extend(split(
@@ -108,6 +133,12 @@ impl Batch {
             &self.on_duplicate,
             bytes_max,
         )?);
+        for step in &self.steps {
+            statements.extend(match step {
+                Step::Upserts(rows) => split(&self.insert, &mut rows.iter(), ",", &self.on_duplicate, bytes_max)?,
+                Step::Deletion(key) => split(&self.delete, &mut [key].into_iter(), "", "", bytes_max)?,
+            });
+        }
         statements.extend(split(&self.insert, &mut self.appended.iter(), ",", "", bytes_max)?);
         Ok(statements)
     }

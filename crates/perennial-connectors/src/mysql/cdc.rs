@@ -21,7 +21,7 @@ use std::sync::Arc;
 use perennial::{DataStream, Record, StreamExecutionEnvironment, UserError};
 
 use super::Table;
-use super::connection::Connection;
+use super::connection::{Access, Connection};
 use super::error::Failure;
 use crate::cdc::{CapturedRow, CdcError, Decode, Feed, Ranges, Reader, StartupMode, add_source};
 use catalog::Catalog;
@@ -53,7 +53,7 @@ impl CdcSource {
     }
 
     async fn connect(&self) -> Result<Connection, CdcError> {
-        let mut connection = Connection::open(&self.table.address, 0).await?;
+        let mut connection = Connection::open(&self.table.address, Access::Read).await?;
         let [version] = connection.first("SELECT VERSION()").await?;
         if version.contains("MariaDB") || version.starts_with("5.") {
             let remedy = "use MySQL 8 or later, or capture the changes with Debezium and read them from Kafka";

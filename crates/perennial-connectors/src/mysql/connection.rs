@@ -28,6 +28,12 @@ const SETUP: &str = "SET NAMES utf8mb4, sql_mode = 'STRICT_ALL_TABLES,NO_ZERO_DA
 /// A connection is not reused after this idle time, because `wait_timeout` is about to close it.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(25);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
 pub(super) struct Connection {
     pub(super) client: Conn,
     /// The longest statement that the server accepts.
@@ -36,9 +42,36 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Connects to the host with this index, modulo the number of hosts.
-    pub(super) async fn open(address: &Address, host: usize) -> Result<Self, Failure> {
-        let (host, port) = address.hosts.iter().cycle().nth(host).cloned().unwrap_or_default();
+    /// Connects to the first host that is available and suits `access`.
+    pub(super) async fn open(address: &Address, access: Access) -> Result<Self, Failure> {
+        let mut failures = Vec::new();
+        for (host, port) in &address.hosts {
+            let open = async {
+                let mut connection = Self::open_host(address, host, *port).await?;
+                connection.check_access(address, access).await.map(|()| connection)
+            };
+            match open.await {
+                Err(failure) if failure.is_transient() && address.hosts.len() > 1 => {
+                    failures.push(format!("{host}:{port}: {failure}"));
+                }
+                opened => return opened,
+            }
+        }
+        Err(Failure::NoHost(failures))
+    }
+
+    /// A user with all rights can write to a replica, so the server's refusal is no protection. A single host is the user's choice.
+    pub(super) async fn check_access(&mut self, address: &Address, access: Access) -> Result<(), Failure> {
+        let is_replica = access == Access::Write && address.hosts.len() > 1 && self.is_read_only().await?;
+        if is_replica { Err(Failure::ReadOnly) } else { Ok(()) }
+    }
+
+    pub(super) async fn is_read_only(&mut self) -> Result<bool, Failure> {
+        let settings: [String; 2] = self.first("SELECT @@read_only, @@innodb_read_only").await?;
+        Ok(settings.iter().any(|value| !matches!(value.as_str(), "0" | "OFF")))
+    }
+
+    async fn open_host(address: &Address, host: &str, port: u16) -> Result<Self, Failure> {
         let plain = OptsBuilder::default()
             .ip_or_hostname(host)
             .tcp_port(port)

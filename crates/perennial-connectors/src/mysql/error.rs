@@ -20,6 +20,11 @@ pub struct MySqlError {
 pub(super) enum Failure {
     #[error("the server is not available: {0}")]
     Unavailable(String),
+    #[error("the server is read-only")]
+    ReadOnly,
+    /// With the transient failure of each host.
+    #[error("no host can be used ({})", .0.join("; "))]
+    NoHost(Vec<String>),
     #[error("{message} (error {code})")]
     Refused { code: u16, state: String, message: String },
     #[error(
@@ -75,7 +80,7 @@ impl Failure {
     /// Whether the cause goes away by itself.
     pub(super) fn is_transient(&self) -> bool {
         match self {
-            Self::Unavailable(_) => true,
+            Self::Unavailable(_) | Self::ReadOnly | Self::NoHost(_) => true,
             Self::Fenced(error) => error.is_transient(),
             // A full disk, too many connections, or a lock.
             Self::Refused { code: 1021 | 1114 | 1040 | 1203 | 1226 | 1205, .. } => true,

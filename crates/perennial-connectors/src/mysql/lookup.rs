@@ -6,7 +6,7 @@ use std::time::Duration;
 use perennial::{AsyncFunction, Blocking, UserError};
 
 use super::column::{Column, Value};
-use super::connection::{Connection, cell};
+use super::connection::{Access, Connection, cell};
 use super::error::{Failure, MySqlError};
 use super::session::Session;
 use super::table::{Table, quote};
@@ -45,7 +45,7 @@ impl Lookup {
         let shared = Arc::new((self, read, Arc::clone(&join)));
         let on_miss = Blocking::new(CONNECTIONS, move |context| {
             let (shared, columns) = (Arc::clone(&shared), OnceLock::new());
-            let mut session = Session::new(&shared.0.table.address);
+            let mut session = Session::new(&shared.0.table.address, Access::Read);
             session.retries.count(context);
             Ok::<_, UserError>(move |miss| {
                 let (lookup, read, join) = &*shared;

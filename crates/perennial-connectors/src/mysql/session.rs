@@ -6,15 +6,14 @@ use std::time::Instant;
 use tokio::runtime::{Builder, Runtime};
 
 use super::Address;
-use super::connection::Connection;
+use super::connection::{Access, Connection};
 use super::error::{Failure, MySqlError};
 use crate::fence::Fence;
 use crate::retries::Retries;
 
 pub(super) struct Session {
     address: Address,
-    /// Advances with each failure, so that a sink finds the new primary among several hosts.
-    host: usize,
+    access: Access,
     /// With the time of its last use. It is dropped outside its runtime, where the client would first read all pending rows.
     connection: Option<(Connection, Runtime, Instant)>,
     pub(super) retries: Retries,
@@ -24,8 +23,8 @@ pub(super) struct Session {
 
 impl Session {
     /// Connects at the first request.
-    pub(super) fn new(address: &Address) -> Self {
-        Self { address: address.clone(), host: 0, connection: None, retries: Retries::default(), fence: None }
+    pub(super) fn new(address: &Address, access: Access) -> Self {
+        Self { address: address.clone(), access, connection: None, retries: Retries::default(), fence: None }
     }
 
     /// Repeats `work` after transient failures. If a connection breaks during a commit, the work may be done twice.
@@ -51,15 +50,12 @@ impl Session {
     ) -> Result<R, MySqlError> {
         let mut attempt = 0;
         loop {
-            // Another writer's fence may have ended the connection, which is no reason to leave its host.
-            let keeps_host = self.fence.is_some() && self.connection.is_some();
             match self.attempt(work, end) {
                 Err(failure)
                     if failure.is_transient()
                         && self.retries.back_off(attempt, &self.address.to_string(), &failure) =>
                 {
                     attempt += 1;
-                    self.host += usize::from(!keeps_host);
                 }
                 result => return result.map_err(|failure| failure.at(&self.address)),
             }
@@ -69,10 +65,11 @@ impl Session {
     /// Runs a check at submission, without retries. An unreachable server passes, because tasks may reach what the client cannot.
     pub(super) fn check(
         address: &Address,
+        access: Access,
         work: impl AsyncFn(&mut Connection) -> Result<(), Failure> + Sync,
     ) -> Result<(), MySqlError> {
         // The job's builder may itself run in an asynchronous runtime.
-        match thread::scope(|scope| scope.spawn(|| Self::new(address).attempt(&work, None)).join()) {
+        match thread::scope(|scope| scope.spawn(|| Self::new(address, access).attempt(&work, None)).join()) {
             Ok(Err(failure)) if !failure.is_transient() => Err(failure.at(address)),
             _ => Ok(()),
         }
@@ -87,7 +84,7 @@ impl Session {
             Some((connection, runtime, used)) if used.elapsed() < connection.idle_time_max => (connection, runtime),
             _ => {
                 let runtime = Builder::new_current_thread().enable_all().build()?;
-                let mut connection = runtime.block_on(Connection::open(&self.address, self.host))?;
+                let mut connection = runtime.block_on(Connection::open(&self.address, self.access))?;
                 if let Some(fence) = &mut self.fence {
                     runtime.block_on(fence.admit(&mut connection))?;
                 }
@@ -97,6 +94,8 @@ impl Session {
         self.fence.iter().try_for_each(Fence::before_transaction)?;
         let done = runtime.block_on(work(&mut connection))?;
         if let Some(end) = end {
+            // A switchover can demote the server without closing its connections.
+            runtime.block_on(connection.check_access(&self.address, self.access))?;
             self.fence.iter().try_for_each(Fence::before_commit)?;
             runtime.block_on(connection.execute(end))?;
         }

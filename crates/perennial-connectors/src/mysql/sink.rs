@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use perennial::{DataStream, DataStreamSink, Record, RuntimeContext, Sink, UserError, WriteMode};
 
-use super::batch::Batch;
+use super::batch::{Batch, Order};
 use super::column::{Column, Value, write_string};
-use super::connection::Connection;
+use super::connection::{Access, Connection};
 use super::error::{Failure, MySqlError};
 use super::session::Session;
 use super::table::{Table, list, quote};
@@ -43,7 +43,7 @@ impl TableSink {
             BatchLimits { records: self.batch_size.unwrap_or(size), interval: self.batch_interval.unwrap_or(interval) };
         let encode = Arc::new(encode);
         records.sink_to(move |_| Writer {
-            session: Session::new(&self.table.address),
+            session: Session::new(&self.table.address, Access::Write),
             sink: self.clone(),
             limits,
             encode: Arc::clone(&encode),
@@ -53,17 +53,32 @@ impl TableSink {
 
     /// Checks names, rights and indexes without writing.
     pub fn check(&self) -> Result<(), MySqlError> {
-        Session::check(&self.table.address, async |connection| self.prepare(connection).await.map(drop))
+        Session::check(&self.table.address, Access::Write, async |connection| {
+            self.prepare(connection, 1).await.map(drop)
+        })
     }
 
-    /// An empty batch, and warnings.
-    async fn prepare(&self, connection: &mut Connection) -> Result<(Batch, Vec<String>), Failure> {
+    /// An empty batch, and the warnings for a sink with so many subtasks.
+    async fn prepare(&self, connection: &mut Connection, parallelism: u32) -> Result<(Batch, Vec<String>), Failure> {
         let columns = self.table.describe(connection, &self.table.columns).await?;
-        let (warnings, can_collide) =
-            if self.key.is_empty() { (Vec::new(), false) } else { self.check_key(connection, &columns).await? };
+        let (mut warnings, order) =
+            if self.key.is_empty() { (Vec::new(), Order::Key) } else { self.check_key(connection, &columns).await? };
+        let table = &self.table.name;
+        if order != Order::Key && parallelism > 1 {
+            warnings.push(format!(
+                "the rows of {table} depend on each other through a unique index or foreign key, and parallel subtasks \
+                 write them in any order: set the table's 'sink.parallelism' to 1"
+            ));
+        }
+        if connection.is_read_only().await? {
+            warnings.push(format!(
+                "the server of {table} is read-only; if it is a replica and the user may override `read_only`, the \
+                 sink makes it diverge from its primary"
+            ));
+        }
         let values = vec![Value::Null; columns.len()];
         let mut batch = Batch::new(&self.table.name, columns, self.key.clone());
-        batch.keeps_order = can_collide;
+        batch.order = order;
         // The server checks rights when it prepares a statement.
         for is_delete in [false, true] {
             batch.push(&Change { is_delete, values: values.clone() });
@@ -77,8 +92,12 @@ impl TableSink {
         Ok((batch, warnings))
     }
 
-    /// Returns warnings, and whether rows with different keys can collide in a unique index.
-    async fn check_key(&self, connection: &mut Connection, columns: &[Column]) -> Result<(Vec<String>, bool), Failure> {
+    /// Returns warnings, and the order that the table's constraints need.
+    async fn check_key(
+        &self,
+        connection: &mut Connection,
+        columns: &[Column],
+    ) -> Result<(Vec<String>, Order), Failure> {
         let table = &self.table.name;
         let key = Vec::from_iter(self.key.iter().filter_map(|index| columns.get(*index)));
         let mut warnings = Vec::new();
@@ -103,21 +122,23 @@ impl TableSink {
             );
             return Err(Failure::unsuitable(problem, format!("run ALTER TABLE {table} ADD UNIQUE ({key})")));
         }
-        let can_collide = !warnings.is_empty();
+        let order = match (self.table.refers_to_itself(connection).await?, warnings.is_empty()) {
+            (true, _) => Order::Arrival,
+            (false, false) => Order::Upserts,
+            (false, true) => Order::Key,
+        };
         for Column { name, collation, .. } in key.into_iter().filter(|column| column.collation.ends_with("_ci")) {
             warnings.push(format!(
                 "the key column `{name}` of {table} has the collation {collation}, so keys such as 'a' and 'A' share \
                  a row: give the column a binary collation"
             ));
         }
-        Ok((warnings, can_collide))
+        Ok((warnings, order))
     }
 
     fn fence(&self, task: &RuntimeContext) -> Fence {
-        let Table { address, name, .. } = &self.table;
-        let database = name.database.as_deref().or(address.database.as_deref()).unwrap_or_default();
         let mode = if self.key.is_empty() { WriteMode::Append } else { WriteMode::Upsert };
-        Fence::new(task, &format!("{database}.{}", name.table), mode)
+        Fence::new(task, &format!("{}.{}", self.table.database(), self.table.name.table), mode)
     }
 
     /// Leaves its transaction open.
@@ -168,8 +189,8 @@ impl<T, F: Fn(T) -> Change + Send + Sync> Sink<T> for Writer<F> {
         self.session.retries.count(context);
         self.session.retries.end_with(context);
         self.session.fence = Some(self.sink.fence(context));
-        let (batch, warnings) =
-            self.session.run(async |connection| self.sink.prepare(connection).await).map_err(MySqlError::for_task)?;
+        let prepare = async |connection: &mut Connection| self.sink.prepare(connection, context.parallelism()).await;
+        let (batch, warnings) = self.session.run(prepare).map_err(MySqlError::for_task)?;
         warnings.iter().filter(|_| context.subtask() == 0).for_each(|warning| tracing::warn!("{warning}"));
         self.opened = Some(batch);
         Ok(())
@@ -215,7 +236,7 @@ mod tests {
     fn keyed_sink(server: &Server) -> (Session, TableSink) {
         let mut address = Address::parse(&format!("etl@{}/shop", server.address())).unwrap();
         address.password = Some(PASSWORD.to_owned());
-        let session = Session::new(&address);
+        let session = Session::new(&address, Access::Write);
         let table = Table { address, name: TableName::parse("t").unwrap(), columns: vec!["k".into(), "v".into()] };
         (session, TableSink { table, key: vec![0], batch_size: None, batch_interval: None })
     }
@@ -237,7 +258,7 @@ mod tests {
                      INSERT INTO t VALUES ('{stored}', 1)"
                 ));
                 let delete = async |connection: &mut Connection| {
-                    let (mut batch, _) = sink.prepare(connection).await?;
+                    let (mut batch, _) = sink.prepare(connection, 1).await?;
                     batch.push(&Change { is_delete: true, values: vec![Value::Text(deleted.to_owned()), Value::Null] });
                     for statement in batch.statements(usize::MAX)? {
                         connection.execute(&statement).await?;
@@ -263,10 +284,13 @@ mod tests {
                 ("k blob, v int, PRIMARY KEY (k(5))", Some("the unique index `PRIMARY`")),
             ] {
                 server.sql(&format!("DROP TABLE IF EXISTS t; CREATE TABLE t ({columns})"));
-                let (_, warnings) = session.run(async |connection| sink.prepare(connection).await).unwrap();
+                let (_, warnings) = session.run(async |connection| sink.prepare(connection, 1).await).unwrap();
                 assert_eq!(warnings.len(), usize::from(expected.is_some()), "{columns}");
                 assert!(warnings.concat().contains(expected.unwrap_or_default()), "{warnings:?}");
             }
+            server.sql("DROP TABLE t; CREATE TABLE t (k int PRIMARY KEY, v int, FOREIGN KEY (v) REFERENCES t (k))");
+            let (_, warnings) = session.run(async |connection| sink.prepare(connection, 2).await).unwrap();
+            assert!(warnings.concat().contains("'sink.parallelism'"), "{warnings:?}");
         }
     }
 }

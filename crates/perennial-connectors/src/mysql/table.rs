@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::OnceLock;
 
 use super::Address;
-use super::column::Column;
-use super::connection::Connection;
+use super::column::{Column, write_string};
+use super::connection::{Access, Connection};
 use super::error::{Failure, MySqlError};
 use super::session::Session;
 
@@ -115,15 +115,32 @@ impl Table {
         Ok(indexes)
     }
 
+    /// Whether a foreign key of the table refers to the same table.
+    pub(super) async fn refers_to_itself(&self, connection: &mut Connection) -> Result<bool, Failure> {
+        let mut query = "SELECT 1 FROM information_schema.KEY_COLUMN_USAGE \
+                         WHERE REFERENCED_TABLE_SCHEMA = TABLE_SCHEMA AND REFERENCED_TABLE_NAME = TABLE_NAME AND TABLE_NAME = "
+            .to_owned();
+        write_string(&self.name.table, &mut query);
+        query.push_str(" AND TABLE_SCHEMA = ");
+        write_string(self.database(), &mut query);
+        Ok(!connection.rows(&query).await?.is_empty())
+    }
+
+    pub(super) fn database(&self) -> &str {
+        self.name.database.as_deref().or(self.address.database.as_deref()).unwrap_or_default()
+    }
+
     /// Checks that the columns exist, and that the user may read them.
     pub fn check_readable(&self) -> Result<(), MySqlError> {
-        Session::check(&self.address, async |connection| self.readable_columns(connection).await.map(drop))
+        Session::check(&self.address, Access::Read, async |connection| {
+            self.readable_columns(connection).await.map(drop)
+        })
     }
 
     /// Whether it has a row. `None` if the server does not answer at once.
     pub fn has_rows(&self) -> Option<bool> {
         let found = OnceLock::new();
-        _ = Session::check(&self.address, async |connection| {
+        _ = Session::check(&self.address, Access::Read, async |connection| {
             let rows = connection.rows(&format!("{} LIMIT 1", self.select(&[]))).await?;
             _ = found.set(!rows.is_empty());
             Ok(())
@@ -152,7 +169,7 @@ impl Table {
     }
 
     fn execute(&self, statement: &str) -> Result<(), MySqlError> {
-        Session::new(&self.address).run(async |connection| connection.execute(statement).await)
+        Session::new(&self.address, Access::Write).run(async |connection| connection.execute(statement).await)
     }
 }
 

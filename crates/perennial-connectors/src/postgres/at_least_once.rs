@@ -50,7 +50,9 @@ impl<T: Serialize> Sink<T> for AtLeastOnceSink<T> {
         self.session.count_retries(context);
         self.session.end_with(context);
         self.session.set_fence(self.settings.fence(context));
-        self.settings.open(&mut self.session).map_err(PostgresError::for_task)
+        self.settings.open(&mut self.session).map_err(PostgresError::for_task)?;
+        self.settings.warn_of_parallelism(context);
+        Ok(())
     }
 
     fn write(&mut self, batch: &mut Vec<T>) -> Result<(), UserError> {

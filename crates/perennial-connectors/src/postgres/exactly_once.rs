@@ -337,7 +337,9 @@ impl<T> ExactlyOnceSink<T> {
     }
 
     fn try_commit(&mut self, prepared: &PostgresTransaction, earlier: EarlierRows) -> Result<Loss, UserError> {
-        let commit = async |transaction: &Transaction<'_>| staging::commit(transaction, prepared, earlier).await;
+        let dependency = self.settings.statements().output.dependency;
+        let commit =
+            async |transaction: &Transaction<'_>| staging::commit(transaction, prepared, earlier, dependency).await;
         self.session.transaction(commit).map_err(|refused| self.blame(prepared, refused).for_task())
     }
 
@@ -390,8 +392,7 @@ impl<T> ExactlyOnceSink<T> {
         if prepared.number == swap::TRANSACTION {
             return refused;
         }
-        let output =
-            Output { statements: prepared.statements.clone(), key: self.settings.statements().output.key.clone() };
+        let output = Output { statements: prepared.statements.clone(), ..self.settings.statements().output.clone() };
         for part in 0..prepared.parts {
             let json = self.session.rehearsal(async |transaction: &Transaction<'_>| {
                 staging::take(transaction, &prepared.writer, prepared.number, part).await
@@ -425,6 +426,7 @@ impl<T: Serialize + Send> ResumableSink<T> for ExactlyOnceSink<T> {
             states.into_iter().filter(|memo| !memo.writer.is_empty()).map(|memo| (memo.writer, memo.rows)).collect();
         self.session.count_retries(context);
         self.settings.open(&mut self.session).map_err(PostgresError::for_task)?;
+        self.settings.warn_of_parallelism(context);
         let has_staged_rows = restored.as_ref().is_some_and(|restored| !restored.transactions.is_empty());
         if self.settings.may_fall_back
             && (!has_staged_rows || !self.has_checkpoints)

@@ -35,5 +35,5 @@ pub(super) fn output(
     if let Some(count) = count {
         insert = count.inserting(&insert);
     }
-    is_ours.then(|| Output { statements: vec![insert], key: unique })
+    is_ours.then(|| Output { statements: vec![insert], key: unique, ..Output::default() })
 }

@@ -183,6 +183,14 @@ impl Transaction<'_> {
         self.execute(statement, &[(&json, Type::TEXT)]).await
     }
 
+    /// Runs statements on the same batch, one after the other.
+    pub(super) async fn write_all(&self, statements: &[String], json: &str) -> Result<(), Failure> {
+        for statement in statements {
+            self.write(statement, json).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn execute(&self, sql: &str, parameters: &[Parameter<'_>]) -> Result<u64, Failure> {
         answer(self.0.execute_typed(sql, parameters)).await
     }

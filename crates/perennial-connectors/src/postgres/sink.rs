@@ -11,6 +11,7 @@ use tokio_postgres::types::Type;
 
 use super::address::parse;
 use super::batch::Batch;
+use super::constraints::{self, Dependency};
 use super::error::{Failure, PostgresError};
 use super::floats::AllFloats;
 use super::row::{ColumnTypes, DOCUMENT_TEXT};
@@ -179,7 +180,7 @@ impl<T> PostgresSink<T> {
                 );
             }
             Target::Statement(statement) => {
-                let output = Output { statements: vec![statement], key: Vec::new() };
+                let output = Output { statements: vec![statement], ..Output::default() };
                 (
                     "the tables of the sink's SQL statement".to_owned(),
                     Statements { output, check: Output::default(), table: None, counted_as: None },
@@ -190,7 +191,7 @@ impl<T> PostgresSink<T> {
                 if deletes.is_some() && table.key.is_empty() {
                     return Err("deleting rows needs a key, and the sink has no key columns".to_owned());
                 }
-                (table.name.clone(), Statements::of(table, deletes.is_some(), None))
+                (table.name.clone(), Statements::of(table, deletes.is_some(), None, Dependency::None))
             }
         };
         Ok(Settings {
@@ -224,14 +225,23 @@ impl Statements {
         Some(RowCount { table: self.table.as_ref()?, writer: self.counted_as.as_ref()? })
     }
 
-    fn of(table: Table, deletes: bool, counted_as: Option<String>) -> Self {
+    fn of(table: Table, deletes: bool, counted_as: Option<String>, dependency: Dependency) -> Self {
         let (delete, insert) = match counted_as.as_deref().map(|writer| RowCount { table: &table, writer }) {
             Some(count) => (count.deleting(&table.delete()), count.inserting(&table.insert())),
             None => (table.delete(), table.insert()),
         };
-        let statements = deletes.then_some(delete).into_iter().chain([insert]).collect();
-        let check = Output { statements: vec![table.check_values()], key: Vec::new() };
-        Self { output: Output { statements, key: table.key.clone() }, check, table: Some(table), counted_as }
+        let mut statements = Vec::from_iter(deletes.then_some(delete).into_iter().chain([insert]));
+        // Otherwise a deletion would cascade to the rows that this batch gives another parent.
+        if dependency == Dependency::ForeignKey {
+            statements.reverse();
+        }
+        let check = Output { statements: vec![table.check_values()], ..Output::default() };
+        Self {
+            output: Output { statements, key: table.key.clone(), dependency },
+            check,
+            table: Some(table),
+            counted_as,
+        }
     }
 }
 
@@ -274,8 +284,9 @@ impl<T> Settings<T> {
     /// A materialized table needs no further rights, so it does without counts if the server refuses them.
     fn counting_if_possible(&self, session: &mut Session, table: Table) -> Result<Statements, PostgresError> {
         let deletes = self.deletes.is_some();
+        let dependency = session.request(async |request: &Transaction<'_>| Dependency::of(request, &table).await)?;
         if let Some(name) = &self.materialized_table {
-            let counting = Statements::of(table.clone(), deletes, Some(name.clone()));
+            let counting = Statements::of(table.clone(), deletes, Some(name.clone()), dependency);
             let created =
                 session.transaction(async |transaction: &Transaction<'_>| row_count::create_table(transaction).await);
             match created.and_then(|()| counting.output.rehearse(session, "[]")) {
@@ -285,7 +296,18 @@ impl<T> Settings<T> {
                 checked => return checked.map(|()| counting),
             }
         }
-        Ok(Statements::of(table, deletes, None))
+        Ok(Statements::of(table, deletes, None, dependency))
+    }
+
+    /// For an open sink.
+    pub(super) fn warn_of_parallelism(&self, task: &RuntimeContext) {
+        if self.statements().output.dependency != Dependency::None && task.parallelism() > 1 && task.subtask() == 0 {
+            tracing::warn!(
+                "the rows of {} depend on each other through a unique index or foreign key, and parallel subtasks \
+                 write them in any order: give the sink a parallelism of 1 (in SQL, with 'sink.parallelism')",
+                self.name
+            );
+        }
     }
 
     /// Asks the server what it wants. What is wrong with tables and rights is said at once.
@@ -330,14 +352,16 @@ pub(super) struct Output {
     pub(super) statements: Vec<String>,
     /// Columns by which a record is named in errors.
     pub(super) key: Vec<String>,
+    pub(super) dependency: Dependency,
 }
 
 impl Output {
     pub(super) async fn write(&self, transaction: &Transaction<'_>, json: &str) -> Result<(), Failure> {
-        for statement in &self.statements {
-            transaction.write(statement, json).await?;
+        // Savepoints burden the server, so other tables do without.
+        match self.dependency {
+            Dependency::None => transaction.write_all(&self.statements, json).await,
+            _ => constraints::write_in_order(transaction, &self.statements, json).await,
         }
-        Ok(())
     }
 
     /// Writes a batch and undoes it.

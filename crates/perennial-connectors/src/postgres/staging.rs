@@ -5,6 +5,7 @@
 
 use tokio_postgres::types::Type;
 
+use super::constraints::Dependency;
 use super::error::Failure;
 use super::exactly_once::PostgresTransaction;
 use super::session::Transaction;
@@ -141,6 +142,7 @@ pub(super) async fn commit(
     transaction: &Transaction<'_>,
     prepared: &PostgresTransaction,
     earlier: EarlierRows,
+    dependency: Dependency,
 ) -> Result<Loss, Failure> {
     let PostgresTransaction { writer, number, parts, checkpoint, rows, .. } = prepared;
     let gap_after = |newest: i64| if earlier == EarlierRows::Uncounted { 0 } else { (number - 1 - newest).max(0) };
@@ -177,7 +179,7 @@ pub(super) async fn commit(
     if *number == swap::TRANSACTION {
         swap::execute(transaction, &prepared.statements).await?;
     } else {
-        let output = Output { statements: prepared.statements.clone(), key: Vec::new() };
+        let output = Output { statements: prepared.statements.clone(), key: Vec::new(), dependency };
         for (number, part) in batches {
             if let Some(json) = take(transaction, writer, number, part).await? {
                 output.write(transaction, &json).await?;

@@ -56,6 +56,44 @@ fn records_become_rows_and_bad_ones_are_named() {
     names_the_tables_that_it_cannot_create(&server);
 }
 
+/// Each change is valid in the order of arrival, and the last changes are not valid in key order.
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn changes_that_depend_on_each_other_keep_their_order() {
+    const DELETED: Option<i32> = Some(-1);
+    let server = Server::start();
+    let swap = vec![(2, Some(0)), (1, Some(2)), (2, Some(1)), (3, DELETED), (0, Some(3))];
+    let new_parent = vec![(10, None), (9, Some(10)), (2, Some(9)), (1, DELETED)];
+    for (constraint, rows, changes, expected) in [
+        ("UNIQUE (v)", "(1, 1), (2, 2), (3, 3)", &swap, "0|3\n1|2\n2|1"),
+        ("EXCLUDE (v WITH =)", "(1, 1), (2, 2), (3, 3)", &swap, "0|3\n1|2\n2|1"),
+        ("FOREIGN KEY (v) REFERENCES t", "(1, NULL), (2, 1), (3, 2)", &new_parent, "2|9\n3|2\n9|10\n10|"),
+        (
+            "FOREIGN KEY (v) REFERENCES t ON DELETE CASCADE",
+            "(1, NULL), (2, 1), (3, 2)",
+            &new_parent,
+            "2|9\n3|2\n9|10\n10|",
+        ),
+    ] {
+        for guarantee in [AtLeastOnce, ExactlyOnce] {
+            server
+                .sql(&format!("CREATE TABLE t (k int PRIMARY KEY, v int, {constraint}); INSERT INTO t VALUES {rows}"));
+            let sink = || {
+                PostgresSink::table(&server.address(), "t", ["k", "v"])
+                    .with_key(["k"])
+                    .with_deletes(|(_, v): &(i32, Option<i32>)| *v == DELETED)
+                    .with_delivery_guarantee(guarantee)
+            };
+            write(changes.clone(), sink()).unwrap();
+            // No order makes the second record valid, and the first one is not written either.
+            let error = write(vec![(7, None), (8, Some(1))], sink()).unwrap_err();
+            assert!(error.contains("refuses the record k = 8"), "{error}");
+            assert_eq!(server.sql("TABLE t ORDER BY k"), expected, "{constraint}");
+            server.sql("DROP TABLE t");
+        }
+    }
+}
+
 fn skips_a_host_that_hangs(server: &Server) {
     server.sql("CREATE TABLE second (n int)");
     // The kernel accepts connections, and nobody answers.

@@ -39,7 +39,7 @@ struct UpsertBuffer {
     buffering: Buffering,
     /// Changes with the tick of their arrival. `None` if a later change of the key has replaced it.
     queue: VecDeque<Option<(Row, u64)>>,
-    /// The position of each key's change. Positions count from the first change ever.
+    /// The position of each key's change, if a later one may replace it. Positions count from the first change ever.
     positions: HashMap<RowKey, u64>,
     released: u64,
     row_bytes: usize,
@@ -53,7 +53,10 @@ impl UpsertBuffer {
             return out.push(row);
         }
         let position = self.released + self.queue.len() as u64;
-        if let Some(earlier) = self.positions.insert(RowKey::new(&row.values, &self.key), position)
+        let key = RowKey::new(&row.values, &self.key);
+        let earlier =
+            if self.is_replaceable(&row) { self.positions.insert(key, position) } else { self.positions.remove(&key) };
+        if let Some(earlier) = earlier
             && let Some((replaced, _)) = self.queue.get_mut((earlier - self.released) as usize).and_then(Option::take)
         {
             self.row_bytes -= replaced.heap_bytes();
@@ -61,6 +64,11 @@ impl UpsertBuffer {
         self.row_bytes += row.heap_bytes();
         self.queue.push_back(Some((row, self.ticks)));
         self.release(out, Self::is_due);
+    }
+
+    /// An upsert may free a unique value that the next row takes, so it is only dropped on request.
+    fn is_replaceable(&self, row: &Row) -> bool {
+        row.kind.is_retraction() || self.buffering.compaction.is_some()
     }
 
     fn is_due(&self, row: &Row, arrived: u64) -> bool {
@@ -78,7 +86,9 @@ impl UpsertBuffer {
         while self.queue.front().is_some_and(|first| first.as_ref().is_none_or(|(row, at)| is_due(self, row, *at))) {
             self.released += 1;
             if let Some((row, _)) = self.queue.pop_front().flatten() {
-                self.positions.remove(&RowKey::new(&row.values, &self.key));
+                if self.is_replaceable(&row) {
+                    self.positions.remove(&RowKey::new(&row.values, &self.key));
+                }
                 self.row_bytes -= row.heap_bytes();
                 out.push(row);
             }
@@ -159,6 +169,7 @@ mod tests {
             (plain, "-1 +2 . +1", "-1 +2 . +1"),
             (transactional, "-1 +2 . . +1", ". . +2 +1"),
             (transactional, "-1 +2 | +1", "-1 +2 | +1"),
+            (transactional, "-3 +2 +1 -2 +2 |", "-3 +2 +1 +2 |"),
             (compacting, "+1 +1 . +2 -2 . .", ". +1 . -2 ."),
             (compacting, "+1 +2 +1 +3", "+2"),
         ] {

@@ -97,6 +97,7 @@ fn all_cases(server: &Server) {
     upserts_keep_other_columns_and_child_rows(server);
     rounded_keys_are_deleted(server);
     similar_keys_and_moved_unique_values_lose_no_row(server);
+    rows_that_refer_to_each_other_keep_their_order(server);
     lookups_ignore_the_collation(server);
     large_batches_are_split(server);
     repeated_appends_are_skipped(server);
@@ -180,6 +181,57 @@ fn similar_keys_and_moved_unique_values_lose_no_row(server: &Server) {
     apply(&ddl, &[upsert("b", 3), upsert("a", 2), upsert("C", 8), delete("d", 8)]);
     apply(&ddl, &[delete("c", 7)]);
     assert_eq!(server.sql("SELECT * FROM users ORDER BY k"), "a|2\nb|3\nC|8");
+}
+
+fn rows_that_refer_to_each_other_keep_their_order(server: &Server) {
+    let ddl = declare(server, "tree", "k INT PRIMARY KEY NOT ENFORCED, up INT");
+    let ddl =
+        format!("SET 'restart-strategy.type' = 'none'; {}", ddl.replace("WITH (", "WITH ('sink.parallelism' = '1', "));
+    let upsert = |k, up: Option<i32>| json!({ "op": "c", "after": { "k": k, "up": up } });
+    let delete = |k| json!({ "op": "d", "before": { "k": k } });
+    for action in ["RESTRICT", "CASCADE"] {
+        server.sql(&format!(
+            "DROP TABLE IF EXISTS tree; CREATE TABLE tree (k int PRIMARY KEY, up int, FOREIGN KEY (up) REFERENCES tree (k) ON DELETE {action});
+            INSERT INTO tree VALUES (1, NULL), (2, 1), (3, 2), (4, 1)"
+        ));
+        apply(&ddl, &[upsert(9, None), upsert(10, Some(9)), upsert(2, Some(10)), delete(4), delete(1)]);
+        assert_eq!(server.sql("SELECT * FROM tree ORDER BY k"), "2|10\n3|2\n9|NULL\n10|9", "{action}");
+    }
+}
+
+/// The user has all rights, which override `read_only`.
+#[test]
+#[ignore = "needs MariaDB; tests/run runs it"]
+fn a_sink_writes_only_to_the_writable_host() {
+    let (first, second, dir) = (Server::mariadb(), Server::mariadb(), tempfile::tempdir().unwrap());
+    for server in [&first, &second] {
+        server.sql("CREATE TABLE copy (k int PRIMARY KEY); CREATE USER trusted; GRANT ALL ON *.* TO trusted");
+    }
+    second.sql("SET GLOBAL read_only = ON");
+    let job = start(format!(
+        "CREATE TABLE numbers (k INT) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv', 'source.monitor-interval' = '20 ms');
+        CREATE TABLE t (k INT) WITH ('connector' = 'jdbc', 'url' = 'jdbc:mysql://{},{}/shop', 'username' = 'trusted', 'table-name' = 'copy',
+            'sink.parallelism' = '1', 'sink.buffer-flush.max-rows' = '1');
+        INSERT INTO t SELECT * FROM numbers",
+        dir.path().display(), first.address(), second.address()
+    ));
+    let write = |number: u32| {
+        fs::write(dir.path().join(".new"), format!("{number}\n")).unwrap();
+        fs::rename(dir.path().join(".new"), dir.path().join(number.to_string())).unwrap();
+        let rows = || [&first, &second].map(|server| server.sql("SELECT k FROM copy ORDER BY k").replace('\n', " "));
+        wait_until(|| rows().concat().contains(&number.to_string()));
+        rows()
+    };
+    assert_eq!(write(1), ["1", ""]);
+    first.sql("KILL USER trusted");
+    assert_eq!(write(2), ["1 2", ""]);
+    // A switchover that leaves the connection open.
+    first.sql("SET GLOBAL read_only = ON");
+    second.sql("SET GLOBAL read_only = OFF");
+    assert_eq!(write(3), ["1 2", "3"]);
+    second.sql("KILL USER trusted");
+    assert_eq!(write(4), ["1 2", "3 4"]);
+    job.cancel().unwrap();
 }
 
 fn rounded_keys_are_deleted(server: &Server) {
