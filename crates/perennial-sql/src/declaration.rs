@@ -67,6 +67,7 @@ const HARMLESS: &[&str] = &[
     "cache-enabled",
     "decode.json-parser.enabled",
     // The rows so far had no such error, or they were read under the old setting on purpose.
+    "scan.cascading-foreign-keys",
     "ignore-parse-errors",
     "fail-on-missing-field",
     // Each file or message describes its own encoding.

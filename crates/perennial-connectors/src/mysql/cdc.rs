@@ -40,6 +40,8 @@ pub struct CdcSource {
     pub expected_key: Vec<String>,
     pub mode: StartupMode,
     pub skips_truncates: bool,
+    /// Whether to accept foreign keys that change captured rows, which the log does not show.
+    pub ignores_cascades: bool,
 }
 
 impl CdcSource {
@@ -68,7 +70,7 @@ impl Reader for CdcSource {
     type State = State;
 
     fn describe(&self) -> String {
-        format!("{} from MySQL at {}", self.table.name, self.table.address)
+        format!("{} from {}", self.table.name, self.table.address)
     }
 
     fn reads_log(&self) -> bool {

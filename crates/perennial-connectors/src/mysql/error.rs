@@ -44,6 +44,13 @@ pub(super) enum Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
+            Error::Server(error) if error.code == 1292 && error.message.contains("'1970-01-01 00:00:00") => {
+                Self::unsuitable(
+                    format!("{} (error {})", error.message, error.code),
+                    "a TIMESTAMP begins one second later than this value, which is also the `op_ts` of snapshot rows: make \
+                 the column a DATETIME, or write NULL instead",
+                )
+            }
             Error::Server(error) => Self::Refused { code: error.code, state: error.state, message: error.message },
             Error::Io(IoError::Tls(error)) => Self::Tls(error.to_string()),
             Error::Io(IoError::Io(error)) if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) => {

@@ -1,7 +1,8 @@
 //! The connector `mysql-cdc`.
 
+use perennial_connectors::CapturedRow;
 use perennial_connectors::mysql::{Address, CdcSource, Table, TableName};
-use perennial_sql_expr::Zone;
+use perennial_sql_expr::{DataType, Value, Zone};
 use perennial_sql_planner::SqlError;
 
 use super::cdc::{self, CapturedTable, Decoder, Dialect};
@@ -39,6 +40,12 @@ const OPTIONS: &[OptionSpec] = &[
         "A [parameter of the connection](mysql.md#connections), such as `sslMode`",
     ),
     OptionSpec::new(
+        "scan.cascading-foreign-keys",
+        "fail",
+        "`ignore` accepts foreign keys that delete captured rows or change captured columns. MySQL does not log those changes, so the job \
+         misses them. Not in Flink",
+    ),
+    OptionSpec::new(
         "server-id",
         "",
         "No effect: the source needs no unique server ID, and never conflicts with other readers or replicas",
@@ -52,13 +59,22 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("connection.pool.size", "", "No effect"),
 ];
 
-const DIALECT: Dialect = Dialect {
-    is_supported: mysql::is_supported,
-    parse: |bytes, ty, zone| values::read_text(str::from_utf8(bytes).ok()?, ty, zone),
-};
+const DIALECT: Dialect = Dialect { is_supported: mysql::is_supported, parse };
+
+fn parse(bytes: &[u8], ty: &DataType, zone: &Zone) -> Option<Value> {
+    let text = str::from_utf8(bytes).ok()?;
+    // MySQL's BOOLEAN is a TINYINT, and any number but 0 is true.
+    let truth = || text.parse::<i8>().ok().filter(|_| *ty == DataType::Boolean).map(|number| Value::Bool(number != 0));
+    values::read_text(text, ty, zone).or_else(truth)
+}
 
 fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
-    let (table, options) = (CapturedTable::of(scan)?, Options::new(scan.table, ""));
+    let options = Options::new(scan.table, "");
+    if matches!(options.text("scan.startup.mode"), Some("earliest-offset" | "specific-offset" | "timestamp")) {
+        let error = options.error("scan.startup.mode", "does not support this value");
+        return Err(error.hint("use 'initial', which reads all rows and then their changes, or start from a savepoint"));
+    }
+    let table = CapturedTable::of(scan)?;
     let mut address = Address::new(table.hostname, table.port);
     for option in &scan.table.options {
         if let Some(name) = option.key.strip_prefix("jdbc.properties.") {
@@ -83,6 +99,15 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
         expected_key: table.key.iter().map(|&name| name.to_owned()).collect(),
         mode: table.mode,
         skips_truncates: table.skips_truncates,
+        ignores_cascades: options
+            .choice("scan.cascading-foreign-keys", &[("fail", false), ("ignore", true)])?
+            .unwrap_or(false),
     };
-    Ok(table.source(Box::new(move |env, _| source.add_to(env, move |row| decoder.decode(row)))))
+    let width = source.table.columns.len();
+    let decode = move |row: CapturedRow<'_>| {
+        let values = (0..width).filter_map(|column| row.bytes(column));
+        let remedy = "'jdbc.properties.zeroDateTimeBehavior' = 'CONVERT_TO_NULL'";
+        decoder.decode(row).map_err(|error| mysql::explain_zero_dates(error, values, remedy))
+    };
+    Ok(table.source(Box::new(move |env, _| source.add_to(env, decode))))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::statement::{self, Watched};
+use super::statement::Watched;
 use super::value::Charset;
 use super::{CdcSource, gtid, stream};
 use crate::cdc::{CdcError, Reader, StartupMode};
@@ -22,6 +22,9 @@ const REQUIRED_SETTINGS: [(&str, &str); 8] = [
     ("gtid_mode", "ON"),
     ("log_replica_updates", "ON"),
 ];
+
+pub(super) const IGNORE_CASCADES: &str =
+    "accept that the job misses these changes with 'scan.cascading-foreign-keys' = 'ignore'";
 
 pub(super) struct Catalog {
     /// The emitted columns, followed by the other columns of the primary key.
@@ -56,10 +59,16 @@ impl Catalog {
         let columns = table.describe(connection, &names).await?;
         let [uuid, folding] = connection.first("SELECT @@server_uuid, @@lower_case_table_names").await?;
         let (database, table) = (table.name.database.clone().unwrap_or_default(), table.name.table.clone());
-        let watched = Watched { database, table, columns: names, ignores_case: folding != "0" };
+        let watched = Watched {
+            database,
+            table,
+            columns: names,
+            ignores_case: folding != "0",
+            ignores_cascades: source.ignores_cascades,
+        };
         if source.reads_log() {
             check_settings(connection, &watched).await?;
-            check_definition(&definition, &columns)?;
+            check_definition(&definition, &columns, &watched)?;
         }
         let collations = connection.texts("SELECT ID, COLLATION_NAME FROM information_schema.COLLATIONS").await?;
         let charsets = collations.iter().filter_map(|[id, name]| id.parse().ok().zip(Charset::of(name))).collect();
@@ -112,19 +121,19 @@ async fn check_settings(connection: &mut Connection, watched: &Watched) -> Resul
 }
 
 /// `definition` is the result of `SHOW CREATE TABLE`, which unlike `information_schema` shows foreign keys to a user who can only read.
-fn check_definition(definition: &str, columns: &[Column]) -> Result<(), CdcError> {
+fn check_definition(definition: &str, columns: &[Column], watched: &Watched) -> Result<(), CdcError> {
     if !definition.lines().any(|line| line.starts_with(')') && line.contains(" ENGINE=InnoDB")) {
         return Err(CdcError::setup(
             "the table's storage engine does not support consistent snapshots",
             "convert the table to InnoDB",
         ));
     }
-    if let Some(constraint) = definition.lines().find(|line| statement::has_cascade(line)) {
+    if let Some(constraint) = watched.cascade(definition) {
         let problem = format!(
             "MySQL does not log the changes made by the cascading foreign key {}",
             constraint.trim_matches([' ', ','])
         );
-        return Err(CdcError::setup(problem, "change the foreign key to RESTRICT"));
+        return Err(CdcError::setup(problem, format!("change the foreign key to RESTRICT, or {IGNORE_CASCADES}")));
     }
     match columns.iter().find(|it| matches!(it.kind, Kind::Text | Kind::Enum) && Charset::of(&it.collation).is_none()) {
         Some(Column { name, collation, .. }) => {

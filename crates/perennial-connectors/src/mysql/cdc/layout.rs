@@ -10,11 +10,30 @@ use mysql_async::consts::ColumnType;
 use mysql_common::io::ParseBuf;
 
 use super::catalog::Catalog;
-use super::state::changed_type;
+use super::state::{State, changed_type};
 use super::value::{Encoding, has_bit};
 use super::{CdcSource, unreadable};
 use crate::cdc::CdcError;
 use crate::mysql::table::is_same_name;
+
+/// Where a value goes in a row of [`Images`].
+#[derive(Clone, Copy)]
+pub(super) struct Target {
+    /// The index in the [`Catalog`].
+    pub(super) column: usize,
+    /// See [`State::original_scale`].
+    pub(super) original_scale: Option<u8>,
+}
+
+/// Removes the zeros behind `scale` digits from the fraction of the last value, so that a retraction equals the row that was emitted
+/// before the column was widened.
+fn trim_fraction(text: &mut String, scale: u8) {
+    let value = text.strip_suffix("+00").unwrap_or(text);
+    let Some(point) = value.rfind('.') else { return };
+    let kept = value.trim_end_matches('0').len().max(point + 1 + usize::from(scale)).min(value.len());
+    let zeros = if kept == point + 1 { point } else { kept }..value.len();
+    text.replace_range(zeros, "");
+}
 
 /// Rows as text, with the columns of the [`Catalog`].
 pub(super) struct Images<'a> {
@@ -44,9 +63,16 @@ impl<'a> Images<'a> {
     }
 
     /// Sets a column of the last row to what `write` appends.
-    pub(super) fn set<R>(&mut self, column: usize, write: impl FnOnce(&mut String) -> R) -> R {
+    pub(super) fn set<R>(
+        &mut self,
+        Target { column, original_scale }: Target,
+        write: impl FnOnce(&mut String) -> R,
+    ) -> R {
         let (start, index) = (self.text.len(), self.cells.len() - self.catalog.columns.len() + column);
         let result = write(&mut self.text);
+        if let Some(scale) = original_scale {
+            trim_fraction(&mut self.text, scale);
+        }
         if let Some(cell) = self.cells.get_mut(index) {
             *cell = Some(start..self.text.len());
         }
@@ -69,12 +95,12 @@ impl<'a> Images<'a> {
     }
 }
 
-/// The columns that the table had at a position of the log, each with its index in the [`Catalog`] if it is captured.
+/// The columns that the table had at a position of the log, each with its target if it is captured.
 #[derive(Default)]
-pub(super) struct Layout(Vec<(Encoding, Option<usize>)>);
+pub(super) struct Layout(Vec<(Encoding, Option<Target>)>);
 
 impl Layout {
-    pub(super) fn new(map: &TableMapEvent<'_>, catalog: &Catalog) -> Result<Self, CdcError> {
+    pub(super) fn new(map: &TableMapEvent<'_>, catalog: &Catalog, state: &State) -> Result<Self, CdcError> {
         let (names, encodings): (Vec<_>, Vec<_>) = columns(map, catalog).map_err(unreadable)?.into_iter().unzip();
         if names.len() as u64 != map.columns_count() {
             return Err(CdcError::Gap(
@@ -96,10 +122,8 @@ impl Layout {
                      added it",
                 ));
             };
-            if encoding.column_type() != Some((column.kind, column.scale)) {
-                return Err(changed_type(&column.name));
-            }
-            *target = Some(index);
+            let (kind, scale) = encoding.column_type().ok_or_else(|| changed_type(&column.name))?;
+            *target = Some(Target { column: index, original_scale: state.original_scale(&column.name, kind, scale)? });
         }
         Ok(Self(layout))
     }
@@ -121,8 +145,8 @@ impl Layout {
             let nulls: &[u8] = input.parse(self.0.len().div_ceil(8)).map_err(unreadable)?;
             for (_, (encoding, target)) in self.0.iter().enumerate().filter(|(index, _)| !has_bit(nulls, *index)) {
                 match *target {
-                    Some(column) => {
-                        images.set(column, |out| encoding.read_text(&mut input, out)).map_err(unreadable)?
+                    Some(target) => {
+                        images.set(target, |out| encoding.read_text(&mut input, out)).map_err(unreadable)?
                     }
                     None => _ = encoding.read(&mut input).map_err(unreadable)?,
                 }

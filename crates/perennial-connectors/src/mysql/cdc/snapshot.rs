@@ -7,11 +7,11 @@ use tokio::time::sleep;
 
 use super::catalog::Catalog;
 use super::gtid::{self, GtidSet};
-use super::layout::Images;
+use super::layout::{Images, Target};
 use super::state::State;
 use super::{CdcSource, json, key};
 use crate::cdc::{CdcError, ChangeKind, Feed, Reader};
-use crate::mysql::column::Kind;
+use crate::mysql::column::{Column, Kind};
 use crate::mysql::connection::{Connection, cell, wait};
 use crate::mysql::error::Failure;
 
@@ -92,12 +92,16 @@ async fn read_rows(
         format!("{} {}", source.table.select(&catalog.columns), key::rows_after(catalog, state.ranges.last_key()));
     let mut rows = wait(ROW_TIMEOUT, connection.client.query_iter(query)).await?;
     let mut images = Images::new(source, catalog);
+    let mut targets = Vec::new();
+    for (index, Column { name, kind, scale, .. }) in catalog.columns.iter().enumerate() {
+        targets.push(Target { column: index, original_scale: state.original_scale(name, *kind, *scale)? });
+    }
     while let Some(row) = wait(ROW_TIMEOUT, rows.next()).await? {
         images.clear();
         images.add_row();
-        for (index, column) in catalog.columns.iter().enumerate() {
-            let Some(value) = cell(&row, index) else { continue };
-            images.set(index, |out| match column.kind {
+        for (column, target) in catalog.columns.iter().zip(&targets) {
+            let Some(value) = cell(&row, target.column) else { continue };
+            images.set(*target, |out| match column.kind {
                 Kind::Json => json::write_printed(&String::from_utf8_lossy(value), out),
                 _ => column.write_text(value, out),
             });

@@ -1,6 +1,7 @@
 //! What checkpoints store, and whether a server can continue from it.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::time::Duration;
 
 use perennial::Record;
@@ -8,6 +9,7 @@ use perennial::Record;
 use super::catalog::Catalog;
 use super::gtid::{Gtid, GtidSet};
 use crate::cdc::{CdcError, Ranges};
+use crate::mysql::column::Kind;
 use crate::mysql::connection::Connection;
 
 /// A promoted replica may still apply its relay log, and a primary sends a transaction before it commits it.
@@ -29,10 +31,25 @@ pub(crate) struct State {
     pub(super) last: Option<Transaction>,
     /// A transaction that was read in part, with the number of its row images of this table that are behind the source.
     pub(super) partial: Option<(Transaction, u64)>,
-    /// Kind and scale of each column, by its name in lower case.
-    columns: BTreeMap<String, (u8, u8)>,
+    /// The type that each column had when it was first read, by its name in lower case. Values keep the text of this type.
+    columns: BTreeMap<String, StoredType>,
+    /// The latest type of the columns that have been widened since.
+    widened: BTreeMap<String, StoredType>,
     /// Name and collation of each column of the primary key.
     key: Vec<(String, String)>,
+}
+
+/// The kind and the scale of a column.
+type StoredType = (u8, u8);
+
+/// Whether `ALTER TABLE` keeps the text of all values, apart from trailing zeros of fractions.
+fn keeps_values((kind, scale): StoredType, (new_kind, new_scale): StoredType) -> bool {
+    let becomes = |old: Kind, new: Kind| (kind, new_kind) == (old as u8, new as u8);
+    if becomes(Kind::Binary, Kind::Binary) {
+        // Another fixed length has another padding.
+        return new_scale == scale || new_scale == 0;
+    }
+    kind == new_kind && scale <= new_scale || becomes(Kind::Integer, Kind::Decimal) || becomes(Kind::Enum, Kind::Text)
 }
 
 fn key_of(catalog: &Catalog) -> Vec<(String, String)> {
@@ -41,7 +58,15 @@ fn key_of(catalog: &Catalog) -> Vec<(String, String)> {
 
 impl State {
     pub(super) fn new(catalog: &Catalog, ranges: Ranges<GtidSet>, passed: Option<GtidSet>) -> Self {
-        Self { ranges, passed, last: None, partial: None, columns: BTreeMap::new(), key: key_of(catalog) }
+        Self {
+            ranges,
+            passed,
+            last: None,
+            partial: None,
+            columns: BTreeMap::new(),
+            widened: BTreeMap::new(),
+            key: key_of(catalog),
+        }
     }
 
     pub(super) fn pass(&mut self, transaction: Transaction) {
@@ -60,15 +85,31 @@ impl State {
         if !self.ranges.is_passed() && self.key != key_of(catalog) {
             return Err(CdcError::Gap("the primary key or its collation has changed during the snapshot".to_owned()));
         }
-        let known = std::mem::take(&mut self.columns);
-        for column in &catalog.columns {
+        let (known, widened) = (mem::take(&mut self.columns), mem::take(&mut self.widened));
+        for (index, column) in catalog.columns.iter().enumerate() {
             let (name, ty) = (column.name.to_lowercase(), (column.kind as u8, column.scale));
-            if known.get(&name).is_some_and(|known| *known != ty) {
+            let first = known.get(&name).copied().unwrap_or(ty);
+            let latest = widened.get(&name).copied().unwrap_or(first);
+            // The declared type of a wider key could merge rows.
+            if !keeps_values(latest, ty) || catalog.key.contains(&index) && ty != latest {
                 return Err(changed_type(&column.name));
             }
-            self.columns.insert(name, ty);
+            self.widened.extend((ty != first).then(|| (name.clone(), ty)));
+            self.columns.insert(name, first);
         }
         Ok(())
+    }
+
+    /// Checks the type that an adopted column has in the snapshot or at some point of the log. If that type has gained fractional
+    /// digits, returns how many the column had at first.
+    pub(super) fn original_scale(&self, column: &str, kind: Kind, scale: u8) -> Result<Option<u8>, CdcError> {
+        let (name, ty) = (column.to_lowercase(), (kind as u8, scale));
+        let first = self.columns.get(&name).copied().unwrap_or(ty);
+        let latest = self.widened.get(&name).copied().unwrap_or(first);
+        if !keeps_values(first, ty) || !keeps_values(ty, latest) {
+            return Err(changed_type(column));
+        }
+        Ok((scale > first.1).then_some(first.1))
     }
 
     /// Checks that the server has all transactions that were read, and a log of all others. Returns those that it need not send. `last`

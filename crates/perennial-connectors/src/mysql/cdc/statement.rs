@@ -10,6 +10,8 @@ pub(super) enum Effect {
     /// The definition has to be checked again.
     Altered,
     Truncated,
+    /// A new foreign key changes what is captured.
+    Cascades,
     /// Rows or captured columns have changed without row events. It says how.
     Unlogged(String),
 }
@@ -20,6 +22,7 @@ pub(super) struct Watched {
     pub(super) columns: Vec<String>,
     /// In the names of databases and tables.
     pub(super) ignores_case: bool,
+    pub(super) ignores_cascades: bool,
 }
 
 struct Token {
@@ -72,9 +75,20 @@ fn skip<'a>(tokens: &'a [Token], keywords: &[&str]) -> &'a [Token] {
     tokens.split_at(tokens.iter().take_while(|token| keywords.contains(&token.keyword.as_str())).count()).1
 }
 
-/// Whether the text declares a foreign key that changes the rows of its own table.
-pub(super) fn has_cascade(text: &str) -> bool {
-    keywords(&tokenize(text)).windows(3).any(|it| matches!(it, ["ON", "DELETE" | "UPDATE", "CASCADE" | "SET"]))
+/// Whether the tokens declare a foreign key that deletes rows of its own table, or changes one of these columns.
+fn has_cascade(tokens: &[Token], columns: &[String]) -> bool {
+    let words = keywords(tokens);
+    let changes_column = |action: usize| {
+        let before = tokens.iter().take(action).rev().skip_while(|token| token.keyword != "REFERENCES").skip(1);
+        before
+            .take_while(|token| token.keyword != "(")
+            .any(|name| columns.iter().any(|it| is_same_name(it, &name.text)))
+    };
+    words.windows(3).enumerate().any(|(index, words)| match words {
+        ["ON", "DELETE", "CASCADE"] => true,
+        ["ON", "DELETE" | "UPDATE", "CASCADE" | "SET"] => changes_column(index),
+        _ => false,
+    })
 }
 
 impl Watched {
@@ -84,6 +98,19 @@ impl Watched {
 
     pub(super) fn is_table(&self, database: &str, name: &str) -> bool {
         self.is_database(database) && (name == self.table || self.ignores_case && is_same_name(name, &self.table))
+    }
+
+    /// The line of `SHOW CREATE TABLE` with a foreign key that changes what is captured.
+    pub(super) fn cascade<'a>(&self, definition: &'a str) -> Option<&'a str> {
+        let mut columns = self.columns.clone();
+        // A generated column changes with the columns of its expression, and only earlier ones of those are generated.
+        for line in definition.lines().rev().filter(|line| line.contains(" GENERATED ALWAYS AS ")) {
+            let mut names = tokenize(line).into_iter().filter(|token| token.keyword.is_empty()).map(|token| token.text);
+            if names.next().is_some_and(|name| columns.iter().any(|column| is_same_name(column, &name))) {
+                columns.extend(names);
+            }
+        }
+        definition.lines().find(|line| !self.ignores_cascades && has_cascade(&tokenize(line), &columns))
     }
 
     /// `database` is the default of the statement's session.
@@ -116,8 +143,10 @@ impl Watched {
                 unlogged("the database was dropped")
             }
             ["DROP", "INDEX", ..] if is_mentioned() => Effect::Altered,
-            ["ALTER", "TABLE", ..] if is_named(from(2)) && has_cascade(statement) => {
-                unlogged("the table now has a cascading foreign key, whose changes MySQL does not log")
+            ["ALTER", "TABLE", ..]
+                if is_named(from(2)) && !self.ignores_cascades && has_cascade(&tokens, &self.columns) =>
+            {
+                Effect::Cascades
             }
             ["ALTER", "TABLE", _, rest @ ..] if is_named(from(2)) => {
                 self.alteration(from(if rest.first() == Some(&".") { 5 } else { 3 }))
@@ -170,7 +199,13 @@ mod tests {
     #[test]
     fn statements_are_judged_by_their_effect_on_the_table() {
         let columns = vec!["v".to_owned(), "key".to_owned()];
-        let watched = Watched { database: "shop".to_owned(), table: "t".to_owned(), columns, ignores_case: false };
+        let watched = Watched {
+            database: "shop".to_owned(),
+            table: "t".to_owned(),
+            columns,
+            ignores_case: false,
+            ignores_cascades: false,
+        };
         for (database, statement, expected) in [
             ("shop", "truncate t", "Truncated"),
             ("", "/* it's */ TRUNCATE -- x\n TABLE # y\n `shop` . \"t\"", "Truncated"),
@@ -199,7 +234,13 @@ mod tests {
             ("shop", "ALTER TABLE t CHANGE COLUMN v w int", "`v`"),
             ("shop", "ALTER TABLE u EXCHANGE PARTITION p WITH TABLE t", "exchanged"),
             ("shop", "ALTER TABLE t IMPORT TABLESPACE", "replaced"),
-            ("shop", "ALTER TABLE t ADD FOREIGN KEY (v) REFERENCES u (v) ON DELETE SET NULL", "cascading"),
+            ("shop", "ALTER TABLE t ADD FOREIGN KEY (v) REFERENCES u (v) ON DELETE SET NULL", "Cascades"),
+            ("shop", "ALTER TABLE t ADD FOREIGN KEY (w) REFERENCES u (v) ON DELETE CASCADE", "Cascades"),
+            (
+                "shop",
+                "ALTER TABLE t ADD FOREIGN KEY v (w) REFERENCES u (v) ON UPDATE CASCADE ON DELETE SET NULL",
+                "Altered",
+            ),
             ("shop", "INSERT IGNORE t VALUES (1)", "binlog_format"),
             ("shop", "UPDATE u JOIN t SET v = '", "binlog_format"),
         ] {

@@ -1,6 +1,7 @@
-//! Reads the binary log as a replica does. No transaction is buffered: the log has only committed ones.
+//! Reads the binary log as a replica does. The log has only committed transactions, so only XA transactions are buffered.
 
 use std::hash::{BuildHasher, RandomState};
+use std::mem;
 use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt, TryStreamExt};
@@ -8,7 +9,7 @@ use mysql_async::binlog::EventFlags;
 use mysql_async::binlog::events::{Event, EventData, RowsEventData};
 use mysql_async::{BinlogStream, BinlogStreamRequest};
 
-use super::catalog::Catalog;
+use super::catalog::{Catalog, IGNORE_CASCADES};
 use super::gtid::{Gtid, GtidSet};
 use super::layout::{Images, Layout};
 use super::state::{State, Transaction};
@@ -24,6 +25,9 @@ const SETUP: &str = "SET @master_heartbeat_period = 1000000000, @source_heartbea
 
 /// While the log has a backlog, the position and a batch that is not full are sent this often.
 const SEND_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The rows of the captured table that one XA transaction may have.
+const XA_BYTES_MAX: usize = 256 << 20;
 
 /// Requests all transactions but `omitted`.
 pub(super) async fn open(mut connection: Connection, omitted: &GtidSet) -> Result<BinlogStream, Failure> {
@@ -98,7 +102,7 @@ enum Boundary {
     /// DDL is a transaction of one statement.
     Statement,
     Begin,
-    /// The rows of an XA transaction are logged when it is prepared, and may be rolled back later.
+    /// Only the last event tells whether an XA transaction is committed, or prepared and may be rolled back later.
     XaStart,
 }
 
@@ -109,6 +113,9 @@ struct OpenTransaction {
     is_repeated: bool,
     /// Of the captured table, so far.
     images: u64,
+    /// The rows of the captured table in an XA transaction, and their size.
+    held: Vec<RowsEventData<'static>>,
+    held_bytes: usize,
 }
 
 struct Log<'a> {
@@ -133,7 +140,9 @@ impl Log<'_> {
             Some(EventData::GtidEvent(event)) => {
                 self.begin(Transaction { gtid: Gtid::of(&event), commit_us: event.original_commit_timestamp() })?
             }
-            Some(EventData::XidEvent(_) | EventData::XaPrepareLogEvent(_)) => self.commit(),
+            Some(EventData::XidEvent(_)) => self.commit(),
+            // The first byte is the flag of `ONE PHASE`.
+            Some(EventData::XaPrepareLogEvent(data)) => self.end_xa(data.first() == Some(&1), feed).await?,
             Some(EventData::QueryEvent(event)) => self.statement(&event.schema(), &event.query()).await?,
             Some(EventData::ExecuteLoadQueryEvent(event)) => self.statement(&event.schema(), &event.query()).await?,
             Some(EventData::TableMapEvent(_) | EventData::RowsEvent(_)) if self.open.is_none() => {
@@ -144,12 +153,22 @@ impl Log<'_> {
             {
                 self.table_id = Some(map.table_id());
                 if self.table_map != event.data() {
-                    (self.layout, self.table_map) = (Layout::new(&map, self.catalog)?, event.data().to_vec());
+                    (self.layout, self.table_map) =
+                        (Layout::new(&map, self.catalog, &self.state)?, event.data().to_vec());
                 }
             }
-            Some(EventData::RowsEvent(rows)) if self.table_id == Some(rows.table_id()) => {
-                self.emit(&rows, feed).await?
-            }
+            Some(EventData::RowsEvent(rows)) if self.table_id == Some(rows.table_id()) => match &mut self.open {
+                Some(open) if open.boundary == Boundary::XaStart => {
+                    open.held_bytes += event.data().len();
+                    if open.held_bytes > XA_BYTES_MAX {
+                        let problem =
+                            format!("an XA transaction has changed more than {} MB of the table", XA_BYTES_MAX >> 20);
+                        return Err(CdcError::Gap(problem));
+                    }
+                    open.held.push(rows.into_owned());
+                }
+                _ => self.emit(&rows, feed).await?,
+            },
             Some(EventData::AnonymousGtidEvent(_)) => return Err(without_gtid()),
             Some(EventData::IncidentEvent(_)) if is_new || self.open.is_none() => {
                 return Err(CdcError::Gap(
@@ -174,8 +193,14 @@ impl Log<'_> {
             return Err(CdcError::Gap(problem.to_owned()));
         }
         let is_repeated = passed.as_ref().is_some_and(|passed| passed.contains(&id.gtid));
-        let unfinished =
-            self.open.replace(OpenTransaction { id, boundary: Boundary::Statement, is_repeated, images: 0 });
+        let unfinished = self.open.replace(OpenTransaction {
+            id,
+            boundary: Boundary::Statement,
+            is_repeated,
+            images: 0,
+            held: Vec::new(),
+            held_bytes: 0,
+        });
         unfinished.map_or(Ok(()), |_| Err(unreadable("a transaction has no end event")))
     }
 
@@ -187,13 +212,30 @@ impl Log<'_> {
         self.comparer.take_if(|_| self.state.ranges.is_passed());
     }
 
+    async fn end_xa(&mut self, is_committed: bool, feed: &mut Feed<State>) -> Result<(), CdcError> {
+        let held = self.open.as_mut().map(|open| mem::take(&mut open.held)).unwrap_or_default();
+        if !is_committed && !held.is_empty() {
+            return Err(CdcError::Gap(
+                "a prepared XA transaction has changed the table, and the CDC source supports only XA COMMIT … ONE PHASE".to_owned(),
+            ));
+        }
+        for rows in held {
+            self.emit(&rows, feed).await?;
+            if feed.is_full() {
+                feed.send(&self.state).await;
+            }
+        }
+        self.commit();
+        Ok(())
+    }
+
     async fn statement(&mut self, database: &str, text: &str) -> Result<(), CdcError> {
         let open = self.open.as_mut().ok_or_else(|| unreadable("it has a statement outside a transaction"))?;
         match text {
             "BEGIN" => open.boundary = Boundary::Begin,
             _ if text.starts_with("XA START") => open.boundary = Boundary::XaStart,
             // The server logs rows that were rolled back if the transaction has also changed a non-transactional table.
-            _ if text.starts_with("ROLLBACK") && open.images > 0 => {
+            _ if text.starts_with("ROLLBACK") && (open.images > 0 || !open.held.is_empty()) => {
                 return Err(CdcError::Gap(
                     "a transaction has rolled back rows that are in the binary log and were \
                     already read"
@@ -206,6 +248,12 @@ impl Log<'_> {
                     return Err(CdcError::Truncated("the table or one of its partitions was truncated".to_owned()));
                 }
                 Effect::Unlogged(how) => return Err(CdcError::Gap(how)),
+                Effect::Cascades => {
+                    let problem = "the table now has a cascading foreign key, whose changes MySQL does not log";
+                    let remedy =
+                        format!("remove it, empty the job's sinks and start it without state, or {IGNORE_CASCADES}");
+                    return Err(CdcError::setup(problem, remedy));
+                }
                 Effect::Altered => {
                     let read = async { Catalog::read(self.source, &mut self.source.connect().await?).await };
                     let altered = Box::pin(read).await?;
@@ -226,11 +274,6 @@ impl Log<'_> {
         };
         let gap = |problem: &str| Err(CdcError::Gap(problem.to_owned()));
         let behind = match &state.partial {
-            _ if open.boundary == Boundary::XaStart => {
-                return gap(
-                    "an XA transaction has changed the table, and the CDC source does not support XA transactions",
-                );
-            }
             _ if matches!(event, RowsEventData::PartialUpdateRowsEvent(_)) => {
                 return gap(
                     "a change was logged with binlog_row_value_options=PARTIAL_JSON, and partial JSON updates \

@@ -2,6 +2,7 @@
 
 mod exactness;
 mod failures;
+mod migrations;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,7 +25,13 @@ fn source(server: &Server, columns: &str) -> CdcSource {
     address.password = Some(PASSWORD.to_owned());
     let columns = columns.split(", ").map(str::to_owned).collect();
     let table = Table { address, name: TableName::parse("shop.t").unwrap(), columns };
-    CdcSource { table, expected_key: Vec::new(), mode: StartupMode::Initial, skips_truncates: false }
+    CdcSource {
+        table,
+        expected_key: Vec::new(),
+        mode: StartupMode::Initial,
+        skips_truncates: false,
+        ignores_cascades: false,
+    }
 }
 
 #[track_caller]

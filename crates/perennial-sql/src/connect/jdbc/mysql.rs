@@ -1,6 +1,6 @@
 //! The dialect of MySQL and MariaDB.
 
-use perennial::{DataStream, JobError};
+use perennial::{DataStream, JobError, SuppressRestarts, UserError};
 use perennial_connectors::mysql::{self, Address, Change, Lookup, LookupKey, MySqlError, TableName};
 use perennial_sql_expr::{DataType, Row, Timestamp, Value, Zone, text};
 use perennial_sql_planner::SqlError;
@@ -55,6 +55,19 @@ fn write(value: &Value, ty: &DataType, zone: &Zone) -> mysql::Value {
     }
 }
 
+/// Adds `remedy` to the error of a row that cannot be read, if one of its values is a zero date.
+pub(in crate::connect) fn explain_zero_dates<'a>(
+    error: UserError,
+    mut values: impl Iterator<Item = &'a [u8]>,
+    remedy: &str,
+) -> UserError {
+    if values.any(|value| value.starts_with(b"0000-00-00")) {
+        SuppressRestarts::new(format!("{error}; to read zero dates as null, set {remedy}")).into()
+    } else {
+        error
+    }
+}
+
 fn refusal(error: MySqlError) -> JobError {
     JobError::Builder(error.into())
 }
@@ -98,9 +111,16 @@ impl Database {
         let function = lookup.join(
             move |row: &Row| keys.iter().map(|key| write(row.get(key.left), &key.column.ty, &key_zone)).collect(),
             move |texts| {
-                let mut texts = texts.into_iter();
-                self.row(&mut |column| {
-                    texts.next()?.map_or(Some(Value::Null), |text| values::read_text(&text, &column.ty, &zone))
+                let mut remaining = texts.iter();
+                let row = self.row(&mut |column| {
+                    remaining
+                        .next()?
+                        .as_ref()
+                        .map_or(Some(Value::Null), |text| values::read_text(text, &column.ty, &zone))
+                });
+                let values = texts.iter().flatten().map(String::as_bytes);
+                row.map_err(|error| {
+                    explain_zero_dates(error, values, "zeroDateTimeBehavior=CONVERT_TO_NULL in the URL")
                 })
             },
             move |row, found| Ok(matcher.join(&row, found)?),

@@ -65,6 +65,17 @@ fn a_table_is_captured(server: &Server) {
     let snapshot = "FROM events /*+ OPTIONS('scan.startup.mode' = 'snapshot') */";
     assert_eq!(table(&format!("{source} SELECT ts, table_name {snapshot}")), ["2025-01-01 08:00:00|events"]);
     assert_eq!(table(&format!("{source} SELECT COUNT(*) {snapshot}")), ["1"]);
+    let odd = |column: &str| {
+        let declared =
+            source.replace("k INT PRIMARY KEY NOT ENFORCED, ts TIMESTAMP(0)", column).replace("'events'", "'flags'");
+        format!("{declared} SELECT v {snapshot}")
+    };
+    server.sql("CREATE TABLE flags (v tinyint(1) PRIMARY KEY, z date); INSERT INTO flags (v) VALUES (0), (2); SET sql_mode = ''; UPDATE flags SET z = 0");
+    assert_fails(&odd("v BOOLEAN PRIMARY KEY NOT ENFORCED"), "BOOLEAN");
+    server.sql("ALTER TABLE flags DROP PRIMARY KEY, MODIFY z text, ADD k int AUTO_INCREMENT PRIMARY KEY");
+    assert_eq!(table(&odd("v BOOLEAN")), ["FALSE", "TRUE"]);
+    assert_fails(&odd("z DATE").replace("SELECT v", "SELECT z"), "'jdbc.properties.zeroDateTimeBehavior'");
+    assert_fails(&odd("v INT").replace("'snapshot'", "'earliest-offset'"), "use 'initial'");
     let sink = declare(server, "copy", "k INT PRIMARY KEY NOT ENFORCED, v STRING");
     let sink = sink.replace(&format!("'etl', 'password' = '{PASSWORD}'"), "'trusted'");
     let script = format!(
@@ -145,6 +156,10 @@ fn values_that_do_not_fit_fail(server: &Server) {
     for column in ["u BIGINT", "z DATE", "flag BOOLEAN"] {
         assert_fails(&read(column), "is not a valid");
     }
+    assert_fails(&read("z DATE"), "not a valid DATE; to read zero dates as null, set zeroDateTimeBehavior");
+    server.sql("CREATE TABLE instants (ts timestamp(3) NULL)");
+    let epoch = declare(server, "instants", "ts TIMESTAMP_LTZ(3)") + "INSERT INTO t SELECT TO_TIMESTAMP_LTZ(0, 3)";
+    assert_fails(&epoch, "make the column a DATETIME");
     assert_eq!(table(&read("z DATE").replace("shop?", "shop?zeroDateTimeBehavior=CONVERT_TO_NULL&")), ["NULL"]);
     assert_fails(&(declare(server, "odd", "s STRING") + "INSERT INTO t VALUES ('abc')"), "too long for column 's'");
 }

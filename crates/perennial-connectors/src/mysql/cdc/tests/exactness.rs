@@ -201,6 +201,7 @@ fn harmless_events_are_passed(server: &Server) {
         "ALTER TABLE t ADD first_one text FIRST, DROP wide, MODIFY v bigint",
         "CREATE TABLE u SELECT * FROM t; TRUNCATE u; CREATE DATABASE other; CREATE TABLE other.t SELECT 1; DROP DATABASE other",
         "XA START 'x'; INSERT INTO u (k) VALUES (1); XA END 'x'; XA PREPARE 'x'; XA ROLLBACK 'x'",
+        "XA START 'x'; UPDATE t SET v = v + 1; UPDATE t SET v = v + 1; XA END 'x'; XA COMMIT 'x' ONE PHASE",
         "BEGIN; UPDATE t SET v = v + 1; SAVEPOINT s; DELETE FROM t; ROLLBACK TO s; COMMIT",
         "OPTIMIZE TABLE t; FLUSH BINARY LOGS; SET binlog_rows_query_log_events = ON",
         "SET binlog_transaction_compression = ON; UPDATE t SET v = v + 1, first_one = REPEAT('x', 999)",

@@ -25,6 +25,11 @@ fn unsuitable_servers_tables_and_users_are_refused() {
             "(k int PRIMARY KEY, CONSTRAINT up FOREIGN KEY (k) REFERENCES parents (k) ON DELETE CASCADE)",
             "CONSTRAINT `up`",
         ),
+        ("(id int PRIMARY KEY, k int, FOREIGN KEY (k) REFERENCES parents (k) ON DELETE SET NULL)", "cascading"),
+        (
+            "(id int PRIMARY KEY, up int, a int AS (up), k int AS (a), FOREIGN KEY (up) REFERENCES parents (k) ON UPDATE CASCADE)",
+            "cascading",
+        ),
     ] {
         server.sql(&format!("DROP TABLE IF EXISTS t; CREATE TABLE t {definition}"));
         refuses(source(&server, "k"), expected);
@@ -75,6 +80,7 @@ fn a_gap_is_a_named_failure() {
         ("DROP TABLE t", "dropped"),
         ("CREATE TABLE u LIKE t; RENAME TABLE t TO old, u TO t", "renamed"),
         ("ALTER TABLE t DROP v", "the column `v` was dropped"),
+        ("ALTER TABLE t MODIFY k decimal(12, 2)", "the column `k` has changed its type"),
         ("ALTER TABLE t MODIFY v int", "the column `v` has changed its type"),
         ("ALTER TABLE t ADD FOREIGN KEY (k) REFERENCES parents (k) ON UPDATE CASCADE", "cascading"),
         ("SET binlog_format = STATEMENT; DELETE FROM t", "binlog_format"),
@@ -93,6 +99,10 @@ fn a_gap_is_a_named_failure() {
     for (statements, expected) in [
         ("ALTER TABLE t DROP v; ALTER TABLE t ADD v decimal(5, 1)", "the column `v` was dropped"),
         ("ALTER TABLE t MODIFY v decimal(5, 0)", "changed its type"),
+        (
+            "ALTER TABLE t MODIFY v decimal(9, 3); UPDATE t SET v = 1.234; ALTER TABLE t MODIFY v decimal(9, 2)",
+            "changed its type",
+        ),
         (
             "SET GLOBAL binlog_row_metadata = MINIMAL; DELETE FROM t; SET GLOBAL binlog_row_metadata = FULL",
             "binlog_row_metadata",
