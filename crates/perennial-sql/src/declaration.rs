@@ -46,6 +46,7 @@ const HARMLESS: &[&str] = &[
     "server-time-zone",
     "debezium.publication.name",
     "debezium.slot.failover",
+    "debezium.snapshot.locking.mode",
     "decoding.plugin.name",
     // Parallelism, batching, retries, caching and pace.
     "sink.*",

@@ -14,8 +14,7 @@ struct MySql {
 }
 
 impl MySql {
-    fn start() -> Self {
-        let server = Server::mysql();
+    fn on(server: Server) -> Self {
         server.sql(
             "CREATE TABLE items (k varchar(20) PRIMARY KEY, grp int, version bigint);
             CREATE TABLE totals (grp int PRIMARY KEY, n bigint, total bigint)",
@@ -53,13 +52,19 @@ impl Database for MySql {
 #[test]
 #[ignore = "needs MySQL; tests/run runs it"]
 fn results_stay_exact_under_faults() -> Result<()> {
-    stays_exact_under_faults(MySql::start())
+    stays_exact_under_faults(MySql::on(Server::mysql()))
+}
+
+#[test]
+#[ignore = "needs MySQL; tests/run runs it"]
+fn results_stay_exact_under_faults_with_default_settings() -> Result<()> {
+    stays_exact_under_faults(MySql::on(Server::mysql_with_defaults()))
 }
 
 #[test]
 #[ignore = "needs MySQL; tests/run runs it"]
 fn submission_checks_the_server_and_tls_trusts_the_machines_certificates() -> Result<()> {
-    let (mut database, dir) = (MySql::start(), tempfile::tempdir()?);
+    let (mut database, dir) = (MySql::on(Server::mysql()), tempfile::tempdir()?);
     let request = format!(
         "req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout key -out certificate -addext basicConstraints=CA:FALSE \
          -addext subjectAltName=IP:{}",

@@ -20,9 +20,10 @@ const START_TIME_MAX: Duration = Duration::from_secs(120);
 const COMMON: &str = "--no-defaults --user=root --skip-name-resolve --performance-schema=OFF --innodb-use-native-aio=0 \
     --innodb-flush-method=nosync --innodb-flush-log-at-trx-commit=2 --innodb-doublewrite=0 --character-set-server=utf8mb4";
 
-/// With the settings that change capture needs.
-const MYSQL: &str = "--loose-mysqlx=OFF --innodb-redo-log-capacity=32M --sync-binlog=0 --gtid-mode=ON --enforce-gtid-consistency=ON \
-    --binlog-row-metadata=FULL";
+const MYSQL: &str = "--loose-mysqlx=OFF --innodb-redo-log-capacity=32M --sync-binlog=0";
+
+/// The settings that are recommended for change capture.
+const GTIDS_AND_METADATA: [&str; 3] = ["--gtid-mode=ON", "--enforce-gtid-consistency=ON", "--binlog-row-metadata=FULL"];
 
 const MARIADB: &str = "--innodb-log-file-size=8M";
 
@@ -38,10 +39,21 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts MySQL with a self-signed certificate. Its data directory is a copy, because initializing one takes seconds.
+    /// Starts MySQL with a self-signed certificate, GTIDs, and the names of columns in its binary log.
     pub fn mysql() -> Self {
+        Self::mysql_with(&GTIDS_AND_METADATA)
+    }
+
+    /// Starts MySQL with the default content of the binary log.
+    pub fn mysql_with_defaults() -> Self {
+        Self::mysql_with(&[])
+    }
+
+    /// Its data directory is a copy, because initializing one takes seconds.
+    fn mysql_with(options: &[&'static str]) -> Self {
         let installed = env::current_exe().unwrap().ancestors().nth(3).unwrap().join("tools/mysql");
-        let server = Self::new("MySQL", installed.join("bin/mysqld"), installed.join("bin/mysql"), MYSQL);
+        let mut server = Self::new("MySQL", installed.join("bin/mysqld"), installed.join("bin/mysql"), MYSQL);
+        server.options.extend(options);
         let template = installed.join("empty-data");
         if !template.exists() {
             let new = TempDir::new_in(&installed).unwrap();

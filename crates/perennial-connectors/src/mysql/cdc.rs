@@ -1,13 +1,17 @@
 //! Change capture from MySQL's binary log.
 //!
-//! Positions are sets of GTIDs, so a job can continue on another server of the same replication group. The snapshot and the log have to
-//! give the same text for the same value: otherwise a retraction would not match its row.
+//! Positions are sets of GTIDs, so a job can continue on another server of the same replication group. On a server without GTIDs they
+//! stand for offsets in its files. The snapshot and the log have to give the same text for the same value: otherwise a
+//! retraction would not match its row.
 
 mod catalog;
+mod definition;
 mod gtid;
 mod json;
 mod key;
 mod layout;
+mod overlay;
+mod position;
 mod snapshot;
 mod state;
 mod statement;
@@ -32,6 +36,8 @@ use state::State;
 const SETUP: &str = "SET sql_mode = '', sql_quote_show_create = 1, max_execution_time = 0, max_sort_length = 16384, \
                      net_write_timeout = 120, wait_timeout = 120, SESSION transaction_isolation = 'REPEATABLE-READ'";
 
+const START_SNAPSHOT: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
+
 /// The rows of a table and then their changes, exactly once.
 pub struct CdcSource {
     /// Its name has to include the database.
@@ -42,6 +48,8 @@ pub struct CdcSource {
     pub skips_truncates: bool,
     /// Whether to accept foreign keys that change captured rows, which the log does not show.
     pub ignores_cascades: bool,
+    /// Whether a snapshot starts under a lock on the table.
+    pub locks_table: bool,
 }
 
 impl CdcSource {
@@ -52,6 +60,11 @@ impl CdcSource {
     ) -> DataStream<T> {
         let decode: Decode<T> = Arc::new(decode);
         add_source(env, "MySQL CDC", self, decode)
+    }
+
+    /// A snapshot without a lock sorts keys with `VALUES`, which older servers lack.
+    fn needs_lock(&self, connection: &Connection) -> bool {
+        self.locks_table || connection.client.server_version() < (8, 0, 19)
     }
 
     async fn connect(&self) -> Result<Connection, CdcError> {
@@ -98,7 +111,9 @@ impl Reader for CdcSource {
                     latest offset, so all changes until now are skipped",
                     self.describe()
                 );
-                State::new(&catalog, Ranges::skipped(), Some(gtid::executed(&mut connection).await?))
+                let position = position::current(&mut connection, &catalog, catalog.naming).await?;
+                catalog.confirm(self, &mut connection).await?;
+                State::new(&catalog, Ranges::skipped(), Some(position))
             }
             None => State::new(&catalog, Ranges::unread(), None),
         };

@@ -46,6 +46,11 @@ const OPTIONS: &[OptionSpec] = &[
          misses them. Not in Flink",
     ),
     OptionSpec::new(
+        "debezium.snapshot.locking.mode",
+        "none",
+        "With `minimal`, a snapshot [starts under a table lock](mysql.md#the-snapshot), which can delay the application",
+    ),
+    OptionSpec::new(
         "server-id",
         "",
         "No effect: the source needs no unique server ID, and never conflicts with other readers or replicas",
@@ -99,6 +104,9 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
         expected_key: table.key.iter().map(|&name| name.to_owned()).collect(),
         mode: table.mode,
         skips_truncates: table.skips_truncates,
+        locks_table: options
+            .choice("debezium.snapshot.locking.mode", &[("none", false), ("minimal", true)])?
+            .unwrap_or(false),
         ignores_cascades: options
             .choice("scan.cascading-foreign-keys", &[("fail", false), ("ignore", true)])?
             .unwrap_or(false),

@@ -1,10 +1,13 @@
 //! What the server says about its settings and the table, and whether they allow change capture.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
+use super::definition::Definition;
+use super::position::{self, Naming, Request};
 use super::statement::Watched;
 use super::value::Charset;
-use super::{CdcSource, gtid, stream};
+use super::{CdcSource, stream};
 use crate::cdc::{CdcError, Reader, StartupMode};
 use crate::mysql::TableName;
 use crate::mysql::column::{Column, Kind};
@@ -12,14 +15,11 @@ use crate::mysql::connection::Connection;
 use crate::mysql::error::Failure;
 use crate::mysql::table::is_same_name;
 
-const REQUIRED_SETTINGS: [(&str, &str); 8] = [
+const REQUIRED_SETTINGS: [(&str, &str); 5] = [
     ("log_bin", "ON"),
     ("binlog_format", "ROW"),
     ("binlog_row_image", "FULL"),
-    ("binlog_row_metadata", "FULL"),
     ("binlog_row_value_options", ""),
-    ("enforce_gtid_consistency", "ON"),
-    ("gtid_mode", "ON"),
     ("log_replica_updates", "ON"),
 ];
 
@@ -36,12 +36,18 @@ pub(super) struct Catalog {
     pub(super) watched: Watched,
     /// Of the server. Behind one host name, a second connection may reach another.
     pub(super) uuid: String,
+    /// All columns of the table.
+    pub(super) definition: Arc<Definition>,
+    /// For a new source.
+    pub(super) naming: Naming,
+    /// Whether transactions become visible in the order of the log.
+    pub(super) orders_commits: bool,
 }
 
 impl Catalog {
     pub(super) async fn read(source: &CdcSource, connection: &mut Connection) -> Result<Self, CdcError> {
         let table = &source.table;
-        let [_, definition] = match connection.first(&format!("SHOW CREATE TABLE {}", table.name)).await {
+        let [_, create_table] = match connection.first(&format!("SHOW CREATE TABLE {}", table.name)).await {
             Err(Failure::Refused { code: 1049 | 1146, .. }) => {
                 let remedy = "check the name, which must be that of one table, not a pattern; if the table was \
                     dropped, empty the job's sinks and start it without state";
@@ -57,7 +63,10 @@ impl Catalog {
             names.extend((key.last() == Some(&names.len())).then_some(name));
         }
         let columns = table.describe(connection, &names).await?;
-        let [uuid, folding] = connection.first("SELECT @@server_uuid, @@lower_case_table_names").await?;
+        let definition = Arc::new(read_definition(source, connection).await?);
+        let settings = "SELECT @@server_uuid, @@lower_case_table_names, @@gtid_mode, @@binlog_order_commits, @@binlog_row_metadata";
+        let [uuid, folding, gtid_mode, orders_commits, metadata] = connection.first(settings).await?;
+        let naming = if gtid_mode == "ON" { Naming::Gtids } else { Naming::FileOffsets };
         let (database, table) = (table.name.database.clone().unwrap_or_default(), table.name.table.clone());
         let watched = Watched {
             database,
@@ -68,15 +77,38 @@ impl Catalog {
         };
         if source.reads_log() {
             check_settings(connection, &watched).await?;
-            check_definition(&definition, &columns, &watched)?;
+            check_definition(&create_table, &columns, &watched)?;
+            if metadata != "FULL" {
+                check_labels(&definition, &columns)?;
+            }
         }
         let collations = connection.texts("SELECT ID, COLLATION_NAME FROM information_schema.COLLATIONS").await?;
         let charsets = collations.iter().filter_map(|[id, name]| id.parse().ok().zip(Charset::of(name))).collect();
-        Ok(Self { columns, key, charsets, watched, uuid })
+        Ok(Self { columns, key, charsets, watched, uuid, definition, naming, orders_commits: orders_commits == "1" })
+    }
+
+    /// Checks that the table still has its definition, which therefore holds at a position that was taken in between.
+    pub(super) async fn confirm(&self, source: &CdcSource, connection: &mut Connection) -> Result<(), CdcError> {
+        let is_same = read_definition(source, connection).await? == *self.definition;
+        if is_same { Ok(()) } else { Err(CdcError::unavailable("the table was altered while the source started")) }
     }
 
     pub(super) fn key_columns(&self) -> impl Iterator<Item = &Column> {
         self.key.iter().filter_map(|index| self.columns.get(*index))
+    }
+}
+
+async fn read_definition(source: &CdcSource, connection: &mut Connection) -> Result<Definition, Failure> {
+    Ok(Definition::new(connection.texts(&format!("SHOW COLUMNS FROM {}", source.table.name)).await?))
+}
+
+fn check_labels(definition: &Definition, columns: &[Column]) -> Result<(), CdcError> {
+    match columns.iter().find(|column| column.kind == Kind::Enum && definition.labels_of(&column.name).is_empty()) {
+        Some(Column { name, .. }) => Err(CdcError::setup(
+            format!("the server's catalog does not show the labels of the column `{name}` exactly"),
+            "configure the server with binlog_row_metadata=FULL",
+        )),
+        None => Ok(()),
     }
 }
 
@@ -107,9 +139,7 @@ async fn check_settings(connection: &mut Connection, watched: &Watched) -> Resul
             format!("configure the server with {wrong}"),
         ));
     }
-    let status =
-        if connection.client.server_version() < (8, 2, 0) { "SHOW MASTER STATUS" } else { "SHOW BINARY LOG STATUS" };
-    let [_, _, included, excluded] = connection.first(status).await?;
+    let [_, _, included, excluded] = position::status(connection).await?;
     let is_in = |list: &str| list.split(',').any(|database| watched.is_database(database));
     if if included.is_empty() { is_in(&excluded) } else { !is_in(&included) } {
         return Err(CdcError::setup(
@@ -154,7 +184,7 @@ pub(super) async fn check_rights(
     if source.mode != StartupMode::LatestOffset {
         connection.execute(&format!("{} LIMIT 0", source.table.select(&catalog.columns))).await?;
     }
-    if source.mode == StartupMode::Initial {
+    if source.mode == StartupMode::Initial && source.needs_lock(&connection) {
         // The server checks the right on the database before it looks for the table, so this locks nothing.
         let absent = TableName { table: "perennial: no such table".to_owned(), ..source.table.name.clone() };
         if let Err(Failure::Refused { code: 1044, .. }) =
@@ -164,8 +194,8 @@ pub(super) async fn check_rights(
         }
     }
     if source.reads_log() {
-        let executed = gtid::executed(&mut connection).await?;
-        match stream::open(connection, &executed).await {
+        let (end, name) = position::log_end(&mut connection, catalog).await?;
+        match stream::open(connection, &Request::From(end, name)).await {
             Err(Failure::Refused { code: 1045 | 1227, .. }) => return Err(missing("REPLICATION SLAVE ON *.*")),
             opened => drop(opened?),
         }

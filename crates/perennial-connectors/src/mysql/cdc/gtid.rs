@@ -1,5 +1,7 @@
 //! Global transaction identifiers (GTIDs), and sets of them.
 
+mod offset;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -11,6 +13,7 @@ use perennial::Record;
 use super::unreadable;
 use crate::cdc::CdcError;
 use crate::mysql::connection::Connection;
+pub(super) use offset::FileOffset;
 
 /// The UUID of the server that first committed a transaction, and the tag, which is usually empty.
 type Origin = (u128, String);
@@ -39,7 +42,7 @@ impl GtidSet {
     pub(super) fn parse(text: &str) -> Result<Self, CdcError> {
         let mut set = Self::default();
         for (uuid, parts) in text.split(',').filter_map(|entry| entry.trim().split_once(':')) {
-            let mut origin = (u128::from_str_radix(&uuid.replace('-', ""), 16).map_err(unreadable)?, String::new());
+            let mut origin = (parse_uuid(uuid)?, String::new());
             for part in parts.split(':') {
                 let (first, last) = part.split_once('-').unwrap_or((part, part));
                 match (first.parse(), last.parse()) {
@@ -53,6 +56,12 @@ impl GtidSet {
 
     pub(super) fn insert(&mut self, gtid: &Gtid) {
         self.add(&gtid.origin, gtid.number, gtid.number);
+    }
+
+    pub(super) fn insert_all(&mut self, other: &Self) {
+        for (origin, intervals) in &other.intervals {
+            intervals.iter().for_each(|(start, end)| self.add(origin, *start, end.saturating_sub(1)));
+        }
     }
 
     fn add(&mut self, origin: &Origin, first: u64, last: u64) {
@@ -101,6 +110,10 @@ impl fmt::Display for GtidSet {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&Vec::from_iter(self.to_request().iter().map(Sid::to_string)).join(","))
     }
+}
+
+pub(super) fn parse_uuid(text: &str) -> Result<u128, CdcError> {
+    u128::from_str_radix(&text.replace('-', ""), 16).map_err(unreadable)
 }
 
 /// The transactions that the server has committed.

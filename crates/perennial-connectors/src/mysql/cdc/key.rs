@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use super::CdcSource;
 use super::catalog::Catalog;
 use crate::cdc::CdcError;
 use crate::mysql::column::{Column, Kind, Value};
@@ -45,30 +46,75 @@ pub(super) fn rows_after(catalog: &Catalog, key: Option<&[String]>) -> String {
     format!("FORCE INDEX (PRIMARY) WHERE {condition} ORDER BY {}", list(catalog.key_columns().map(sorted)))
 }
 
-/// For each key, whether it is at most `bound`. None unless all columns are integers.
-pub(super) fn compare_locally(catalog: &Catalog, keys: &[Vec<String>], bound: &[String]) -> Option<Vec<bool>> {
+/// Sorts keys as the server does.
+pub(super) async fn sort(
+    connection: &mut Connection,
+    catalog: &Catalog,
+    keys: Vec<Vec<String>>,
+) -> Result<Vec<Vec<String>>, CdcError> {
+    if keys.len() < 2 {
+        return Ok(keys);
+    }
+    let rows = list(keys.iter().enumerate().map(|(index, key)| format!("ROW({index}, {})", tuple(catalog, key))));
+    let order = list((1..=catalog.key.len()).map(|column| format!("column_{column}")));
+    let indexes = connection.texts(&format!("SELECT column_0 FROM (VALUES {rows}) AS k ORDER BY {order}")).await?;
+    let sorted = indexes.iter().map(|[index]| keys.get(index.parse::<usize>().ok()?).cloned());
+    sorted.collect::<Option<Vec<_>>>().filter(|sorted| sorted.len() == keys.len()).ok_or_else(incomparable)
+}
+
+fn tuple(catalog: &Catalog, key: &[String]) -> String {
+    list(catalog.key_columns().zip(key).map(|(column, text)| literal(column, text)))
+}
+
+fn incomparable() -> CdcError {
+    CdcError::Gap("the MySQL server cannot compare primary key values".to_owned())
+}
+
+/// Compares keys, over a connection of its own if they are not integers.
+pub(super) struct Comparer<'a> {
+    source: &'a CdcSource,
+    catalog: &'a Catalog,
+    connection: Option<Connection>,
+}
+
+impl<'a> Comparer<'a> {
+    pub(super) fn new(source: &'a CdcSource, catalog: &'a Catalog) -> Self {
+        Self { source, catalog, connection: None }
+    }
+
+    /// For each key, whether it is at most `bound`.
+    pub(super) async fn are_at_most(&mut self, keys: &[Vec<String>], bound: &[String]) -> Result<Vec<bool>, CdcError> {
+        let connection = match (compare_locally(self.catalog, keys, bound), &mut self.connection) {
+            (Some(results), _) => return Ok(results),
+            (None, Some(connection)) => connection,
+            (None, absent) => absent.insert(Box::pin(self.source.connect()).await?),
+        };
+        compare(connection, self.catalog, keys, bound).await
+    }
+
+    pub(super) fn disconnect(&mut self) {
+        self.connection = None;
+    }
+}
+
+/// None unless all columns are integers.
+fn compare_locally(catalog: &Catalog, keys: &[Vec<String>], bound: &[String]) -> Option<Vec<bool>> {
     let numbers = |key: &[String]| key.iter().map(|text| text.parse().ok()).collect::<Option<Vec<i128>>>();
     let bound = numbers(bound).filter(|_| catalog.key_columns().all(|column| column.kind == Kind::Integer))?;
     keys.iter().map(|key| Some(numbers(key)? <= bound)).collect()
 }
 
-/// For each key, whether it is at most `bound`.
-pub(super) async fn compare(
+async fn compare(
     connection: &mut Connection,
     catalog: &Catalog,
     keys: &[Vec<String>],
     bound: &[String],
 ) -> Result<Vec<bool>, CdcError> {
-    let tuple = |key: &[String]| list(catalog.key_columns().zip(key).map(|(column, text)| literal(column, text)));
-    let (bound, mut results) = (tuple(bound), Vec::new());
+    let (bound, mut results) = (tuple(catalog, bound), Vec::new());
     for keys in keys.chunks(KEYS_PER_QUERY) {
-        let comparisons = list(keys.iter().map(|key| format!("({}) <= ({bound})", tuple(key))));
+        let comparisons = list(keys.iter().map(|key| format!("({}) <= ({bound})", tuple(catalog, key))));
         let [digits] = connection.first(&format!("SELECT CONCAT({comparisons})")).await?;
         results.extend(digits.chars().map(|digit| digit == '1'));
     }
-    if results.len() == keys.len() {
-        Ok(results)
-    } else {
-        Err(CdcError::Gap("the MySQL server cannot compare primary key values".to_owned()))
-    }
+    if results.len() == keys.len() { Ok(results) } else { Err(incomparable()) }
 }

@@ -11,7 +11,7 @@ use mysql_common::io::ParseBuf;
 
 use super::catalog::Catalog;
 use super::state::{State, changed_type};
-use super::value::{Encoding, has_bit};
+use super::value::{Charset, Encoding, has_bit};
 use super::{CdcSource, unreadable};
 use crate::cdc::CdcError;
 use crate::mysql::table::is_same_name;
@@ -101,13 +101,15 @@ pub(super) struct Layout(Vec<(Encoding, Option<Target>)>);
 
 impl Layout {
     pub(super) fn new(map: &TableMapEvent<'_>, catalog: &Catalog, state: &State) -> Result<Self, CdcError> {
-        let (names, encodings): (Vec<_>, Vec<_>) = columns(map, catalog).map_err(unreadable)?.into_iter().unzip();
-        if names.len() as u64 != map.columns_count() {
-            return Err(CdcError::Gap(
-                "a change was logged without binlog_row_metadata=FULL, which CDC requires; set \
-                it on the MySQL server"
-                    .to_owned(),
-            ));
+        let (mut names, mut encodings) = columns(map, catalog).map_err(unreadable)?;
+        if names.len() != encodings.len() {
+            let definition = state.definition.as_ref().filter(|it| it.columns.len() == encodings.len());
+            let defined = &definition.ok_or_else(|| without_metadata("the names of the table's columns"))?.columns;
+            names = defined.iter().map(|column| column.name.clone()).collect();
+            for (column, encoding) in defined.iter().zip(&mut encodings).filter(|(_, it)| it.has_labels()) {
+                encoding.labels = column.labels.iter().map(|label| label.as_bytes().to_vec()).collect();
+                encoding.charset = Some(Charset::Utf8);
+            }
         }
         let mut layout = Vec::from_iter(encodings.into_iter().map(|encoding| (encoding, None)));
         for (index, column) in catalog.columns.iter().enumerate() {
@@ -122,6 +124,9 @@ impl Layout {
                      added it",
                 ));
             };
+            if encoding.has_labels() && encoding.labels.is_empty() {
+                return Err(without_metadata(&format!("the labels of the column `{}`", column.name)));
+            }
             let (kind, scale) = encoding.column_type().ok_or_else(|| changed_type(&column.name))?;
             *target = Some(Target { column: index, original_scale: state.original_scale(&column.name, kind, scale)? });
         }
@@ -156,8 +161,15 @@ impl Layout {
     }
 }
 
-/// Each list of the metadata has entries only for the columns of certain types.
-fn columns(map: &TableMapEvent<'_>, catalog: &Catalog) -> io::Result<Vec<(String, Encoding)>> {
+fn without_metadata(what: &str) -> CdcError {
+    CdcError::Gap(format!(
+        "a change was logged without binlog_row_metadata=FULL, and the job cannot tell {what} at that point of the log; \
+         set it on the MySQL server"
+    ))
+}
+
+/// The names of the columns, if the log has them, and their encodings. Each list of the metadata has entries only for the columns of certain types.
+fn columns(map: &TableMapEvent<'_>, catalog: &Catalog) -> io::Result<(Vec<String>, Vec<Encoding>)> {
     let (mut enums, mut sets) = (Vec::new(), Vec::new());
     for field in map.iter_optional_meta() {
         match field? {
@@ -179,7 +191,7 @@ fn columns(map: &TableMapEvent<'_>, catalog: &Catalog) -> io::Result<Vec<(String
     let (mut signs, mut collations, mut label_collations) =
         (lists.iter_signedness(), lists.iter_charset(), lists.iter_enum_and_set_charset());
     let mut columns = Vec::new();
-    for (index, name) in lists.iter_column_name().enumerate() {
+    for index in 0..map.columns_count() as usize {
         let ty = map.get_column_type(index).map_err(io::Error::other)?.ok_or(io::ErrorKind::InvalidData)?;
         let (collation, labels) = match ty {
             ColumnType::MYSQL_TYPE_ENUM => (label_collations.next(), enums.next()),
@@ -195,7 +207,8 @@ fn columns(map: &TableMapEvent<'_>, catalog: &Catalog) -> io::Result<Vec<(String
             charset: collation.transpose()?.and_then(|id| catalog.charsets.get(&id).copied()),
             labels: labels.unwrap_or_default(),
         };
-        columns.push((name?.name().into_owned(), encoding));
+        columns.push(encoding);
     }
-    Ok(columns)
+    let names = lists.iter_column_name().map(|name| Ok(name?.name().into_owned())).collect::<io::Result<_>>()?;
+    Ok((names, columns))
 }

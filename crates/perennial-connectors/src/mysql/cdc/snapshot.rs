@@ -6,10 +6,13 @@ use mysql_async::prelude::Queryable;
 use tokio::time::sleep;
 
 use super::catalog::Catalog;
-use super::gtid::{self, GtidSet};
+use super::gtid::GtidSet;
+use super::key::Comparer;
 use super::layout::{Images, Target};
+use super::overlay::{Overlay, Row};
+use super::position::{self, Naming};
 use super::state::State;
-use super::{CdcSource, json, key};
+use super::{CdcSource, START_SNAPSHOT, json, key};
 use crate::cdc::{CdcError, ChangeKind, Feed, Reader};
 use crate::mysql::column::{Column, Kind};
 use crate::mysql::connection::{Connection, cell, wait};
@@ -30,20 +33,25 @@ pub(super) async fn read(
     state: &mut State,
     feed: &mut Feed<State>,
 ) -> Result<(), CdcError> {
-    let position = if source.reads_log() {
+    let (position, overlay) = if source.reads_log() {
         if state.ranges.last_position().is_some() {
             state.check_history(connection).await?;
             feed.send(state).await;
         }
-        let position = begin(source, catalog, connection).await?;
+        let second = second_connection(source, catalog).await?;
+        let (position, overlay) = if source.needs_lock(connection) {
+            (begin_with_lock(source, catalog, state.naming(catalog), connection, second).await?, Overlay::default())
+        } else {
+            Overlay::begin(source, catalog, state, connection, second).await?
+        };
         state.passed.get_or_insert_with(|| position.clone());
-        position
+        (position, overlay)
     } else {
-        GtidSet::default()
+        Default::default()
     };
     let id = connection.client.id();
     tokio::select! {
-        result = Box::pin(read_rows(source, catalog, connection, &position, state, feed)) => result,
+        result = Box::pin(read_rows(source, catalog, connection, &position, overlay, state, feed)) => result,
         result = Box::pin(yield_to_ddl(source, catalog, id)) => result,
     }
 }
@@ -85,9 +93,15 @@ async fn read_rows(
     catalog: &Catalog,
     connection: &mut Connection,
     position: &GtidSet,
+    mut overlay: Overlay,
     state: &mut State,
     feed: &mut Feed<State>,
 ) -> Result<(), CdcError> {
+    let mut comparer = Comparer::new(source, catalog);
+    // The log will bring the changes of the keys that were read before.
+    if let Some(last_key) = state.ranges.last_key() {
+        overlay.take_up_to(Some(last_key), &mut comparer).await?;
+    }
     let query =
         format!("{} {}", source.table.select(&catalog.columns), key::rows_after(catalog, state.ranges.last_key()));
     let mut rows = wait(ROW_TIMEOUT, connection.client.query_iter(query)).await?;
@@ -106,23 +120,39 @@ async fn read_rows(
                 _ => column.write_text(value, out),
             });
         }
-        feed.push(ChangeKind::Insert, None, images.emitted(0));
+        let key = || Vec::from_iter(images.key(0).map(str::to_owned));
+        match if overlay.is_empty() { None } else { overlay.take(&key()) } {
+            None => feed.push(ChangeKind::Insert, None, images.emitted(0)),
+            Some(changed) => push_all(changed, feed),
+        }
         if feed.is_full() {
-            state.ranges.advance(position, Some(images.key(0).map(str::to_owned).collect()));
+            let last_key = key();
+            push_all(overlay.take_up_to(Some(&last_key), &mut comparer).await?, feed);
+            state.ranges.advance(position, Some(last_key));
             feed.send(state).await;
         }
     }
     // This also reports an error that ended the result early.
     connection.execute("COMMIT").await?;
+    push_all(overlay.take_up_to(None, &mut comparer).await?, feed);
     state.ranges.advance(position, None);
     state.forget_passed_ranges();
     Ok(())
 }
 
-/// Starts a transaction, and returns the position that it sees. MySQL cannot do both atomically, so a second connection keeps writers
+fn push_all(rows: impl IntoIterator<Item = Row>, feed: &mut Feed<State>) {
+    rows.into_iter().for_each(|row| feed.push(ChangeKind::Insert, None, row));
+}
+
+/// Starts a transaction, and returns the position that it sees. MySQL cannot do both atomically, so the connection `lock` keeps writers
 /// away from the table in the meantime.
-async fn begin(source: &CdcSource, catalog: &Catalog, connection: &mut Connection) -> Result<GtidSet, CdcError> {
-    let mut lock = second_connection(source, catalog).await?;
+async fn begin_with_lock(
+    source: &CdcSource,
+    catalog: &Catalog,
+    naming: Naming,
+    connection: &mut Connection,
+    mut lock: Connection,
+) -> Result<GtidSet, CdcError> {
     lock.execute(LOCK_SETUP).await?;
     let mut locked = lock.execute(&format!("LOCK TABLES {} READ", source.table.name)).await;
     // New writers overtake a waiting read lock, so overlapping transactions starve it. A write lock has priority, but stalls readers too.
@@ -139,9 +169,10 @@ async fn begin(source: &CdcSource, catalog: &Catalog, connection: &mut Connectio
         }
         locked => locked?,
     }
-    connection.execute("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY").await?;
-    let position = gtid::executed(connection).await?;
+    connection.execute(START_SNAPSHOT).await?;
+    let position = position::current(connection, catalog, naming).await?;
     // Success proves that the lock was held until now.
     lock.execute("UNLOCK TABLES").await?;
+    catalog.confirm(source, &mut lock).await?;
     Ok(position)
 }

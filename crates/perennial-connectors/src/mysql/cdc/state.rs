@@ -1,13 +1,17 @@
 //! What checkpoints store, and whether a server can continue from it.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
 use perennial::Record;
 
 use super::catalog::Catalog;
-use super::gtid::{Gtid, GtidSet};
+use super::definition::Definition;
+use super::gtid::{FileOffset, Gtid, GtidSet, parse_uuid};
+use super::position::{self, Naming, Request};
 use crate::cdc::{CdcError, Ranges};
 use crate::mysql::column::Kind;
 use crate::mysql::connection::Connection;
@@ -37,6 +41,8 @@ pub(crate) struct State {
     widened: BTreeMap<String, StoredType>,
     /// Name and collation of each column of the primary key.
     key: Vec<(String, String)>,
+    /// At `passed`. None in states of releases that needed the log's own names, and after a statement that did not fit.
+    pub(super) definition: Option<Arc<Definition>>,
 }
 
 /// The kind and the scale of a column.
@@ -66,6 +72,7 @@ impl State {
             columns: BTreeMap::new(),
             widened: BTreeMap::new(),
             key: key_of(catalog),
+            definition: Some(Arc::clone(&catalog.definition)),
         }
     }
 
@@ -74,6 +81,34 @@ impl State {
         self.partial.take_if(|(partial, _)| *partial == transaction);
         self.last = Some(transaction);
         self.forget_passed_ranges();
+    }
+
+    /// The state of a reader that enters the log at a point where the table is as in `catalog`. Its values have the same text.
+    pub(super) fn at(&self, start: FileOffset, catalog: &Catalog) -> Self {
+        let (columns, widened) = (self.columns.clone(), self.widened.clone());
+        Self { columns, widened, ..Self::new(catalog, Ranges::skipped(), Some(start.earlier())) }
+    }
+
+    pub(super) fn naming(&self, catalog: &Catalog) -> Naming {
+        self.passed
+            .as_ref()
+            .map_or(catalog.naming, |passed| FileOffset::end_of(passed).map_or(Naming::Gtids, |_| Naming::FileOffsets))
+    }
+
+    pub(super) fn has_passed(&self, position: &GtidSet) -> bool {
+        self.passed.as_ref().is_some_and(|passed| passed.contains_all(position))
+    }
+
+    /// Passes all transactions before a point.
+    pub(super) fn reach(&mut self, point: FileOffset) {
+        point.add_earlier_to(self.passed.get_or_insert_default());
+        self.forget_passed_ranges();
+    }
+
+    /// Follows a statement that has altered the table.
+    pub(super) fn alter(&mut self, statement: &str, latest: &Catalog) {
+        self.definition =
+            self.definition.as_ref().and_then(|it| it.altered(statement, &latest.definition)).map(Arc::new);
     }
 
     pub(super) fn forget_passed_ranges(&mut self) {
@@ -112,14 +147,59 @@ impl State {
         Ok((scale > first.1).then_some(first.1))
     }
 
-    /// Checks that the server has all transactions that were read, and a log of all others. Returns those that it need not send. `last`
+    /// Checks that the server has all transactions that were read, and a log of all others. Returns what to ask it for. `last`
     /// is sent again if possible, so that its commit time can be compared.
-    pub(super) async fn check_history(&self, connection: &mut Connection) -> Result<GtidSet, CdcError> {
+    pub(super) async fn check_history(&self, connection: &mut Connection) -> Result<Request, CdcError> {
         let Some(passed) = &self.passed else {
             return Err(CdcError::Gap(
                 "the restored state comes from a table snapshot that has no binary log position".to_owned(),
             ));
         };
+        let [uuid, gtid_mode] = connection.first("SELECT @@server_uuid, @@gtid_mode").await?;
+        match FileOffset::end_of(passed) {
+            Some(end) if end.server == parse_uuid(&uuid)? => {
+                // Once GTIDs are on, the server refuses to send a transaction that has none.
+                let last = self.last.as_ref().filter(|_| gtid_mode != "ON").and_then(|last| FileOffset::of(&last.gtid));
+                self.check_files(end, last, connection).await
+            }
+            Some(_) => Err(CdcError::setup(
+                "the job's position is an offset in the binary log of another server, because the job began without GTIDs",
+                "connect to that server, or empty the job's sinks and start it without state; with gtid_mode=ON, a new job \
+                 can follow a failover",
+            )),
+            None if gtid_mode == "ON" => self.check_gtids(passed, connection).await.map(Request::Omitting),
+            None => {
+                Err(CdcError::setup("the job's position is a set of GTIDs", "configure the server with gtid_mode=ON"))
+            }
+        }
+    }
+
+    async fn check_files(
+        &self,
+        end: FileOffset,
+        last: Option<FileOffset>,
+        connection: &mut Connection,
+    ) -> Result<Request, CdcError> {
+        let files = position::files(connection, end.server).await?;
+        let file_of = |point: FileOffset| files.iter().find(|(size, _)| size.file == point.file);
+        let partial = self.partial.as_ref().and_then(|(partial, _)| FileOffset::of(&partial.gtid));
+        let inside_partial = partial.map(|start| FileOffset { offset: start.offset + 1, ..start });
+        let is_lost = |point: &FileOffset| match file_of(*point) {
+            Some((size, _)) => size.offset < point.offset,
+            None => files.iter().all(|(size, _)| size.file < point.file),
+        };
+        let seen = [Some(end), inside_partial, self.ranges.last_position().and_then(FileOffset::end_of)];
+        if let Some(point) = seen.into_iter().flatten().find(is_lost) {
+            return Err(CdcError::Gap(format!(
+                "the server has lost a part of its binary log, which the job has read up to {point}"
+            )));
+        }
+        let request = |start| Some(Request::From(start, file_of(start)?.1.clone()));
+        last.and_then(request).or_else(|| request(end)).ok_or_else(|| purged(format_args!("from {end}")))
+    }
+
+    /// Returns the transactions that the server need not send.
+    async fn check_gtids(&self, passed: &GtidSet, connection: &mut Connection) -> Result<GtidSet, CdcError> {
         let last = GtidSet::from_iter(self.last.iter().map(|last| &last.gtid));
         let partial = GtidSet::from_iter(self.partial.iter().map(|(partial, _)| &partial.gtid));
         let seen = format!("{passed},{partial},{}", self.ranges.last_position().unwrap_or(passed));
@@ -134,13 +214,17 @@ impl State {
                 "resume the job once this server has caught up; if the transactions are lost, empty the job's sinks \
                  and start it without state",
             )),
-            [_, purged, _] if !purged.is_empty() => Err(CdcError::Gap(format!(
-                "the unread transactions {purged} were purged from the binary log; raise `binlog_expire_logs_seconds` \
-                 to prevent this in future"
-            ))),
+            [_, unread, _] if !unread.is_empty() => Err(purged(unread)),
             [_, _, omitted] => GtidSet::parse(&omitted),
         }
     }
+}
+
+fn purged(transactions: impl Display) -> CdcError {
+    CdcError::Gap(format!(
+        "the unread transactions {transactions} were purged from the binary log; raise `binlog_expire_logs_seconds` \
+         to prevent this in future"
+    ))
 }
 
 pub(super) fn changed_type(column: &str) -> CdcError {

@@ -25,14 +25,17 @@ pub(super) struct Watched {
     pub(super) ignores_cascades: bool,
 }
 
-struct Token {
+/// The keyword of a string in single quotes.
+pub(super) const STRING: &str = "'";
+
+pub(super) struct Token {
     /// In upper case. Empty for a quoted name.
-    keyword: String,
-    text: String,
+    pub(super) keyword: String,
+    pub(super) text: String,
 }
 
-/// Drops comments and strings. The server executes the content of `/*!80000 … */`.
-fn tokenize(mut rest: &str) -> Vec<Token> {
+/// Drops comments. The server executes the content of `/*!80000 … */`.
+pub(super) fn tokenize(mut rest: &str) -> Vec<Token> {
     let is_word = |it: char| it.is_ascii_alphanumeric() || !it.is_ascii() || it == '_' || it == '$';
     let mut tokens = Vec::new();
     while let Some(first) = rest.chars().next() {
@@ -45,7 +48,7 @@ fn tokenize(mut rest: &str) -> Vec<Token> {
             after("\n")
         } else if matches!(first, '`' | '"' | '\'') {
             let (text, after) = unquote(rest, first);
-            tokens.extend((first != '\'').then_some(Token { keyword: String::new(), text }));
+            tokens.push(Token { keyword: if first == '\'' { STRING } else { "" }.to_owned(), text });
             after
         } else {
             let (text, after) = rest.split_at(rest.find(|it| !is_word(it)).unwrap_or(rest.len()).max(1));
@@ -67,11 +70,11 @@ fn unquote(text: &str, quote: char) -> (String, &str) {
     (content, rest.as_str())
 }
 
-fn keywords(tokens: &[Token]) -> Vec<&str> {
+pub(super) fn keywords(tokens: &[Token]) -> Vec<&str> {
     tokens.iter().map(|token| token.keyword.as_str()).collect()
 }
 
-fn skip<'a>(tokens: &'a [Token], keywords: &[&str]) -> &'a [Token] {
+pub(super) fn skip<'a>(tokens: &'a [Token], keywords: &[&str]) -> &'a [Token] {
     tokens.split_at(tokens.iter().take_while(|token| keywords.contains(&token.keyword.as_str())).count()).1
 }
 
@@ -115,7 +118,8 @@ impl Watched {
 
     /// `database` is the default of the statement's session.
     pub(super) fn effect(&self, database: &str, statement: &str) -> Effect {
-        let tokens = tokenize(statement);
+        let mut tokens = tokenize(statement);
+        tokens.retain(|token| token.keyword != STRING);
         let words = keywords(&tokens);
         let from = |index: usize| tokens.get(index..).unwrap_or_default();
         let is_named = |tokens: &[Token]| match tokens {

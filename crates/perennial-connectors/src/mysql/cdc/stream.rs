@@ -6,15 +6,17 @@ use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt, TryStreamExt};
 use mysql_async::binlog::EventFlags;
-use mysql_async::binlog::events::{Event, EventData, RowsEventData};
+use mysql_async::binlog::events::{Event, EventData, GtidEvent, RowsEventData};
 use mysql_async::{BinlogStream, BinlogStreamRequest};
 
 use super::catalog::{Catalog, IGNORE_CASCADES};
-use super::gtid::{Gtid, GtidSet};
+use super::gtid::{FileOffset, Gtid};
+use super::key::Comparer;
 use super::layout::{Images, Layout};
+use super::position::Request;
 use super::state::{State, Transaction};
 use super::statement::Effect;
-use super::{CdcSource, key, unreadable};
+use super::{CdcSource, unreadable};
 use crate::cdc::{CdcError, ChangeKind, Feed, Filter, Pacer, update_kinds};
 use crate::mysql::connection::{ANSWER_TIMEOUT, Connection, wait};
 use crate::mysql::error::Failure;
@@ -29,12 +31,46 @@ const SEND_INTERVAL: Duration = Duration::from_millis(20);
 /// The rows of the captured table that one XA transaction may have.
 const XA_BYTES_MAX: usize = 256 << 20;
 
-/// Requests all transactions but `omitted`.
-pub(super) async fn open(mut connection: Connection, omitted: &GtidSet) -> Result<BinlogStream, Failure> {
+pub(super) async fn open(mut connection: Connection, request: &Request) -> Result<BinlogStream, Failure> {
     connection.execute(SETUP).await?;
-    let server_id = RandomState::new().hash_one(()) as u32 | 1 << 30;
-    let request = BinlogStreamRequest::new(server_id).with_gtid().with_gtid_set(omitted.to_request());
+    let replica = BinlogStreamRequest::new(RandomState::new().hash_one(()) as u32 | 1 << 30);
+    let request = match request {
+        Request::Omitting(omitted) => replica.with_gtid().with_gtid_set(omitted.to_request()),
+        Request::From(start, name) if start.offset > u64::from(u32::MAX) => {
+            return Err(Failure::Unavailable(format!("the server cannot send `{name}` from an offset above 4 GB")));
+        }
+        Request::From(start, name) => replica.with_filename(name.as_bytes()).with_pos(start.offset),
+    };
     wait(ANSWER_TIMEOUT, Box::pin(connection.client.get_binlog_stream(request))).await
+}
+
+/// Takes what the log has for the captured table.
+pub(super) trait Output {
+    /// A transaction of any table begins, with its real GTID if it has one.
+    fn begin(&mut self, _: Option<&Gtid>) {}
+
+    /// Called before a statement changes the table without row events.
+    fn accept_ddl(&self) -> Result<(), CdcError> {
+        Ok(())
+    }
+
+    fn add(&mut self, kind: ChangeKind, commit_ms: i64, images: &Images<'_>, row: usize) -> Result<(), CdcError>;
+
+    /// Called between the rows of a buffered transaction.
+    async fn flush_if_full(&mut self, state: &State);
+}
+
+impl Output for Feed<State> {
+    fn add(&mut self, kind: ChangeKind, commit_ms: i64, images: &Images<'_>, row: usize) -> Result<(), CdcError> {
+        self.push(kind, Some(commit_ms), images.emitted(row));
+        Ok(())
+    }
+
+    async fn flush_if_full(&mut self, state: &State) {
+        if self.is_full() {
+            self.send(state).await;
+        }
+    }
 }
 
 pub(super) async fn read(
@@ -44,23 +80,11 @@ pub(super) async fn read(
     state: State,
     feed: &mut Feed<State>,
 ) -> Result<(), CdcError> {
-    let omitted = state.check_history(&mut connection).await?;
-    let mut events = open(connection, &omitted).await?;
-    let images = Images::new(source, catalog);
-    let mut log = Log {
-        source,
-        catalog,
-        state,
-        open: None,
-        table_id: None,
-        table_map: Vec::new(),
-        layout: Layout::default(),
-        images,
-        comparer: None,
-    };
+    let request = state.check_history(&mut connection).await?;
+    let mut log = Log::open(source, catalog, connection, state, &request).await?;
     let (mut sent, mut pacer) = (Instant::now(), Pacer::new(Pacer::TCP_INTERVAL));
     loop {
-        let ready = events.try_next().now_or_never();
+        let ready = log.events.try_next().now_or_never();
         if ready.is_none() || feed.is_full() || sent.elapsed() > SEND_INTERVAL {
             feed.send(&log.state).await;
             sent = Instant::now();
@@ -69,13 +93,15 @@ pub(super) async fn read(
             Some(event) => event.map_err(Failure::from),
             None => {
                 pacer.pause();
-                wait(ANSWER_TIMEOUT, events.try_next()).await
+                wait(ANSWER_TIMEOUT, log.events.try_next()).await
             }
         };
         match event {
             Ok(Some(event)) => log.apply(&event, feed).await?,
-            Ok(None) => return Err(CdcError::unavailable("the server has closed the binary log stream")),
-            Err(Failure::Refused { code: 1236, message, .. }) if message.contains("anonymous") => {
+            Ok(None) => return Err(closed()),
+            Err(Failure::Refused { code: 1236, message, .. })
+                if message.contains("anonymous") && log.cursor.is_none() =>
+            {
                 return Err(without_gtid());
             }
             Err(Failure::Refused { code: 1236, message, .. }) => {
@@ -89,12 +115,23 @@ pub(super) async fn read(
     }
 }
 
+fn closed() -> CdcError {
+    CdcError::unavailable("the server has closed the binary log stream")
+}
+
 fn without_gtid() -> CdcError {
     CdcError::Gap(
-        "a transaction was logged without gtid_mode=ON, which CDC requires; set it on the MySQL \
+        "a transaction was logged without gtid_mode=ON, which a job that began with GTIDs requires; set it on the MySQL \
         server"
             .to_owned(),
     )
+}
+
+fn effect(catalog: &Catalog, database: &str, statement: &str, out: &impl Output) -> Result<Effect, CdcError> {
+    match catalog.watched.effect(database, statement) {
+        Effect::None => Ok(Effect::None),
+        effect => out.accept_ddl().map(|()| effect),
+    }
 }
 
 #[derive(PartialEq, Eq)]
@@ -118,7 +155,10 @@ struct OpenTransaction {
     held_bytes: usize,
 }
 
-struct Log<'a> {
+pub(super) struct Log<'a> {
+    events: BinlogStream,
+    /// Where the next transaction can begin. None if transactions are named by their GTIDs.
+    cursor: Option<FileOffset>,
     source: &'a CdcSource,
     catalog: &'a Catalog,
     state: State,
@@ -130,21 +170,64 @@ struct Log<'a> {
     layout: Layout,
     images: Images<'a>,
     /// Compares keys until the ranges of the snapshot are passed.
-    comparer: Option<Connection>,
+    comparer: Comparer<'a>,
 }
 
-impl Log<'_> {
-    async fn apply(&mut self, event: &Event, feed: &mut Feed<State>) -> Result<(), CdcError> {
+impl<'a> Log<'a> {
+    pub(super) async fn open(
+        source: &'a CdcSource,
+        catalog: &'a Catalog,
+        connection: Connection,
+        state: State,
+        request: &Request,
+    ) -> Result<Self, CdcError> {
+        Ok(Self {
+            events: open(connection, request).await?,
+            cursor: if let Request::From(start, _) = request { Some(*start) } else { None },
+            source,
+            catalog,
+            state,
+            open: None,
+            table_id: None,
+            table_map: Vec::new(),
+            layout: Layout::default(),
+            images: Images::new(source, catalog),
+            comparer: Comparer::new(source, catalog),
+        })
+    }
+
+    /// Reads all transactions before `end`, in a log that was opened at an offset.
+    pub(super) async fn read_to(&mut self, end: FileOffset, out: &mut impl Output) -> Result<(), CdcError> {
+        let earlier = end.earlier();
+        while !self.state.has_passed(&earlier) {
+            let event = wait(ANSWER_TIMEOUT, self.events.try_next()).await.map_err(CdcError::unavailable)?;
+            self.apply(&event.ok_or_else(closed)?, out).await?;
+        }
+        Ok(())
+    }
+
+    async fn apply(&mut self, event: &Event, out: &mut impl Output) -> Result<(), CdcError> {
         let is_new = self.open.as_ref().is_some_and(|open| !open.is_repeated);
         match event.read_data().map_err(unreadable)? {
-            Some(EventData::GtidEvent(event)) => {
-                self.begin(Transaction { gtid: Gtid::of(&event), commit_us: event.original_commit_timestamp() })?
+            Some(EventData::GtidEvent(start)) => self.begin(event, &start, Some(Gtid::of(&start)), out)?,
+            Some(EventData::AnonymousGtidEvent(start)) => self.begin(event, &start.0, None, out)?,
+            Some(EventData::RotateEvent(rotate)) => {
+                let next = self.cursor.map(|cursor| FileOffset::new(cursor.server, &rotate.name(), rotate.position()));
+                self.move_to(next.transpose()?);
+            }
+            // The last event of a file's header.
+            Some(EventData::PreviousGtidsEvent(_)) => {
+                self.move_to(
+                    self.cursor.map(|cursor| FileOffset { offset: event.header().log_pos().into(), ..cursor }),
+                );
             }
             Some(EventData::XidEvent(_)) => self.commit(),
             // The first byte is the flag of `ONE PHASE`.
-            Some(EventData::XaPrepareLogEvent(data)) => self.end_xa(data.first() == Some(&1), feed).await?,
-            Some(EventData::QueryEvent(event)) => self.statement(&event.schema(), &event.query()).await?,
-            Some(EventData::ExecuteLoadQueryEvent(event)) => self.statement(&event.schema(), &event.query()).await?,
+            Some(EventData::XaPrepareLogEvent(data)) => self.end_xa(data.first() == Some(&1), out).await?,
+            Some(EventData::QueryEvent(event)) => self.statement(&event.schema(), &event.query(), out).await?,
+            Some(EventData::ExecuteLoadQueryEvent(event)) => {
+                self.statement(&event.schema(), &event.query(), out).await?
+            }
             Some(EventData::TableMapEvent(_) | EventData::RowsEvent(_)) if self.open.is_none() => {
                 return Err(unreadable("it has rows outside a transaction"));
             }
@@ -167,9 +250,8 @@ impl Log<'_> {
                     }
                     open.held.push(rows.into_owned());
                 }
-                _ => self.emit(&rows, feed).await?,
+                _ => self.emit(&rows, out).await?,
             },
-            Some(EventData::AnonymousGtidEvent(_)) => return Err(without_gtid()),
             Some(EventData::IncidentEvent(_)) if is_new || self.open.is_none() => {
                 return Err(CdcError::Gap(
                     "the server could not log some changes (its binary log has an incident \
@@ -185,11 +267,42 @@ impl Log<'_> {
         Ok(())
     }
 
-    fn begin(&mut self, id: Transaction) -> Result<(), CdcError> {
+    /// Lets the position follow the log between transactions, so that the files of an idle server may be purged.
+    fn move_to(&mut self, cursor: Option<FileOffset>) {
+        self.cursor = cursor;
+        if let Some(cursor) = cursor.filter(|_| self.open.is_none()) {
+            self.state.reach(cursor);
+        }
+    }
+
+    fn begin(
+        &mut self,
+        event: &Event,
+        start: &GtidEvent,
+        gtid: Option<Gtid>,
+        out: &mut impl Output,
+    ) -> Result<(), CdcError> {
+        out.begin(gtid.as_ref());
+        let gtid = match &mut self.cursor {
+            None => gtid.ok_or_else(without_gtid)?,
+            Some(cursor) => {
+                // The header has only the low 32 bits of the offset.
+                let logged = event.header().log_pos().wrapping_sub(event.header().event_size());
+                let skipped = logged.wrapping_sub(cursor.offset as u32);
+                if skipped > u32::MAX / 2 || start.tx_length() == 0 {
+                    return Err(unreadable(format!("a transaction near {cursor} has a wrong length")));
+                }
+                let first = FileOffset { offset: cursor.offset + u64::from(skipped), ..*cursor };
+                cursor.offset = first.offset.saturating_add(start.tx_length());
+                first.gtid()
+            }
+        };
+        let id = Transaction { gtid, commit_us: start.original_commit_timestamp() };
         let State { last, partial, passed, .. } = &self.state;
         if last.iter().chain(partial.iter().map(|(known, _)| known)).any(|known| known.gtid == id.gtid && *known != id)
         {
-            let problem = "the server has lost transactions that were already read, and has reused their GTIDs";
+            let problem =
+                "the server has lost transactions that were already read, and has reused their GTIDs or offsets";
             return Err(CdcError::Gap(problem.to_owned()));
         }
         let is_repeated = passed.as_ref().is_some_and(|passed| passed.contains(&id.gtid));
@@ -209,10 +322,13 @@ impl Log<'_> {
         if let Some(open) = self.open.take().filter(|open| !open.is_repeated) {
             self.state.pass(open.id);
         }
-        self.comparer.take_if(|_| self.state.ranges.is_passed());
+        self.move_to(self.cursor);
+        if self.state.ranges.is_passed() {
+            self.comparer.disconnect();
+        }
     }
 
-    async fn end_xa(&mut self, is_committed: bool, feed: &mut Feed<State>) -> Result<(), CdcError> {
+    async fn end_xa(&mut self, is_committed: bool, out: &mut impl Output) -> Result<(), CdcError> {
         let held = self.open.as_mut().map(|open| mem::take(&mut open.held)).unwrap_or_default();
         if !is_committed && !held.is_empty() {
             return Err(CdcError::Gap(
@@ -220,16 +336,14 @@ impl Log<'_> {
             ));
         }
         for rows in held {
-            self.emit(&rows, feed).await?;
-            if feed.is_full() {
-                feed.send(&self.state).await;
-            }
+            self.emit(&rows, out).await?;
+            out.flush_if_full(&self.state).await;
         }
         self.commit();
         Ok(())
     }
 
-    async fn statement(&mut self, database: &str, text: &str) -> Result<(), CdcError> {
+    async fn statement(&mut self, database: &str, text: &str, out: &mut impl Output) -> Result<(), CdcError> {
         let open = self.open.as_mut().ok_or_else(|| unreadable("it has a statement outside a transaction"))?;
         match text {
             "BEGIN" => open.boundary = Boundary::Begin,
@@ -243,7 +357,7 @@ impl Log<'_> {
                 ));
             }
             _ if open.is_repeated => {}
-            _ => match self.catalog.watched.effect(database, text) {
+            _ => match effect(self.catalog, database, text, out)? {
                 Effect::Truncated if !self.source.skips_truncates => {
                     return Err(CdcError::Truncated("the table or one of its partitions was truncated".to_owned()));
                 }
@@ -258,6 +372,8 @@ impl Log<'_> {
                     let read = async { Catalog::read(self.source, &mut self.source.connect().await?).await };
                     let altered = Box::pin(read).await?;
                     self.state.adopt(&altered)?;
+                    self.state.alter(text, &altered);
+                    self.table_map.clear();
                 }
                 Effect::None | Effect::Truncated => {}
             },
@@ -268,8 +384,8 @@ impl Log<'_> {
         Ok(())
     }
 
-    async fn emit(&mut self, event: &RowsEventData<'_>, feed: &mut Feed<State>) -> Result<(), CdcError> {
-        let Self { source, catalog, state, open: Some(open), layout, images, comparer, .. } = self else {
+    async fn emit(&mut self, event: &RowsEventData<'_>, out: &mut impl Output) -> Result<(), CdcError> {
+        let Self { state, open: Some(open), layout, images, comparer, .. } = self else {
             return Ok(());
         };
         let gap = |problem: &str| Err(CdcError::Gap(problem.to_owned()));
@@ -294,13 +410,7 @@ impl Log<'_> {
         let mut is_unseen = Vec::new();
         if let Filter::UpTo(bound) = filter {
             let keys = Vec::from_iter((0..images.len()).map(|row| images.key(row).map(str::to_owned).collect()));
-            is_unseen = match (key::compare_locally(catalog, &keys, bound), comparer) {
-                (Some(results), _) => results,
-                (None, Some(connection)) => key::compare(connection, catalog, &keys, bound).await?,
-                (None, absent) => {
-                    key::compare(absent.insert(Box::pin(source.connect()).await?), catalog, &keys, bound).await?
-                }
-            };
+            is_unseen = comparer.are_at_most(&keys, bound).await?;
         }
         let sides = (event.columns_before_image().is_some(), event.columns_after_image().is_some());
         for row in (behind.saturating_sub(open.images) as usize)..images.len() {
@@ -313,7 +423,7 @@ impl Log<'_> {
                 }
             };
             if filter == Filter::All || is_unseen.get(row) == Some(&true) {
-                feed.push(kind, Some((open.id.commit_us / 1000) as i64), images.emitted(row));
+                out.add(kind, (open.id.commit_us / 1000) as i64, images, row)?;
             }
         }
         open.images += images.len() as u64;

@@ -1,5 +1,6 @@
 //! Against real servers. The cases of a test share one, because it takes seconds to start.
 
+mod defaults;
 mod exactness;
 mod failures;
 mod migrations;
@@ -31,6 +32,7 @@ fn source(server: &Server, columns: &str) -> CdcSource {
         mode: StartupMode::Initial,
         skips_truncates: false,
         ignores_cascades: false,
+        locks_table: false,
     }
 }
 

@@ -42,6 +42,10 @@ pub(super) struct Encoding {
 }
 
 impl Encoding {
+    pub(super) fn has_labels(&self) -> bool {
+        matches!(self.ty, MYSQL_TYPE_ENUM | MYSQL_TYPE_SET)
+    }
+
     /// The `kind` and `scale` of the column. None if it cannot be read.
     pub(super) fn column_type(&self) -> Option<(Kind, u8)> {
         let [first, second] = self.metadata;

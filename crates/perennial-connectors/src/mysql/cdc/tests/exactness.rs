@@ -5,7 +5,16 @@ use super::*;
 #[test]
 #[ignore = "needs MySQL; tests/run runs it"]
 fn an_interrupted_snapshot_under_random_transactions_adds_up_to_the_table() {
-    let server = Server::mysql();
+    an_interrupted_snapshot_adds_up(&Server::mysql());
+}
+
+#[test]
+#[ignore = "needs MySQL; tests/run runs it"]
+fn an_interrupted_snapshot_adds_up_with_default_settings() {
+    an_interrupted_snapshot_adds_up(&Server::mysql_with_defaults());
+}
+
+fn an_interrupted_snapshot_adds_up(server: &Server) {
     // Each key is made of the number `n`. Its order differs from that of its bytes.
     for (definition, key) in [
         ("a bigint, b int", "n % 20 - 10, n"),
@@ -31,7 +40,7 @@ fn an_interrupted_snapshot_under_random_transactions_adds_up_to_the_table() {
                 ));
             }
         });
-        let source = || source(&server, "v, b, n");
+        let source = || source(server, "v, b, n");
         let first = mirror.read_a_little(source(), None);
         let second = mirror.read_a_little(source(), Some(&first));
         assert!(mirror.changes() < 5000, "the snapshot was not interrupted twice");
@@ -53,14 +62,78 @@ fn numbers(count: u32) -> String {
 #[test]
 #[ignore = "needs MySQL; tests/run runs it"]
 fn the_log_continues_exactly() {
-    let server = Server::mysql();
-    snapshot_and_log_have_the_same_values(&server);
-    a_waiting_lock_lets_writers_through(&server);
-    overlapping_writers_do_not_starve_the_snapshot(&server);
-    a_restore_inside_a_statement_loses_nothing(&server);
-    harmless_events_are_passed(&server);
-    a_blocked_snapshot_is_resumed_after(&server, |id| format!("KILL QUERY {id}"));
-    a_blocked_snapshot_is_resumed_after(&server, |_| "SET lock_wait_timeout = 60; ALTER TABLE t ADD c int".to_owned());
+    all_cases(&Server::mysql());
+}
+
+#[test]
+#[ignore = "needs MySQL; tests/run runs it"]
+fn the_log_continues_exactly_with_default_settings() {
+    all_cases(&Server::mysql_with_defaults());
+}
+
+fn all_cases(server: &Server) {
+    snapshot_and_log_have_the_same_values(server);
+    a_waiting_lock_lets_writers_through(server);
+    overlapping_writers_do_not_starve_the_snapshot(server);
+    a_restore_inside_a_statement_loses_nothing(server);
+    harmless_events_are_passed(server);
+    a_blocked_snapshot_is_resumed_after(server, |id| format!("KILL QUERY {id}"));
+    a_blocked_snapshot_is_resumed_after(server, |_| "SET lock_wait_timeout = 60; ALTER TABLE t ADD c int".to_owned());
+    an_open_transaction_does_not_delay_the_snapshot(server);
+    a_logged_transaction_that_is_not_yet_visible_is_not_lost(server);
+    rows_that_change_while_the_snapshot_begins_are_read_once(server);
+}
+
+fn an_open_transaction_does_not_delay_the_snapshot(server: &Server) {
+    let (mut open, mirror) = (server.session(), Mirror::default());
+    open.sql(
+        "DROP TABLE t; CREATE TABLE t (k int PRIMARY KEY); INSERT INTO t VALUES (1); BEGIN; INSERT INTO t VALUES (2)",
+    );
+    let locks = || server.sql("SHOW GLOBAL STATUS LIKE 'Com_lock_tables'");
+    let before = locks();
+    let job = mirror.await_rows(mirror.start(source(server, "k"), None), "1");
+    open.sql("COMMIT");
+    mirror.await_rows(job, "1\n2").cancel().unwrap();
+    assert_eq!(locks(), before);
+}
+
+/// The delay holds a transaction for a second between the log and its commit.
+fn a_logged_transaction_that_is_not_yet_visible_is_not_lost(server: &Server) {
+    let (mut admin, mut writer, mirror) = (server.session(), server.session(), Mirror::default());
+    let before = admin.sql("SET GLOBAL binlog_group_commit_sync_delay = 1000000; SHOW BINARY LOG STATUS");
+    let commit = thread::spawn(move || writer.sql("INSERT INTO t VALUES (3)"));
+    wait_until(|| admin.sql("SHOW BINARY LOG STATUS") != before);
+    mirror.await_rows(mirror.start(source(server, "k"), None), "1\n2\n3").cancel().unwrap();
+    commit.join().unwrap();
+    admin.sql("SET GLOBAL binlog_group_commit_sync_delay = 0");
+}
+
+/// With the delay, some writer is always about to commit, so each start of the snapshot overlaps transactions.
+fn rows_that_change_while_the_snapshot_begins_are_read_once(server: &Server) {
+    server.sql(&format!(
+        "DROP TABLE t; CREATE TABLE t (k varchar(9) PRIMARY KEY, n int UNIQUE, v int); {}
+        INSERT INTO t SELECT CONCAT(ELT(1 + n % 3, 'a', 'B', 'é'), n), n, 0 FROM numbers;
+        SET GLOBAL binlog_group_commit_sync_delay = 20000",
+        numbers(6000)
+    ));
+    let (mirror, is_done, source) = (Mirror::default(), Arc::new(AtomicBool::new(false)), || source(server, "k, v"));
+    let writers = [0, 1, 2].map(|writer| {
+        let (mut session, is_done) = (server.session(), Arc::clone(&is_done));
+        thread::spawn(move || {
+            for round in (0..).take_while(|_| !is_done.load(Ordering::SeqCst)) {
+                let rows = Vec::from_iter((0..20).map(|row| (row * 300 + round % 100 * 3 + writer).to_string())).join(", ");
+                session.sql(&format!(
+                    "UPDATE t SET v = v + 1, k = IF(n % 2, k, CONCAT(ELT(1 + (n + v) % 3, 'a', 'B', 'é'), n)) WHERE n IN ({rows})"
+                ));
+            }
+        })
+    });
+    let first = mirror.read_a_little(source(), None);
+    let second = mirror.read_a_little(source(), Some(&first));
+    let job = mirror.await_that(mirror.start(source(), Some(&second)), |rows| rows.len() > 5900);
+    is_done.store(true, Ordering::SeqCst);
+    writers.into_iter().for_each(|writer| writer.join().unwrap());
+    mirror.await_rows(job, &server.sql("SELECT k, v FROM t")).cancel().unwrap();
 }
 
 /// The table is larger than all buffers between the server and the task.
@@ -156,7 +229,7 @@ fn snapshot_and_log_have_the_same_values(server: &Server) {
 fn a_waiting_lock_lets_writers_through(server: &Server) {
     let (mut open, mut other, mirror) = (server.session(), server.session(), Mirror::default());
     open.sql("DROP TABLE t; CREATE TABLE t (k int PRIMARY KEY, v int); BEGIN; INSERT INTO t VALUES (-1, 1)");
-    let job = mirror.start(source(server, "k, v"), None);
+    let job = mirror.start(CdcSource { locks_table: true, ..source(server, "k, v") }, None);
     wait_until(|| other.sql("SHOW PROCESSLIST").contains("metadata lock|LOCK TABLES `shop`.`t` WRITE"));
     other.sql("SET lock_wait_timeout = 20; INSERT INTO t VALUES (-2, 2)");
     assert_eq!(mirror.changes(), 0);
@@ -167,7 +240,7 @@ fn a_waiting_lock_lets_writers_through(server: &Server) {
 fn overlapping_writers_do_not_starve_the_snapshot(server: &Server) {
     let (mut open, mirror) = (server.session(), Mirror::default());
     open.sql("BEGIN; UPDATE t SET v = v + 1 WHERE k = -1");
-    let job = mirror.start(source(server, "k, v"), None);
+    let job = mirror.start(CdcSource { locks_table: true, ..source(server, "k, v") }, None);
     // A transaction stays open for as long as another could overtake the lock, and the next begins at once.
     wait_until(|| {
         if open.sql("SHOW PROCESSLIST").contains("metadata lock|LOCK TABLES `shop`.`t` WRITE") {
@@ -205,7 +278,7 @@ fn harmless_events_are_passed(server: &Server) {
         "BEGIN; UPDATE t SET v = v + 1; SAVEPOINT s; DELETE FROM t; ROLLBACK TO s; COMMIT",
         "OPTIMIZE TABLE t; FLUSH BINARY LOGS; SET binlog_rows_query_log_events = ON",
         "SET binlog_transaction_compression = ON; UPDATE t SET v = v + 1, first_one = REPEAT('x', 999)",
-        "SET gtid_next = 'AUTOMATIC:tagged'",
+        if server.sql("SELECT @@gtid_mode") == "ON" { "SET gtid_next = 'AUTOMATIC:tagged'" } else { "DO 1" },
     ] {
         server.sql(&format!("{statements}; UPDATE t SET v = v + 1"));
         job = mirror.await_rows(job, &server.sql("SELECT k, v FROM t"));

@@ -3,7 +3,7 @@ use super::*;
 const TABLE: &str = "DROP TABLE IF EXISTS t; CREATE TABLE t (k int PRIMARY KEY, v decimal(5, 1), j json); INSERT INTO t VALUES (1, 1, '[1, 2, 3, 4, 5, 6]')";
 
 #[track_caller]
-fn assert_fails(job: TestJob, expected: &str) {
+pub(super) fn assert_fails(job: TestJob, expected: &str) {
     let error = failure(job);
     assert!(error.contains(expected) && !error.contains(PASSWORD), "`{expected}` is not in: {error}");
 }
@@ -36,12 +36,9 @@ fn unsuitable_servers_tables_and_users_are_refused() {
     }
     server.sql(TABLE);
     refuses(CdcSource { expected_key: vec!["v".to_owned()], ..source(&server, "v") }, "primary key is (k)");
-    for (wrong, right) in [
-        ("binlog_row_metadata=MINIMAL", "binlog_row_metadata=FULL"),
-        ("binlog_row_image=NOBLOB", "binlog_row_image=FULL"),
-        ("binlog_format=MIXED", "binlog_format=ROW"),
-        ("gtid_mode=ON_PERMISSIVE", "gtid_mode=ON"),
-    ] {
+    for (wrong, right) in
+        [("binlog_row_image=NOBLOB", "binlog_row_image=FULL"), ("binlog_format=MIXED", "binlog_format=ROW")]
+    {
         server.sql(&format!("SET GLOBAL {wrong}"));
         refuses(source(&server, "k"), right);
         server.sql(&format!("SET GLOBAL {}", right.replace('=', "='") + "'"));
@@ -50,17 +47,20 @@ fn unsuitable_servers_tables_and_users_are_refused() {
     for (expected, right) in [
         ("command denied", "SELECT ON t"),
         ("REPLICATION CLIENT", "REPLICATION CLIENT ON *.*"),
-        ("GRANT LOCK TABLES", "LOCK TABLES ON shop.*"),
         ("GRANT REPLICATION SLAVE", "REPLICATION SLAVE ON *.*"),
     ] {
         refuses(source(&server, "k"), expected);
         server.sql(&format!("GRANT {right} TO etl"));
     }
-    running(&server).1.cancel().unwrap();
+    refuses(CdcSource { locks_table: true, ..source(&server, "k") }, "GRANT LOCK TABLES");
+    let (mirror, job) = running(&server);
+    let savepoint = job.stop().unwrap();
+    server.sql("SET GLOBAL gtid_mode = ON_PERMISSIVE");
+    assert_fails(mirror.start(source(&server, "k, v"), Some(&savepoint)), "gtid_mode=ON");
 }
 
 /// A job that has read a new table and one change of it.
-fn running(server: &Server) -> (Mirror, TestJob) {
+pub(super) fn running(server: &Server) -> (Mirror, TestJob) {
     server.sql(TABLE);
     let mirror = Mirror::default();
     let job = mirror.await_rows(mirror.start(source(server, "k, v"), None), "1|1.0");
@@ -104,7 +104,8 @@ fn a_gap_is_a_named_failure() {
             "changed its type",
         ),
         (
-            "SET GLOBAL binlog_row_metadata = MINIMAL; DELETE FROM t; SET GLOBAL binlog_row_metadata = FULL",
+            "SET sql_log_bin = 0; ALTER TABLE t ADD w int FIRST; SET sql_log_bin = 1;
+            SET GLOBAL binlog_row_metadata = MINIMAL; DELETE FROM t; SET GLOBAL binlog_row_metadata = FULL",
             "binlog_row_metadata",
         ),
         // As a server that has lost the end of its log in a power failure, and has committed as much since.
