@@ -169,7 +169,8 @@ fn watermark(
     let error = |problem: String| SqlError::new(span(name.span), format!("a WATERMARK needs {problem}"));
     if !matches!(column.ty, DataType::Timestamp(..=3) | DataType::TimestampLtz(..=3)) {
         let hint = if column.ty.is_timestamp() {
-            "declare the column with a precision of at most 3"
+            "define the watermark on a computed column, such as `event_time AS CAST(ts AS TIMESTAMP(3))`; unless the \
+             column is part of the primary key, you can also declare it with a precision of at most 3"
         } else {
             "add a computed column, such as `ts AS TO_TIMESTAMP_LTZ(millis, 3)` or `ts AS TO_TIMESTAMP(text)`"
         };

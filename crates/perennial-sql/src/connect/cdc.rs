@@ -1,5 +1,9 @@
 //! What the connectors for change capture share: options, metadata, and the conversion of captured rows.
 
+mod exact;
+
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
 use perennial::UserError;
 use perennial_connectors::{CapturedRow, ChangeKind, StartupMode};
 use perennial_sql_expr::{DataType, Evaluator, Expr, Row, RowKind, Timestamp, Value, Zone};
@@ -92,27 +96,43 @@ pub(super) fn is_query(context: &Context<'_>) -> bool {
     context.steps.iter().any(|step| matches!(step.operator, Operator::Collect))
 }
 
+/// One in so many rows is searched for rounded values outside the key. Searching all would slow the source down.
+const SAMPLE_INTERVAL: u32 = 128;
+
+/// A physical column that the query uses.
+struct DecodedColumn {
+    index: usize,
+    name: String,
+    ty: DataType,
+    /// Whether the plan may rely on its values to tell rows apart.
+    is_key: bool,
+    has_warned: AtomicBool,
+}
+
 /// Converts captured rows to rows of the table.
 pub(super) struct Decoder {
     width: usize,
-    /// Index, name and type of the physical columns that the query uses.
-    columns: Vec<(usize, String, DataType)>,
+    columns: Vec<DecodedColumn>,
     /// Index, constant value (`None` for `op_ts`), and the cast to the declared type.
     metadata: Vec<(usize, Option<Value>, Evaluator)>,
     dialect: Dialect,
     zone: Zone,
+    row_count: AtomicU32,
 }
 
 impl Decoder {
     /// `names` are the keys and values of the metadata other than `op_ts`.
     pub(super) fn new(scan: &Scan<'_>, dialect: Dialect, names: &[(&str, &str)]) -> Result<Self, SqlError> {
         let mut columns = Vec::new();
+        let key = &scan.table.primary_key;
+        let uses_key = key.iter().all(|index| scan.uses(*index));
         for (index, column) in physical(scan.table).filter(|(index, _)| scan.uses(*index)) {
             if !(dialect.is_supported)(&column.ty) {
                 let error = SqlError::unsupported(column.span, format!("the type {} in a CDC table", column.ty));
                 return Err(error.hint("declare the column as STRING"));
             }
-            columns.push((index, column.name.clone(), column.ty.clone()));
+            let (name, ty, is_key) = (column.name.clone(), column.ty.clone(), uses_key && key.contains(&index));
+            columns.push(DecodedColumn { index, name, ty, is_key, has_warned: AtomicBool::new(false) });
         }
         let mut filled = Vec::new();
         for (index, column, key) in metadata(scan.table).filter(|(index, ..)| scan.uses(*index)) {
@@ -126,17 +146,19 @@ impl Decoder {
             };
             filled.push((index, value, cast(Expr::column(0, ty), &column.ty, column, scan.zone)?));
         }
-        Ok(Self { width: scan.table.columns.len(), columns, metadata: filled, dialect, zone: scan.zone.clone() })
+        let (width, zone) = (scan.table.columns.len(), scan.zone.clone());
+        Ok(Self { width, columns, metadata: filled, dialect, zone, row_count: AtomicU32::new(0) })
     }
 
     /// The columns that the source has to read.
     pub(super) fn columns(&self) -> Vec<String> {
-        self.columns.iter().map(|(_, name, _)| name.clone()).collect()
+        self.columns.iter().map(|column| column.name.clone()).collect()
     }
 
     pub(super) fn decode(&self, row: CapturedRow<'_>) -> Result<Row, UserError> {
         let mut values = Vec::from_iter((0..self.width).map(|_| Value::Null));
-        for (position, (index, name, ty)) in self.columns.iter().enumerate() {
+        let is_sample = self.row_count.fetch_add(1, Ordering::Relaxed).is_multiple_of(SAMPLE_INTERVAL);
+        for (position, column @ DecodedColumn { index, name, ty, .. }) in self.columns.iter().enumerate() {
             let Some(bytes) = row.bytes(position) else { continue };
             let value = (self.dialect.parse)(bytes, ty, &self.zone).ok_or_else(|| {
                 let text = String::from_utf8_lossy(bytes);
@@ -145,6 +167,9 @@ impl Decoder {
                      wider type, or STRING"
                 )
             })?;
+            if (column.is_key || is_sample) && !matches!(ty, DataType::String | DataType::Bytes) {
+                self.check_exact(column, str::from_utf8(bytes)?, &value)?;
+            }
             set(&mut values, *index, value);
         }
         for (index, constant, cast) in &self.metadata {
@@ -158,5 +183,28 @@ impl Decoder {
             _ => RowKind::Insert,
         };
         Ok(Row::new(kind, values))
+    }
+
+    /// A rounded key would merge rows, so it is an error. Any other column gives one warning.
+    fn check_exact(&self, column: &DecodedColumn, text: &str, value: &Value) -> Result<(), UserError> {
+        let DecodedColumn { name, ty, is_key, has_warned, .. } = column;
+        if exact::is_exact(text, value, ty, &self.zone) {
+            return Ok(());
+        }
+        if *is_key {
+            return Err(format!(
+                "the key column `{name}` has the value `{text:.60}`, which {ty} cannot represent exactly, so different \
+                 rows could get the same key; declare the column with the database's type and precision, and define a \
+                 watermark on a computed column"
+            )
+            .into());
+        }
+        if !has_warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "the captured column `{name}` has values that {ty} cannot represent exactly; to keep them unchanged, \
+                 declare the column with the database's type and precision"
+            );
+        }
+        Ok(())
     }
 }

@@ -41,7 +41,29 @@ fn tables_are_captured() {
     let host = server.directory().to_str().unwrap();
     server.sql("CREATE SCHEMA shop");
     a_keyed_sink_follows_the_table_in_transactions(&server, host);
+    a_key_is_never_rounded(&server, host);
     snapshot_and_log_give_equal_values_whatever_the_defaults(&server, host);
+}
+
+fn a_key_is_never_rounded(server: &Server, host: &str) {
+    server.sql(
+        "CREATE TABLE shop.readings (device int, ts timestamp, PRIMARY KEY (device, ts));
+        INSERT INTO shop.readings VALUES (1, '2024-01-01 00:00:00.001')",
+    );
+    let query = |columns: &str, selected: &str| {
+        format!(
+            "CREATE TABLE t (device INT, {columns}, PRIMARY KEY (device, ts) NOT ENFORCED)
+            WITH ({}, 'scan.startup.mode' = 'snapshot'); SELECT {selected} FROM t",
+            with(host, "readings")
+        )
+    };
+    assert_eq!(table(&query("ts TIMESTAMP(3)", "*")), ["1|2024-01-01 00:00:00.001"]);
+    server.sql("INSERT INTO shop.readings VALUES (1, '2024-01-01 00:00:00.0011')");
+    assert_fails(&query("ts TIMESTAMP(3)", "*"), "the key column `ts` has the value `2024-01-01 00:00:00.0011`");
+    // Without the whole key, nothing takes the rows for distinct.
+    assert_eq!(table(&query("ts TIMESTAMP(3)", "ts")).len(), 2);
+    let precise = "ts TIMESTAMP(6), event_time AS CAST(ts AS TIMESTAMP(3)), WATERMARK FOR event_time AS event_time";
+    assert_eq!(table(&query(precise, "*")).len(), 2);
 }
 
 fn a_keyed_sink_follows_the_table_in_transactions(server: &Server, host: &str) {
