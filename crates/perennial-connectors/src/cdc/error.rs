@@ -22,6 +22,13 @@ pub(crate) enum CdcError {
          state, or keep those rows in the results with 'debezium.skipped.operations' = 't' (in Rust, `skip_truncates`)"
     )]
     Truncated(String),
+    /// Rows were added or changed without a change for each. The job fails permanently.
+    #[cfg(feature = "postgres-cdc")]
+    #[error(
+        "{0}, and the database's log does not have the affected rows; empty the job's sinks and start it without \
+         state, or accept the difference with 'debezium.skipped.operations' = 't' (in Rust, `skip_truncates`)"
+    )]
+    Unlogged(String),
 }
 
 impl CdcError {

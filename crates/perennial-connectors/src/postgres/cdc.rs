@@ -1,6 +1,7 @@
 //! Change capture from PostgreSQL, by logical replication. `reader.rs` has the sequence of a connection attempt.
 
 mod catalog;
+mod column_type;
 mod connection;
 mod login;
 mod pgoutput;
@@ -12,6 +13,7 @@ mod slot;
 mod snapshot;
 mod state;
 mod stream;
+mod unlogged;
 
 use std::sync::Arc;
 
@@ -117,6 +119,8 @@ impl<T> PostgresCdcSource<T> {
     }
 
     /// Continues after `TRUNCATE` and after the removal of a partition. Their rows are never retracted.
+    ///
+    /// Other DDL that changes rows without logging them, such as attaching a partition with rows, then only gives a warning.
     pub fn skip_truncates(mut self) -> Self {
         self.settings.skips_truncates = true;
         self

@@ -8,11 +8,13 @@ use serde::Deserialize;
 use super::Settings;
 use super::connection::Connection;
 use super::state::{TableIdentity, changed_column};
+use super::unlogged::Versions;
 use crate::cdc::CdcError;
 
 #[derive(Deserialize)]
 pub(super) struct Table {
     pub(super) identity: TableIdentity,
+    pub(super) versions: Versions,
     /// As in a cast, with their collations.
     key_types: Vec<String>,
     /// Where the comparison operators of the key are defined.
@@ -26,6 +28,8 @@ pub(super) struct Table {
     pub(super) is_rewritten: bool,
     pub(super) is_partitioned: bool,
     pub(super) may_publish: bool,
+    /// Whether the user may read all rows and columns. `latest-offset` does not need that.
+    pub(super) may_select: bool,
     pub(super) server_version: u32,
 }
 
@@ -64,6 +68,7 @@ impl Table {
             }
         };
         *columns = settings.columns.iter().chain(key.iter().map(|it| &it.name)).map(find).collect::<Result<_, _>>()?;
+        table.versions.retain(&table.identity);
         known.map_or(Ok(()), |known| known.check(&table.identity, settings.skips_truncates))?;
         table.check_key(&settings.expected_key)?;
         Ok(table)

@@ -1,7 +1,8 @@
 //! The messages of a replication stream with the plugin `pgoutput`, in protocol version 1. Values are borrowed, not copied.
 
+use super::column_type::ColumnType;
 use super::connection::{Fields, Tuple};
-use super::state::{ColumnType, Lsn};
+use super::state::Lsn;
 
 /// The server counts time from 2000.
 const EPOCH_MS: i64 = 946_684_800_000;

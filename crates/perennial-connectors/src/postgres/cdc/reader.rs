@@ -13,7 +13,7 @@ use super::connection::Connection;
 use super::login::{Purpose, connect};
 use super::slot::{self, Retention, ServerLog, Slot};
 use super::state::{LogIdentity, Lsn, Position, State};
-use super::{Settings, publication, snapshot, stream};
+use super::{Settings, publication, snapshot, stream, unlogged};
 use crate::cdc::{CdcError, Feed, Ranges, Reader, StartupMode};
 use crate::postgres::address;
 
@@ -42,11 +42,12 @@ impl Capture<'_> {
         let mut has_warned = false;
         loop {
             // Copied before the pause: the log can mention a new partition just before queries see it.
-            let State { table: known, log, .. } = self.state.borrow().clone();
+            let State { table: known, versions, log, .. } = self.state.borrow().clone();
             sleep(MONITOR_INTERVAL).await;
             let control = &mut *control.lock().await;
             let table = Table::load(control, self.settings, Some(&known)).await?;
             table.check_logged()?;
+            unlogged::check(control, self.settings, &known, &versions, &table).await?;
             if let Some(log) = log {
                 publication::check_version(control, self.settings, known.oid, &log.publication).await?;
             }
@@ -55,8 +56,10 @@ impl Capture<'_> {
                 Err(problem) if !mem::replace(&mut has_warned, true) => tracing::warn!("{problem}"),
                 result => has_warned = result.is_err(),
             }
+            let state = &mut *self.state.borrow_mut();
+            (state.table.columns, state.versions) = (table.identity.columns, table.versions);
             // The next round checks the partitions that the stream has added meanwhile.
-            let (current, partitions) = (table.identity.partitions, &mut self.state.borrow_mut().table.partitions);
+            let (current, partitions) = (table.identity.partitions, &mut state.table.partitions);
             partitions.drain(..known.partitions.len());
             partitions.retain(|added| current.iter().all(|it| it.oid != added.oid));
             partitions.extend(current);
@@ -149,6 +152,7 @@ impl PostgresReader {
             log: Some(LogIdentity { system, timeline, publication }),
             position: Position { lsn, changes: 0 },
             ranges: if settings.mode == StartupMode::Initial { Ranges::unread() } else { Ranges::skipped() },
+            versions: table.versions.clone(),
         };
         Ok((table, state))
     }
@@ -174,7 +178,8 @@ impl PostgresReader {
         let table = Table::load(control, &self.settings, Some(&state.table)).await?;
         table.check_logged()?;
         publication::check_version(control, &self.settings, state.table.oid, &log.publication).await?;
-        state.table = table.identity.clone();
+        unlogged::check(control, &self.settings, &state.table, &state.versions, &table).await?;
+        (state.table, state.versions) = (table.identity.clone(), table.versions.clone());
         Ok((table, state))
     }
 
@@ -183,7 +188,8 @@ impl PostgresReader {
         let mut connection = connect(&host, Purpose::Queries).await?;
         let table = Table::load(&mut connection, &self.settings, state.as_ref().map(|state| &state.table)).await?;
         let ranges = state.map_or_else(Ranges::unread, |state| state.ranges);
-        let state = State { table: table.identity.clone(), log: None, position: Position::default(), ranges };
+        let (identity, versions) = (table.identity.clone(), table.versions.clone());
+        let state = State { table: identity, log: None, position: Position::default(), ranges, versions };
         let capture = Capture { settings: &self.settings, table, state: state.into() };
         capture.send(feed).await;
         snapshot::read(&capture, &mut connection, &Mutex::new(control), feed).await

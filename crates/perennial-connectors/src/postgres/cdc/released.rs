@@ -5,7 +5,11 @@ use std::fs;
 use perennial_types::layout::decoded;
 use serde::Deserialize;
 
-use super::state::State;
+use super::state::{LogIdentity, Lsn, Position, State, TableIdentity};
+use crate::cdc::Ranges;
+
+/// The fields of [`State`] in release 0.1.4. A restore adds the later ones.
+type FirstState = (TableIdentity, Option<LogIdentity>, Position, Ranges<Lsn>);
 
 #[derive(Deserialize)]
 struct Fixture {
@@ -27,9 +31,12 @@ fn the_position_of_a_release_is_decoded() {
     assert!(!paths.is_empty());
     for path in paths {
         let fixture: Fixture = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
-        let (version, _startup_mode, state) = decoded::<(u32, u32, Option<State>)>(&fixture.state).unwrap();
+        let fields = |State { table, log, position, ranges, .. }| (table, log, position, ranges);
+        let (version, _startup_mode, state) = decoded::<(u32, u32, Option<FirstState>)>(&fixture.state)
+            .or_else(|_| decoded::<(u32, u32, Option<State>)>(&fixture.state).map(|it| (it.0, it.1, it.2.map(fields))))
+            .unwrap();
         assert_eq!(version, 1);
-        let State { table, log, position, ranges } = state.unwrap();
+        let (table, log, position, ranges) = state.unwrap();
 
         assert_eq!(table.oid, fixture.table);
         let columns = table.columns.iter().map(|column| (column.name.as_str(), column.ty.oid, column.ty.modifier));

@@ -5,6 +5,8 @@ use std::fmt;
 use perennial::Record;
 use serde::Deserialize;
 
+use super::column_type::ColumnType;
+use super::unlogged::Versions;
 use crate::cdc::{CdcError, Ranges};
 
 /// A position in the write-ahead log.
@@ -41,6 +43,8 @@ pub(super) struct State {
     pub(super) log: Option<LogIdentity>,
     pub(super) position: Position,
     pub(super) ranges: Ranges<Lsn>,
+    /// Empty in the state of release 0.1.4.
+    pub(super) versions: Versions,
 }
 
 impl State {
@@ -73,22 +77,8 @@ pub(super) struct TableIdentity {
 pub(super) struct Column {
     pub(super) name: String,
     /// Differs after the column was dropped and added again.
-    number: i32,
+    pub(super) number: i32,
     pub(super) ty: ColumnType,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Record, Deserialize)]
-pub(super) struct ColumnType {
-    pub(super) oid: u32,
-    pub(super) modifier: i32,
-}
-
-impl ColumnType {
-    /// Whether values keep their text when a column changes from one type to the other.
-    pub(super) fn is_compatible(self, other: Self) -> bool {
-        const TEXT_AND_VARCHAR: [u32; 2] = [25, 1043];
-        self == other || [self, other].iter().all(|ty| TEXT_AND_VARCHAR.contains(&ty.oid))
-    }
 }
 
 #[derive(Clone, PartialEq, Record, Deserialize)]
@@ -110,6 +100,11 @@ impl Partition {
         let file = self.version.as_ref().and_then(|version| version.split('/').next()?.parse().ok());
         file == Some(self.oid) || file == Some(0)
     }
+
+    /// The rest of its version: the transactions that attached it and its ancestors.
+    fn attachments(&self) -> Option<&str> {
+        Some(self.version.as_ref()?.split_once('/')?.1)
+    }
 }
 
 pub(super) fn changed_column(name: &str) -> CdcError {
@@ -117,6 +112,11 @@ pub(super) fn changed_column(name: &str) -> CdcError {
 }
 
 impl TableIdentity {
+    /// Whether the catalog has shown this partition before.
+    pub(super) fn knows(&self, partition: &Partition) -> bool {
+        self.partitions.iter().any(|it| it.oid == partition.oid && it.version.is_some())
+    }
+
     /// Checks that the table is still the one whose rows were emitted.
     pub(super) fn check(&self, now: &Self, skips_truncates: bool) -> Result<(), CdcError> {
         if self.oid != now.oid {
@@ -125,22 +125,24 @@ impl TableIdentity {
         if self.key != now.key {
             return Err(CdcError::Gap("the primary key has changed".to_owned()));
         }
+        // A wider integer gives each partition a new file, with the same rows.
+        let mut expects_new_files = false;
         for column in &now.columns {
-            let before = self.columns.iter().find(|before| before.name == column.name);
-            if before.is_some_and(|before| before.number != column.number || !before.ty.is_compatible(column.ty)) {
+            let Some(before) = self.columns.iter().find(|before| before.name == column.name) else { continue };
+            if before.number != column.number || !before.ty.keeps_text(column.ty) {
                 return Err(changed_column(&column.name));
             }
+            expects_new_files |= before.ty.needs_rewrite(column.ty);
         }
         let remains = |known: &Partition| {
-            now.partitions
-                .iter()
-                .any(|it| it.oid == known.oid && (known.version.is_none() || known.version == it.version))
+            let is_same = |it: &Partition| {
+                known.version == it.version || (expects_new_files && known.attachments() == it.attachments())
+            };
+            now.partitions.iter().any(|it| it.oid == known.oid && (known.version.is_none() || is_same(it)))
         };
         // A new partition has no version to compare with, so it must still have its first file.
-        let is_intact = |partition: &Partition| {
-            partition.has_first_file()
-                || self.partitions.iter().any(|it| it.oid == partition.oid && it.version.is_some())
-        };
+        let is_intact =
+            |partition: &Partition| expects_new_files || partition.has_first_file() || self.knows(partition);
         if !(skips_truncates || (self.partitions.iter().all(remains) && now.partitions.iter().all(is_intact))) {
             return Err(CdcError::Truncated("a partition was dropped, detached, truncated or rewritten".to_owned()));
         }

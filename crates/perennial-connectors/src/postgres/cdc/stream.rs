@@ -164,8 +164,10 @@ impl Stream<'_> {
         let follows_root = mem::replace(&mut self.follows_root, relation.oid == table.oid);
         if relation.oid == table.oid {
             let find = |column: &Column| {
-                let index =
-                    relation.columns.iter().position(|(name, ty)| *name == column.name && ty.is_compatible(column.ty));
+                // The log may be behind the catalog or ahead of it. The monitor checks the direction of a change.
+                let index = relation.columns.iter().position(|(name, ty)| {
+                    *name == column.name && (ty.keeps_text(column.ty) || column.ty.keeps_text(*ty))
+                });
                 index.ok_or_else(|| missing_column(&column.name))
             };
             self.columns = Some(table.columns.iter().map(find).collect::<Result<_, _>>()?);

@@ -25,6 +25,20 @@ SELECT
     'partitions', ARRAY(
       SELECT json_build_object('oid', m.oid::int8, 'version', m.relfilenode || attachments) FROM members m WHERE m.oid <> root.oid)
   ) AS identity,
+  json_build_object(
+    'file', relfilenode::int8,
+    'columns', ARRAY(
+      SELECT json_build_object(
+        'number', attnum,
+        'transaction', (SELECT xmin::text::int8 FROM pg_attribute WHERE (attrelid, attnum) = (a.attrelid, a.attnum)),
+        'settings', hashtextextended(ROW(atttypid, atttypmod, attnotnull, atthasmissing, attidentity, attstattarget, attacl, attoptions, (
+          SELECT regexp_replace(adbin::text, ':location -?[0-9]+', '', 'g') FROM pg_attrdef
+          WHERE (adrelid, adnum) = (attrelid, attnum) AND attgenerated = ''))::text, 0),
+        'labels', ARRAY(
+          SELECT hashtextextended(enumlabel::text, e.oid::int8) FROM pg_enum e, pg_type t
+          WHERE t.oid = atttypid AND enumtypid = ANY (ARRAY[t.oid, typelem, typbasetype])))
+      FROM attributes a)
+  ) AS versions,
   ARRAY(
     SELECT format_type(atttypid, atttypmod) || CASE attcollation WHEN 0 THEN '' ELSE ' COLLATE ' || attcollation::regcollation END
     FROM key ORDER BY place) AS key_types,
@@ -36,5 +50,6 @@ SELECT
   EXISTS (SELECT FROM members WHERE relfilenode <> pg_relation_filenode(oid)) AS is_rewritten,
   relkind = 'p' AS is_partitioned,
   pg_has_role(relowner, 'USAGE') AND has_database_privilege(current_database(), 'CREATE') AS may_publish,
+  has_table_privilege(oid, 'SELECT') AND NOT row_security_active(oid) AS may_select,
   current_setting('server_version_num')::int / 10000 AS server_version
 FROM root

@@ -59,6 +59,9 @@ fn ddl_that_hides_changes_fails_a_running_and_a_restored_job() {
     };
     let new_partition =
         |then| format!("CREATE TABLE @_2 PARTITION OF @ DEFAULT; INSERT INTO @ VALUES (2, 'b'); {then}");
+    let standalone = "CREATE TABLE @_2 (LIKE @ INCLUDING ALL); INSERT INTO @_2 VALUES (2, 'b');";
+    let attach = "ALTER TABLE @ ATTACH PARTITION @_2 DEFAULT";
+    let with_enum = format!("CREATE TYPE @_v AS ENUM ('a', 'running'); {}", PLAIN.replace("v text", "v @_v"));
     let cases = [
         (PLAIN, "TRUNCATE @", "the table was truncated"),
         (PLAIN, "DROP TABLE @", "dropped"),
@@ -84,6 +87,15 @@ fn ddl_that_hides_changes_fails_a_running_and_a_restored_job() {
         (PARTITIONED, &new_partition("DROP TABLE @_2"), "a partition was"),
         (PARTITIONED, &new_partition("COMMIT; BEGIN; TRUNCATE @_2"), "a partition was"),
         (PARTITIONED, &new_partition("DELETE FROM @_2"), "lacks its old row"),
+        (PARTITIONED, &format!("{standalone} {attach}"), "_2 was attached with rows"),
+        (PARTITIONED, &format!("{standalone} COMMIT; BEGIN; {attach}"), "_2 was attached with rows"),
+        (PLAIN, "ALTER TABLE @ ALTER v TYPE text USING upper(v)", "the column `v` was rewritten"),
+        (
+            &PLAIN.replace("v text", "v text NOT NULL DEFAULT lower('X')"),
+            "ALTER TABLE @ ALTER v TYPE text USING upper(v)",
+            "the column `v` was rewritten",
+        ),
+        (&with_enum, "ALTER TYPE @_v RENAME VALUE 'running' TO 'b'", "enum of the column `v` was renamed"),
     ];
     thread::scope(|scope| {
         for (number, (definition, change, expected)) in cases.into_iter().enumerate() {
@@ -106,6 +118,56 @@ fn ddl_that_hides_changes_fails_a_running_and_a_restored_job() {
     sql(server, "skipped", &format!("TRUNCATE @; DROP TABLE @_1; {}", new_partition("")));
     let mut replica = Replica::restore(&saved, source(server, "skipped").skip_truncates());
     replica.checkpoint_until("the old and the new row", |rows| rows.keys().eq(["1", "2"]));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn ddl_that_keeps_all_values_stops_neither_a_running_nor_a_restored_job() {
+    let server = &Server::start_logical();
+    let typed = |ty: &str, value: &str| PLAIN.replace("v text", &format!("v {ty}")).replace("'a'", value);
+    let full = "ALTER TABLE @_2 REPLICA IDENTITY FULL; INSERT INTO @ VALUES (2, 'b')";
+    let cases = [
+        (typed("numeric(10, 2)", "1.5"), "ALTER TABLE @ ALTER v TYPE numeric(12, 2), ALTER k TYPE bigint"),
+        (typed("timestamp(3)", "'2024-01-01 00:00:00.5'"), "ALTER TABLE @ ALTER v TYPE timestamp"),
+        (typed("int[]", "'{1}'"), "ALTER TABLE @ ALTER v TYPE bigint[]"),
+        (PARTITIONED.to_owned(), "ALTER TABLE @ ALTER v TYPE varchar"),
+        (PARTITIONED.replace("v text", "v int").replace("'a'", "1"), "ALTER TABLE @ ALTER v TYPE bigint"),
+        (PLAIN.to_owned(), "ALTER TABLE @ ALTER v SET NOT NULL, ALTER k SET DEFAULT 1, ADD w float DEFAULT random()"),
+        (format!("{PLAIN} ALTER TABLE @ DROP v, ADD v text DEFAULT 'a'"), "VACUUM FULL @"),
+        (format!("CREATE TYPE @_v AS ENUM ('a'); {}", typed("@_v", "'a'")), "ALTER TYPE @_v ADD VALUE 'b' BEFORE 'a'"),
+        (PARTITIONED.to_owned(), &format!("BEGIN; CREATE TABLE @_2 PARTITION OF @ DEFAULT; {full}; COMMIT")),
+        (
+            PARTITIONED.to_owned(),
+            &format!("CREATE TABLE @_2 (LIKE @); BEGIN; ALTER TABLE @ ATTACH PARTITION @_2 DEFAULT; {full}; COMMIT"),
+        ),
+    ];
+    thread::scope(|scope| {
+        for (number, (definition, change)) in cases.into_iter().enumerate() {
+            scope.spawn(move || {
+                let table = &format!("t{number}");
+                let saved = Replica::of_new(server, table, &definition).stop();
+                let restore = |saved: &(Savepoint, Rows)| {
+                    Replica::restore(saved, source(server, table).with_commit_delay(usize::MAX))
+                };
+                let mut replica = restore(&saved);
+                let replace_rows = "WITH old AS (DELETE FROM @ RETURNING *) INSERT INTO @ SELECT k + 10, v FROM old";
+                let other_partition = "CREATE TABLE @_0 PARTITION OF @ FOR VALUES IN (11, 21); \
+                    ALTER TABLE @_0 REPLICA IDENTITY FULL;";
+                let first = if definition.contains("PARTITION") { other_partition } else { "" };
+                sql(server, table, &format!("{first} {replace_rows}"));
+                replica.catch_up(server, table);
+                sql(server, table, &format!("{change}; {replace_rows}"));
+                replica.catch_up(server, table);
+                let later = replica.stop();
+                // Each restore compares the catalog with its state.
+                for saved in [&later, &saved] {
+                    let mut replica = restore(saved);
+                    replica.catch_up(server, table);
+                    replica.stop();
+                }
+            });
+        }
+    });
 }
 
 #[test]

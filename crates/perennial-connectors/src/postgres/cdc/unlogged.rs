@@ -1,0 +1,127 @@
+//! DDL that adds rows or changes values without a change in the log, but leaves a trace in the catalog.
+
+use perennial::Record;
+use serde::Deserialize;
+
+use super::Settings;
+use super::catalog::Table;
+use super::connection::Connection;
+use super::state::TableIdentity;
+use crate::cdc::CdcError;
+
+/// So many pages of a new partition are searched. Rows from before its attachment were written first, and the search must stay short.
+const SEARCHED_PAGES: u32 = 1024;
+
+/// The versions of the table's file and of the columns that are read.
+#[derive(Clone, Default, Record, Deserialize)]
+pub(super) struct Versions {
+    /// 0 for a partitioned table, whose partitions have versions of their own.
+    file: u32,
+    columns: Vec<ColumnVersion>,
+}
+
+#[derive(Clone, Record, Deserialize)]
+struct ColumnVersion {
+    number: i32,
+    /// The transaction that has last written its row in the catalog.
+    transaction: u32,
+    /// A hash of its type, default and other settings. Any rewrite clears `atthasmissing`, so that is among them.
+    settings: i64,
+    /// A hash of each value of its enum.
+    labels: Vec<i64>,
+}
+
+impl Versions {
+    pub(super) fn retain(&mut self, table: &TableIdentity) {
+        self.columns.retain(|version| table.columns.iter().any(|column| column.number == version.number));
+    }
+
+    /// Describes a column whose values may differ `now`.
+    fn changed_values(&self, now: &Self, table: &TableIdentity) -> Option<String> {
+        table.columns.iter().find_map(|column| {
+            let [old, new] = [self, now].map(|it| it.columns.iter().find(|version| version.number == column.number));
+            let (old, new, name) = (old?, new?, &column.name);
+            // `VACUUM FULL` changes only the file, and other changes of a column show in its settings.
+            if self.file != now.file && old.transaction != new.transaction && old.settings == new.settings {
+                return Some(format!(
+                    "the column `{name}` was rewritten by ALTER COLUMN, with a USING clause or by way of another type"
+                ));
+            }
+            let is_renamed = old.labels.iter().any(|label| !new.labels.contains(label));
+            is_renamed.then(|| format!("a value in the enum of the column `{name}` was renamed"))
+        })
+    }
+}
+
+/// Compares the catalog with what the source has `known`.
+pub(super) async fn check(
+    connection: &mut Connection,
+    settings: &Settings,
+    known: &TableIdentity,
+    versions: &Versions,
+    table: &Table,
+) -> Result<(), CdcError> {
+    let mut problems = Vec::from_iter(versions.changed_values(&table.versions, &table.identity));
+    for partition in table.identity.partitions.iter().filter(|partition| !known.knows(partition)) {
+        if table.may_select {
+            let name = attached_with_rows(connection, settings, partition.oid).await?;
+            problems.extend(name.map(|name| format!("the partition {name} was attached with rows")));
+        } else {
+            tracing::warn!(
+                "{} has a new partition, and the database user may not read it; if it was attached with rows, they are \
+                 missing from the results",
+                settings.quoted_table()
+            );
+        }
+    }
+    for problem in problems {
+        if !settings.skips_truncates {
+            return Err(CdcError::Unlogged(problem));
+        }
+        tracing::warn!("{problem}, so the results may differ from the table {}", settings.quoted_table());
+    }
+    Ok(())
+}
+
+#[derive(Deserialize)]
+struct Attachment {
+    name: String,
+    /// The condition that the rows of the partition meet. `None` for a default partition without siblings.
+    bounds: Option<String>,
+    transaction: u32,
+    command: u32,
+    /// Whether the table is older than the transaction that attached it.
+    has_existed: bool,
+}
+
+/// The name of a partition, if it has a row that is older than its entry in `pg_inherits`.
+async fn attached_with_rows(
+    connection: &mut Connection,
+    settings: &Settings,
+    partition: u32,
+) -> Result<Option<String>, CdcError> {
+    // These queries lock the table. Waiting behind DDL would keep the snapshot from yielding to that DDL.
+    connection.execute("BEGIN READ ONLY; SET LOCAL lock_timeout = '1s'").await?;
+    // The catalog rows of system columns stay as the table's creation wrote them.
+    let attachment = format!(
+        "SELECT inhrelid::regclass AS name, pg_get_partition_constraintdef(inhrelid) AS bounds, \
+         i.xmin::text::int8 AS transaction, i.cmin::text::int8 AS command, NOT a.xmin = i.xmin AS has_existed \
+         FROM pg_inherits i JOIN pg_attribute a ON attrelid = inhrelid AND attname = 'ctid' WHERE inhrelid = {partition}"
+    );
+    let mut found = None;
+    if let Some(Attachment { name, bounds, transaction, command, has_existed }) = connection.query(&attachment).await? {
+        // The user may have rights only on the root, so the bounds select the partition. A deletion overwrites `cmin`. An older
+        // transaction can also write to a partition after its creation, so its rows count only if the table has existed before.
+        let has_old_row = format!(
+            "EXISTS (SELECT FROM {} WHERE {} AND ctid < '({SEARCHED_PAGES},0)' \
+             AND tableoid = ANY (ARRAY(SELECT relid::oid FROM pg_partition_tree({partition}::oid))) \
+             AND (xmin = '{transaction}' AND xmax = '0' AND cmin::text::int8 < {command} \
+             OR {has_existed} AND age(xmin) > age('{transaction}'::xid)))",
+            settings.quoted_table(),
+            bounds.as_deref().unwrap_or("true")
+        );
+        found = connection.is_true(&has_old_row).await?.then_some(name);
+    }
+    connection.execute("COMMIT").await?;
+    Ok(found)
+}
