@@ -314,7 +314,7 @@ impl From<SubmitError> for Failure {
                  savepoint check PATH ARTIFACT shows whether the job can restore it",
             ),
             SubmitError::Submit(SubmitJobError::CannotCheckpoint { .. }) => {
-                (Exit::Refused, "nothing was changed; correct the job's checkpoint storage options and submit it again")
+                (Exit::Refused, "nothing was changed; correct the job's options and submit it again")
             }
             SubmitError::Submit(_) => (Exit::Refused, "run the command again"),
         };

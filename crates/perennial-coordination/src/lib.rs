@@ -8,7 +8,7 @@
 //! [`restart_strategy`] (what restarts together, and when), [`checkpoint`] (from what) and [`slot`] (how tasks share slots
 //! and jobs share TaskManagers). Beside them stands [`attendance`]: who should lead when the leader does not hear every
 //! TaskManager, and [`suspicion`]: when tasks leave a silent one. [`provisioning`] decides how many TaskManagers should run.
-//! [`lease`] decides when a sink may write.
+//! [`lease`] decides when a sink may write, and [`replication_slots`] which job may read a slot of PostgreSQL.
 
 pub mod attendance;
 pub mod checkpoint;
@@ -18,6 +18,7 @@ pub mod job;
 pub mod lease;
 pub mod provisioning;
 pub mod region;
+pub mod replication_slots;
 pub mod restart_strategy;
 pub mod slot;
 pub mod suspicion;

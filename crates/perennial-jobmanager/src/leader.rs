@@ -14,6 +14,7 @@ mod links;
 mod metrics;
 mod prefetch;
 mod recover;
+mod replication_slots;
 mod rescale;
 mod retained;
 mod snapshots;

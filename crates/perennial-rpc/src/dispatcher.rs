@@ -203,7 +203,7 @@ pub enum SubmitJobError {
         /// What is wrong with it, and what to do.
         reason: String,
     },
-    /// Its checkpoints cannot lie where they should. Nothing was changed.
+    /// It cannot use the location of its checkpoints, or its replication slot has another owner. Nothing was changed.
     #[error("{reason}")]
     CannotCheckpoint {
         /// Why, and what to do.

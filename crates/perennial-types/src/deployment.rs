@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::sql_catalog::Entry;
-use crate::{ArtifactDigest, JobGraph, JobId, JobStatus, PlanRequest, RequestId};
+use crate::{ArtifactDigest, JobGraph, JobId, JobStatus, PlanRequest, ReplicationSlot, RequestId};
 
 /// The desired state of a deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,6 +158,9 @@ pub struct Revision {
     /// Names the sinks that it has removed although they may have uncommitted output, and the checkpoint that has this output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uncommitted_output: Option<String>,
+    /// The replication slots that it reads and the previous version did not. If it fails, they may be left behind.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub added_slots: Vec<ReplicationSlot>,
 }
 
 impl Revision {
@@ -175,6 +178,7 @@ impl Revision {
             job: None,
             savepoint: None,
             uncommitted_output: None,
+            added_slots: Vec::new(),
         }
     }
 }
@@ -211,6 +215,9 @@ pub struct DeploymentStatus {
     /// Its earlier jobs whose checkpoints may be retained.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_jobs: Vec<JobId>,
+    /// The replication slots that it owns.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replication_slots: Vec<ReplicationSlot>,
 }
 
 /// The answer to an applied spec or a dry run.

@@ -31,6 +31,7 @@ pub mod pages;
 #[doc(hidden)]
 pub mod planted;
 mod record;
+mod replication_slot;
 mod rescale;
 mod snapshot_request;
 #[doc(hidden)]
@@ -76,6 +77,7 @@ pub use record::{DecodeError, Key, Record};
 
 #[doc(hidden)]
 pub use record::{add_fixed, combine, fixed_or_zero};
+pub use replication_slot::ReplicationSlot;
 pub use rescale::{Parallelism, ParallelismError, Rescale, RescaleMove, RescaleStep, VertexParallelism};
 pub use snapshot_request::SnapshotRequest;
 pub use state_times::StateTimes;

@@ -15,6 +15,8 @@ use crate::graph::code::{AnyRoute, BuildHead, NodeCode, OutputCode, RecordCode, 
 use crate::graph::{self, Chaining, GraphCode, NodeId, NodeKind, OutputType, StreamEdge, StreamGraph, StreamNode};
 use crate::stream::Port;
 
+type SubmissionCheck = Box<dyn FnOnce(&JobGraph) -> Result<(), JobError>>;
+
 /// Where a job begins: makes sources, holds the job's settings. Flink's `StreamExecutionEnvironment`.
 ///
 /// Cheap to clone; all clones are the same environment.
@@ -37,7 +39,7 @@ struct Builder {
     code: GraphCode,
     /// What was wrong, in order; the first is reported.
     errors: Vec<JobError>,
-    submission_checks: Vec<Box<dyn FnOnce() -> Result<(), JobError>>>,
+    submission_checks: Vec<SubmissionCheck>,
 }
 
 /// Who runs what is built.
@@ -297,12 +299,18 @@ impl StreamExecutionEnvironment {
     /// Runs `check` where the job is planned for a cluster, and refuses the job if it fails. Executors and local runs skip it. For
     /// connectors that ask a server about names and rights: they should answer within seconds, and pass if the server is unreachable.
     pub fn check_at_submission(&self, check: impl FnOnce() -> Result<(), JobError> + 'static) {
+        self.check_graph_at_submission(|_| check());
+    }
+
+    /// The same for a check that depends on the whole job. For `perennial-connectors`.
+    #[doc(hidden)]
+    pub fn check_graph_at_submission(&self, check: impl FnOnce(&JobGraph) -> Result<(), JobError> + 'static) {
         self.builder().submission_checks.push(Box::new(check));
     }
 
-    pub(crate) fn run_submission_checks(&self) -> Result<(), JobError> {
+    pub(crate) fn run_submission_checks(&self, graph: &JobGraph) -> Result<(), JobError> {
         let checks = std::mem::take(&mut self.builder().submission_checks);
-        checks.into_iter().try_for_each(|check| check())
+        checks.into_iter().try_for_each(|check| check(graph))
     }
 
     /// Remembers what is wrong with the job; planning it then fails with the first of these. For libraries of operators, whose calls

@@ -2,7 +2,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use perennial_test_servers::postgres::{Server, Session};
-use perennial_tests::{ClusterBuilder, wait_for};
+use perennial_tests::{Cluster, ClusterBuilder, wait_for};
 
 use super::{Database, deploy, script, stays_exact_under_faults};
 use crate::bad_input::refused;
@@ -134,7 +134,9 @@ fn submission_checks_the_server_and_a_job_over_tls_keeps_its_connection_through_
             .context("no log has it")
     })?;
     ensure!(!cluster.rest(&format!("/jobs/{job}/config"))?.to_string().contains("hunter2"));
-    submit(verified, "submitted with JobID")?;
+    submit(verified, &format!("belongs to the job {job}"))?;
+    // Only the database can tell that another address is the same server.
+    submit(&format!("'hostname' = '{}'", server.directory().display()), "submitted with JobID")?;
     wait_for("the refusal of the second job", LIMIT, || {
         cluster
             .processes()
@@ -146,5 +148,79 @@ fn submission_checks_the_server_and_a_job_over_tls_keeps_its_connection_through_
     cluster.jobmanager(leader)?.kill()?;
     wait_for("a checkpoint of the next leader", LIMIT, || cluster.run_cli(&["checkpoint", job]))?;
     ensure!(reader() == pid.to_string(), "the source has reconnected");
+    Ok(())
+}
+
+/// Writes `NAME.yaml`, a deployment that reads `items` once through each slot.
+fn write_deployment(cluster: &Cluster, server: &Server, name: &str, slots: &[&str], fields: &str) -> Result<()> {
+    let host = server.directory().display();
+    let statements = slots.iter().map(|slot| {
+        let options = SOURCE.replace("'slot.name' = 'items'", &format!("'slot.name' = '{slot}'"));
+        let table = format!(
+            "CREATE TABLE {slot} (grp TINYINT) WITH ({options}, 'hostname' = '{host}', 'username' = 'postgres');"
+        );
+        (table, format!("INSERT INTO sink SELECT * FROM {slot};"))
+    });
+    let (tables, inserts): (String, String) = statements.unzip();
+    let script = format!(
+        "SET 'execution.checkpointing.interval' = '200 ms'; {tables}
+        CREATE TABLE sink (grp TINYINT) WITH ('connector' = 'blackhole'); EXECUTE STATEMENT SET BEGIN {inserts} END;"
+    );
+    fs::write(cluster.dir().join(format!("{name}.sql")), script)?;
+    let file = format!("name: {name}\nsql: {name}.sql\nparallelism: 1\n{fields}");
+    Ok(fs::write(cluster.dir().join(format!("{name}.yaml")), file)?)
+}
+
+/// Runs a command that has to succeed and print this text.
+fn prints(cluster: &Cluster, args: &[&str], expected: &str) -> Result<()> {
+    let output = cluster.cli(args).output()?;
+    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+    ensure!(output.status.success() && text.contains(expected), "`{expected}` is not in: {text}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn a_slot_belongs_to_its_deployment_and_is_named_when_it_is_left_behind() -> Result<()> {
+    let server = &Server::start_logical();
+    server.sql(TABLES);
+    let cluster = &ClusterBuilder::new(binary()).jobmanagers(1).taskmanagers(1, 2).start()?;
+    write_deployment(cluster, server, "first", &["a", "b"], "")?;
+    cluster.run_cli(&["deploy", "first.yaml"])?;
+    write_deployment(cluster, server, "first", &["a"], "allow-non-restored-state: true")?;
+    prints(cluster, &["deploy", "first.yaml"], "pg_drop_replication_slot('b')")?;
+    write_deployment(cluster, server, "first", &["a"], "state: suspended")?;
+    cluster.run_cli(&["deploy", "first.yaml"])?;
+    prints(cluster, &["status"], "does not read its replication slot")?;
+
+    write_deployment(cluster, server, "second", &["a"], "")?;
+    refused(cluster, &["deploy", "second.yaml"], &["belongs to the deployment first"])?;
+    refused(cluster, &["sql", "--file", "second.sql"], &["belongs to the deployment first"])?;
+    prints(cluster, &["deployment", "delete", "first"], "pg_drop_replication_slot('a')")?;
+    cluster.run_cli(&["deploy", "second.yaml"])?;
+
+    // No server has this port, which only the task reports.
+    write_deployment(cluster, server, "failing", &["c"], "")?;
+    let script = cluster.dir().join("failing.sql");
+    fs::write(&script, fs::read_to_string(&script)?.replace("'username'", "'port' = '5433', 'username'"))?;
+    refused(cluster, &["deploy", "failing.yaml"], &["pg_drop_replication_slot('c')"])
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn submission_counts_the_slots_and_senders_of_the_whole_job() -> Result<()> {
+    let mut server = Server::start_logical();
+    server.sql(TABLES);
+    let cluster = &ClusterBuilder::new(binary()).jobmanagers(1).taskmanagers(1, 2).start()?;
+    write_deployment(cluster, &server, "wide", &["a", "b", "c"], "")?;
+    for (slots, senders, expected) in [(3, 9, "needs 4 more replication slots"), (4, 2, "needs 3 WAL senders")] {
+        server.sql(&format!(
+            "ALTER SYSTEM SET max_replication_slots = {slots}; ALTER SYSTEM SET max_wal_senders = {senders}"
+        ));
+        server.stop();
+        server.restart();
+        refused(cluster, &["deploy", "wide.yaml"], &[expected])?;
+    }
+    ensure!(server.sql("SELECT count(*) FROM pg_replication_slots") == "0");
     Ok(())
 }

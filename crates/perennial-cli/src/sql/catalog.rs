@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use perennial_client::Prepared;
 use perennial_client::tables::Observed;
-use perennial_commands::sql::{jobs_of, uncommitted_output};
+use perennial_commands::sql::{jobs_of, slots_of_failure, uncommitted_output};
 use perennial_rpc::dispatcher::request::{self, SendRequest};
 use perennial_rpc::dispatcher::sql::CatalogOutcome;
 use perennial_rpc::dispatcher::{Ask, DispatcherGateway, ErrorCode, RequestError, query};
@@ -87,6 +87,8 @@ pub(super) async fn report(
         if revisions.len() > 1 && revisions.iter().any(|(_, revision)| revision.outcome == RevisionOutcome::Deployed) {
             lines.push(PARTIAL_CASCADE.to_owned());
         }
+        let slots = revisions.iter().flat_map(|(_, revision)| slots_of_failure(revision));
+        lines.extend(slots.map(|warning| format!("warning: {warning}")));
         return Err(refused(lines.join("\n")));
     }
     let uncommitted = revisions.iter().flat_map(|(_, revision)| &revision.uncommitted_output);

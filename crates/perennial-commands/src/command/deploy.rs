@@ -210,6 +210,7 @@ async fn follow(client: &Client, answer: &mut Answer, is_detached: bool) -> Resu
         })?;
         if is_detached || revision.outcome != RevisionOutcome::InProgress {
             revision.uncommitted_output.iter().for_each(|warning| eprintln!("warning: {warning}"));
+            sql::slots_of_failure(&revision).iter().for_each(|warning| eprintln!("warning: {warning}"));
             answer.outcome = Some(revision.outcome);
             answer.reason = revision.reason;
             answer.savepoint = revision.savepoint;

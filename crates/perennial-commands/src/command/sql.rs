@@ -8,7 +8,7 @@ use perennial_client::{Ask, Client, DispatcherGateway, Prepared, query};
 use perennial_types::config::options;
 use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings};
 
-pub use super::deployment::delete::{jobs_of, uncommitted_output};
+pub use super::deployment::delete::{jobs_of, slots_of_failure, uncommitted_output};
 use super::{run, savepoint, take};
 use crate::args::{Format, Global, JobChoice, Output, SavepointCommand, SavepointType, SnapshotWait, Stop};
 use crate::failure::{Exit, Failure};

@@ -12,7 +12,7 @@ use perennial::{
     CheckpointId, DataStream, JobError, Record, RuntimeContext, Source, SourceOutput, SourceStatus,
     StreamExecutionEnvironment, SuppressRestarts, UserError,
 };
-use perennial_types::error_chain;
+use perennial_types::{JobGraph, error_chain};
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -60,6 +60,11 @@ pub(crate) trait Reader: Send + Sync + 'static {
     /// Checks rights, settings and names at submission. Changes nothing in the database.
     async fn check(&self) -> Result<(), CdcError>;
 
+    /// Checks at submission that the server can serve all sources of the job.
+    async fn check_job(&self, _graph: &JobGraph) -> Result<(), CdcError> {
+        Ok(())
+    }
+
     /// Connects and reads from `state`, or from the start. Called again after [`CdcError::Unavailable`], with the last state sent.
     /// A reader sends a batch, even an empty one, as soon as it knows that it can continue from `state`.
     async fn read(&self, state: Option<Self::State>, feed: &mut Feed<Self::State>) -> Result<(), CdcError>;
@@ -98,7 +103,7 @@ fn add_in_mode<T: Record, R: Reader, M: Record + Copy>(
 ) -> DataStream<T> {
     let reader = Arc::new(reader);
     let checked = Arc::clone(&reader);
-    env.check_at_submission(move || check(&*checked));
+    env.check_graph_at_submission(move |graph| check(&*checked, graph));
     env.add_single_source(name, move |_| {
         Ok::<_, UserError>(CdcSource {
             reader: Arc::clone(&reader),
@@ -115,8 +120,12 @@ fn add_in_mode<T: Record, R: Reader, M: Record + Copy>(
 }
 
 /// Passes without a definite answer: the task repeats all checks.
-fn check(reader: &impl Reader) -> Result<(), JobError> {
-    let ask = || block_on(async { timeout(CHECK_TIMEOUT, reader.check()).await.ok()?.err() }).ok()?;
+fn check(reader: &impl Reader, graph: &JobGraph) -> Result<(), JobError> {
+    let both = async || {
+        reader.check().await?;
+        reader.check_job(graph).await
+    };
+    let ask = || block_on(async { timeout(CHECK_TIMEOUT, Box::pin(both())).await.ok()?.err() }).ok()?;
     // The job's `main` may itself run in an asynchronous runtime.
     match thread::scope(|scope| scope.spawn(ask).join()) {
         Ok(None | Some(CdcError::Unavailable(_))) | Err(_) => Ok(()),

@@ -51,6 +51,11 @@ pub(super) fn parse(address: &str) -> Result<Config, AddressError> {
 
 /// Hosts, ports and database: never the password.
 pub(super) fn describe(config: &Config) -> String {
+    format!("{}/{}", servers(config).join(","), config.get_dbname().or(config.get_user()).unwrap_or_default())
+}
+
+/// Each host with its port.
+pub(super) fn servers(config: &Config) -> Vec<String> {
     let hosts = by_host(config).into_iter().map(|config| {
         let host = match config.get_hosts().first() {
             Some(Host::Tcp(host)) => host.clone(),
@@ -59,7 +64,7 @@ pub(super) fn describe(config: &Config) -> String {
         };
         format!("{host}:{}", config.get_ports().first().unwrap_or(&5432))
     });
-    format!("{}/{}", hosts.collect::<Vec<_>>().join(","), config.get_dbname().or(config.get_user()).unwrap_or_default())
+    hosts.collect()
 }
 
 /// Logs in at the first host that lets it.

@@ -147,7 +147,12 @@ impl PostgresCdcSources for StreamExecutionEnvironment {
             );
         }
         match address::parse(&address) {
-            Ok(config) => add_source(self, NAME, PostgresReader { config, settings }, decode),
+            Ok(config) => {
+                let reader = PostgresReader { config, settings };
+                let slot = reader.slot();
+                let rows = add_source(self, NAME, reader, decode);
+                slot.map_or_else(|| rows.clone(), |slot| rows.reading_slot(&slot))
+            }
             Err(error) => refuse(error.to_string(), "correct the connection URL"),
         }
     }

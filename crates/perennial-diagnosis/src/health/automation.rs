@@ -51,6 +51,7 @@ pub fn with_automation(health: ClusterHealth, automation: &Automation<'_>) -> Cl
         reason.kind != ReasonKind::JobFailed || !deployments.iter().any(|it| is_replaced(it, reason.job))
     });
     reasons.extend(deployments.iter().filter_map(without_job));
+    reasons.extend(deployments.iter().flat_map(|deployment| idle_slots(deployment, deployments)));
     reasons.extend(backups.as_ref().and_then(failing_backups));
     let mut health = ClusterHealth::new(leader, epoch, members, reasons);
     health.setpoints.extend(deployments.iter().flat_map(setpoints));
@@ -66,9 +67,11 @@ pub fn with_automation(health: ClusterHealth, automation: &Automation<'_>) -> Cl
 
 /// The verdict of a restore drill, in which no job runs. `problems` has the jobs that could not resume, with their names and the reason.
 pub fn with_drill(health: ClusterHealth, problems: &[(JobId, &str, String)]) -> ClusterHealth {
-    use ReasonKind::{Deployment, JobDown, JobRestarting, NoTaskmanager};
+    use ReasonKind::{Deployment, JobDown, JobRestarting, NoTaskmanager, ReplicationSlot};
     let ClusterHealth { leader, epoch, members, mut reasons, .. } = health;
-    reasons.retain(|reason| !matches!(reason.kind, NoTaskmanager | JobDown | JobRestarting | Deployment));
+    reasons.retain(|reason| {
+        !matches!(reason.kind, NoTaskmanager | JobDown | JobRestarting | Deployment | ReplicationSlot)
+    });
     reasons.extend(problems.iter().map(|(job, name, problem)| {
         let mut reason = Reason::new(JobDown, name, "is not verified as restorable").detail(problem);
         reason.job = Some(*job);
@@ -109,6 +112,25 @@ fn without_job(deployment: &DeploymentStatus) -> Option<Reason> {
     ))
 }
 
+/// The slots that no deployment advances. Their metric has ended with the job, just when the log begins to grow.
+fn idle_slots(deployment: &DeploymentStatus, all: &[DeploymentStatus]) -> Vec<Reason> {
+    let is_active =
+        |it: &&DeploymentStatus| it.phase.is_some() || it.job_status.is_some_and(|job| !job.is_globally_terminal());
+    let slots = deployment.replication_slots.iter();
+    let idle = slots.filter(|slot| !all.iter().filter(is_active).any(|it| slot.is_among(&it.replication_slots)));
+    let subject = format!("deployment {}", deployment.name);
+    idle.map(|slot| {
+        Reason::new(ReasonKind::ReplicationSlot, &subject, "does not read its replication slot")
+            .detail(format!("the slot {slot} retains the database's log"))
+            .next_step(format!(
+                "Resume the deployment, or delete it and drop the slot. To see the retained bytes, run SELECT \
+                 pg_current_wal_lsn() - restart_lsn FROM pg_replication_slots WHERE slot_name = '{}'",
+                slot.name
+            ))
+    })
+    .collect()
+}
+
 fn setpoints(deployment: &DeploymentStatus) -> Vec<Setpoint> {
     let runs = deployment.job_status == Some(JobStatus::Running);
     let jobs = Setpoint::new("running-jobs", &deployment.name, should_run(deployment).into(), Some(runs.into()));
@@ -135,7 +157,7 @@ fn failing_backups(backups: &Backups<'_>) -> Option<Reason> {
 mod tests {
     use perennial_rpc::dispatcher::query::Verdict;
     use perennial_types::deployment::{DeploymentAction, DeploymentSpec, Revision};
-    use perennial_types::{ArtifactDigest, LeaderEpoch, PlanRequest, RequestId};
+    use perennial_types::{ArtifactDigest, LeaderEpoch, PlanRequest, ReplicationSlot, RequestId};
 
     use super::*;
 
@@ -173,6 +195,17 @@ mod tests {
                 Setpoint::new("parallelism", "orders", 2, Some(5)),
             ];
             assert_eq!(health.setpoints, expected);
+        }
+    }
+
+    #[test]
+    fn a_slot_is_named_while_its_deployment_has_no_job() {
+        for (job, count) in [(Some(JobStatus::Running), 0), (Some(JobStatus::Canceled), 1)] {
+            let mut status = deployment(job);
+            status.replication_slots.push(ReplicationSlot::new("shop", vec!["db:5432".to_owned()], 3));
+            let health = with_deployment(Vec::new(), status);
+            assert_eq!((health.verdict(), health.reasons.len()), (Verdict::Healthy, count));
+            assert!(health.reasons.iter().all(|reason| reason.detail.contains("`shop` at db:5432")));
         }
     }
 

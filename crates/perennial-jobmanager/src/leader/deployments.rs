@@ -14,7 +14,7 @@ use std::time::Duration;
 use perennial_base::{boxed, spawn_blocking, unix_ms};
 use perennial_coordination::checkpoint::{OperatorFit, Values};
 use perennial_coordination::deployment::{self, JobState};
-use perennial_coordination::validate;
+use perennial_coordination::{replication_slots, validate};
 use perennial_diagnosis::undoes_scale_up;
 use perennial_meta::{Command, DEPLOYMENTS, Outcome, REVISIONS, ReadError};
 use perennial_rpc::dispatcher::{
@@ -27,7 +27,7 @@ use perennial_types::deployment::{
     DeploymentAction, DeploymentPlan, DeploymentSpec, DeploymentState, DeploymentStatus, OperatorPlan, Revision,
     RolloutPhase, StateFit, UpgradeMode, is_valid_name,
 };
-use perennial_types::{ClaimMode, JobId, Parallelism, RequestId, RestoreSettings};
+use perennial_types::{ClaimMode, JobId, Parallelism, ReplicationSlot, RequestId, RestoreSettings};
 
 use super::Leader;
 use super::jobs::{to_the_end, unexpected, unreadable, unwritten};
@@ -293,6 +293,7 @@ impl Leader {
             Some(DeploymentAction::Rescale) if !self.can_rescale(job, &target)? => DeploymentAction::Upgrade,
             Some(action) => action,
         };
+        let (added_slots, removed_slots) = self.changed_slots(&known, &target)?;
         let is_rescale = action == DeploymentAction::Rescale;
         let checkpoint_interval = self.check_version(&target, job.filter(|_| !is_rescale)).await?;
         let mut plan = DeploymentPlan::new(action, target.revision);
@@ -312,13 +313,31 @@ impl Leader {
             plan.operators = fit.operators.into_iter().map(operator_plan).collect();
             plan.differences = fit.differences;
         }
+        let advice = removed_slots.iter().map(|slot| format!("after this change, {}", slot.drop_advice()));
+        plan.differences.extend(advice);
         let is_kept = target.parallelism != spec.graph.parallelism();
         plan.kept_parallelism = is_kept.then(|| highest(&target.parallelism));
         if let Some((last, _)) = job.map(|job| state.rescale(job.id)).transpose().map_err(unreadable)?.flatten() {
             known.undone_scale_up = Some(last.request).filter(|request| undoes_scale_up(*request));
         }
-        let (revision, rollout) = self.new_revision(*request, action, target, checkpoint_interval);
+        let (mut revision, rollout) = self.new_revision(*request, action, target, checkpoint_interval);
+        revision.added_slots = added_slots;
         Ok((plan, Some(Box::new(deployment::begin(known, job, revision, rollout)))))
+    }
+
+    /// The replication slots that a version adds, and those that it removes. Refuses to add a slot that has another owner.
+    fn changed_slots(
+        &self,
+        known: &Deployment,
+        target: &Version,
+    ) -> Result<(Vec<ReplicationSlot>, Vec<ReplicationSlot>), DeploymentError> {
+        let (old, new) = (known.replication_slots(), target.spec.graph.replication_slots());
+        let added = replication_slots::difference(&new, &old);
+        // The savepoint may be the owner's own state, as when a deployment gets another name.
+        if target.savepoint.is_none() && (known.has_run || target.spec.initial_savepoint.is_none()) {
+            self.check_slots_are_free(&added, Some(&known.name)).map_err(unreadable)?.map_err(refused)?;
+        }
+        Ok((added, replication_slots::difference(&old, &new)))
     }
 
     fn new_revision(

@@ -62,6 +62,11 @@ impl Leader {
     }
 
     async fn write_submission(self: Arc<Self>, submit: SubmitJob) -> Result<JobId, SubmitJobError> {
+        // A savepoint may be the owner's own state, and a repeated request would find its job as the owner.
+        if submit.restore.is_none() && self.meta.state().request(submit.request).map_err(unreadable)?.is_none() {
+            let checked = self.check_slots_are_free(&submit.graph.replication_slots(), None).map_err(unreadable)?;
+            checked.map_err(|owned| SubmitJobError::CannotCheckpoint { reason: owned.to_string() })?;
+        }
         let command = self.submission_entry(submit).await?;
         let job = match self.write(command).await?.outcome {
             Outcome::Accepted(job) | Outcome::SameRequest(job) => job,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{DeploymentSpec, DeploymentStatus, Revision, RolloutPhase};
 use crate::sql_catalog::Entry;
-use crate::{ArtifactDigest, ClusterId, JobGraph, JobId, JobStatus, RequestId, VertexParallelism};
+use crate::{ArtifactDigest, ClusterId, JobGraph, JobId, JobStatus, ReplicationSlot, RequestId, VertexParallelism};
 
 /// Limit for [`Deployment::retained_jobs`], which each step of a rollout writes to the log.
 const RETAINED_JOBS_MAX: usize = 1000;
@@ -136,6 +136,18 @@ impl Deployment {
         versions.map(|version| version.filter(|_| !self.is_deleting)?.spec.table.as_deref())
     }
 
+    /// The replication slots of the deployed version and of the one that is being rolled out.
+    pub fn replication_slots(&self) -> Vec<ReplicationSlot> {
+        let versions = self.current.iter().chain(self.rollout.as_ref().map(|rollout| &rollout.target));
+        let mut slots = Vec::new();
+        for slot in versions.flat_map(|version| version.spec.graph.replication_slots()) {
+            if !slot.is_among(&slots) {
+                slots.push(slot);
+            }
+        }
+        slots
+    }
+
     /// Removes the fields that release 0.1.3 does not know. Its members would drop them, and pin other jobs and artifacts.
     pub fn remove_newer_fields(&mut self) {
         (self.previous, self.superseded, self.undone_scale_up) = (Vec::new(), None, None);
@@ -147,6 +159,7 @@ impl Deployment {
         let earlier_jobs = self.retained_jobs.iter().copied().chain(pinned).collect();
         DeploymentStatus {
             earlier_jobs,
+            replication_slots: self.replication_slots(),
             parallelism,
             desired_parallelism: self.current.as_ref().map(|current| highest(&current.spec.graph.parallelism())),
             previous_revisions: self.previous.iter().map(|version| version.revision).collect(),

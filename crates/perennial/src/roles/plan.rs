@@ -13,7 +13,7 @@ pub(super) fn plan(registry: &JobRegistry, request: &Path, output: &Path) -> Res
     let request: PlanRequest = read_json(request, "a valid request to build the job graph")?;
     let env = registry.build(&request, Some(files))?;
     let graph = env.job_graph().map_err(RoleError::Job)?;
-    env.run_submission_checks().map_err(RoleError::Job)?;
+    env.run_submission_checks(&graph).map_err(RoleError::Job)?;
     let json = serde_json::to_vec(&graph).map_err(|source| RoleError::Malformed {
         path: output.to_owned(),
         what: "JSON",

@@ -99,6 +99,12 @@ impl<T: Record> DataStream<T> {
         self
     }
 
+    /// Says which replication slot this source advances. For `perennial-connectors`.
+    #[doc(hidden)]
+    pub fn reading_slot(&self, slot: &perennial_types::ReplicationSlot) -> Self {
+        self.set("reading_slot", |node| node.states.push(slot.to_state()))
+    }
+
     // --- transformations
 
     /// Applies a function to each record.

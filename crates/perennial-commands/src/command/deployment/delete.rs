@@ -7,9 +7,9 @@ use anyhow::anyhow;
 use perennial_client::query::{RetainedSnapshot, RetainedSnapshots, SnapshotOwner};
 use perennial_client::{Client, DispatcherGateway, DisposeSavepointError};
 use perennial_rpc::dispatcher::request::{MaskedCatalog, SendRequest};
-use perennial_types::JobId;
-use perennial_types::deployment::DeploymentStatus;
+use perennial_types::deployment::{DeploymentStatus, Revision, RevisionOutcome};
 use perennial_types::sql_catalog::Kind;
+use perennial_types::{JobId, ReplicationSlot};
 
 use super::{POLL, find};
 use crate::failure::{Exit, Failure};
@@ -90,8 +90,12 @@ async fn is_materialized_table(client: &Client, name: &str) -> bool {
 /// Deletes a deployment, waits until it is gone, and returns its jobs.
 async fn remove(client: &Client, name: &str, timeout: Duration) -> Result<BTreeSet<JobId>, Failure> {
     // The response to a retried deletion cannot tell whether the deployment existed.
-    let mut jobs: BTreeSet<JobId> = jobs_of(find(client, name).await?).collect();
+    let status = find(client, name).await?;
+    let others = client.deployments().await?.into_iter().filter(|other| other.name != name);
+    let slots = left_slots(&status, others.flat_map(|other| other.replication_slots).collect());
+    let mut jobs: BTreeSet<JobId> = jobs_of(status).collect();
     client.delete_deployment(name.to_owned()).await?;
+    slots.iter().for_each(|slot| eprintln!("warning: {}", slot.drop_advice()));
     let start = Instant::now();
     while let Some(status) = client.deployments().await?.into_iter().find(|it| it.name == name && it.is_deleting) {
         if start.elapsed() > timeout {
@@ -104,6 +108,24 @@ async fn remove(client: &Client, name: &str, timeout: Duration) -> Result<BTreeS
     }
     output::line(format_args!("Deleted deployment {name}."))?;
     Ok(jobs)
+}
+
+/// The slots that any revision of a deployment may have created, except those that others have `taken`.
+fn left_slots(status: &DeploymentStatus, mut taken: Vec<ReplicationSlot>) -> Vec<ReplicationSlot> {
+    let count = taken.len();
+    for slot in status.replication_slots.iter().chain(status.history.iter().flat_map(|it| &it.added_slots)) {
+        if !slot.is_among(&taken) {
+            taken.push(slot.clone());
+        }
+    }
+    taken.split_off(count)
+}
+
+/// A warning for each slot that a revision may have created before it failed.
+pub fn slots_of_failure(revision: &Revision) -> Vec<String> {
+    let has_failed = matches!(revision.outcome, RevisionOutcome::Failed | RevisionOutcome::RolledBack);
+    let slots = revision.added_slots.iter().filter(|_| has_failed);
+    slots.map(|slot| format!("if the failed job has created it, {}", slot.drop_advice())).collect()
 }
 
 /// A warning for each checkpoint of these jobs whose output may not be committed.

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::mem;
 use std::time::Duration;
 
+use perennial_types::{JobGraph, ReplicationSlot};
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 use tokio_postgres::Config;
@@ -68,6 +69,12 @@ impl Capture<'_> {
 }
 
 impl PostgresReader {
+    /// The permanent slot that it advances.
+    pub(super) fn slot(&self) -> Option<ReplicationSlot> {
+        let name = self.settings.slot.as_ref().filter(|_| self.reads_log())?;
+        Some(ReplicationSlot::new(name, address::servers(&self.config), self.settings.commit_delay as u64))
+    }
+
     /// Connects to the first host that is a primary. A snapshot alone can also be read from a standby.
     async fn find_server(&self) -> Result<(Config, Connection), CdcError> {
         let mut failure = CdcError::unavailable(
@@ -223,6 +230,14 @@ impl Reader for PostgresReader {
             }
         }
         Ok(())
+    }
+
+    async fn check_job(&self, graph: &JobGraph) -> Result<(), CdcError> {
+        let Some(own) = self.slot() else { return Ok(()) };
+        let slots = graph.replication_slots().into_iter().filter(|slot| slot.shares_server(&own));
+        let names = Vec::from_iter(slots.map(|slot| slot.name));
+        let (_, mut control) = self.find_server().await?;
+        slot::check_job_capacity(&mut control, &names, self.settings.mode == StartupMode::Initial).await
     }
 
     async fn read(&self, state: Option<State>, feed: &mut Feed<State>) -> Result<(), CdcError> {

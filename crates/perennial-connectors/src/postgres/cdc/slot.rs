@@ -50,6 +50,48 @@ pub(super) async fn check_capacity(connection: &mut Connection, needed: u8) -> R
     ))
 }
 
+/// What a server has left for the slots of one job.
+#[derive(Deserialize)]
+struct Capacity {
+    missing_slots: i64,
+    free_slots: i64,
+    /// Including those that read the job's slots now.
+    free_senders: i64,
+}
+
+/// Refuses a job before its sources have filled the server with slots that nobody reads. `names` are valid.
+pub(super) async fn check_job_capacity(
+    connection: &mut Connection,
+    names: &[String],
+    takes_snapshot: bool,
+) -> Result<(), CdcError> {
+    let (list, count) = (names.join(","), names.len() as i64);
+    let sql = format!(
+        "SELECT {count} - count(*) FILTER (WHERE slot_name = ANY ('{{{list}}}')) AS missing_slots, \
+         current_setting('max_replication_slots')::int - count(*) AS free_slots, \
+         current_setting('max_wal_senders')::int - count(*) FILTER (WHERE active AND slot_name <> ALL ('{{{list}}}')) \
+         AS free_senders FROM pg_replication_slots WHERE NOT temporary"
+    );
+    let Capacity { missing_slots, free_slots, free_senders } = connection.query(&sql).await?.ok_or_else(malformed)?;
+    // Snapshots take turns at one temporary slot.
+    let needed = missing_slots + i64::from(takes_snapshot);
+    if missing_slots <= 0 {
+        Ok(())
+    } else if needed > free_slots {
+        Err(CdcError::setup(
+            format!("the job needs {needed} more replication slots, and the server has {free_slots} free"),
+            "raise max_replication_slots, or drop unused slots",
+        ))
+    } else if count > free_senders {
+        Err(CdcError::setup(
+            format!("the job needs {count} WAL senders, and the server has {free_senders} free"),
+            "raise max_wal_senders",
+        ))
+    } else {
+        Ok(())
+    }
+}
+
 /// A shared advisory lock that shows which job uses a slot, also during its snapshot. It ends with its connection.
 pub(super) struct Claim<'a> {
     name: &'a str,

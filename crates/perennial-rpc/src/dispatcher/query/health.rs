@@ -154,6 +154,8 @@ pub enum ReasonKind {
     NoCheckpoints,
     /// Other TaskManagers cannot connect to a TaskManager.
     TaskmanagerUnreachable,
+    /// A deployment without a running job owns a replication slot.
+    ReplicationSlot,
     /// A rule of a later release.
     #[serde(other)]
     Other,
@@ -191,6 +193,7 @@ impl ReasonKind {
             (Self::Drill, "drill", Verdict::Healthy),
             (Self::NoCheckpoints, "no-checkpoints", Verdict::Healthy),
             (Self::TaskmanagerUnreachable, "taskmanager-unreachable", Verdict::Degraded),
+            (Self::ReplicationSlot, "replication-slot", Verdict::Healthy),
         ])
     }
 
