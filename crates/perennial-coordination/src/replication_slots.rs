@@ -1,6 +1,8 @@
 //! Who may read a PostgreSQL replication slot. A slot has one position: a second reader releases the log that its owner needs to resume.
 
-use perennial_types::{JobId, ReplicationSlot};
+use std::time::Duration;
+
+use perennial_types::{JobId, ReplicationSlot, format_duration};
 
 /// What needs a slot to stay where it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +38,25 @@ pub fn difference(slots: &[ReplicationSlot], others: &[ReplicationSlot]) -> Vec<
     slots.iter().filter(|slot| !slot.is_among(others)).cloned().collect()
 }
 
+/// A checkpoint whose log a slot has released, if the job has continued after it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "its checkpoint is older than the {} for which the replication slot {slot} retains the log of a running job; store \
+     checkpoints outside the cluster, or raise 'scan.lsn-commit.checkpoints-num-delay'",
+    format_duration(*retention)
+)]
+pub struct Expired {
+    slot: ReplicationSlot,
+    retention: Duration,
+}
+
+/// Checks a checkpoint of this `age` against the slots of a job that takes one in each `interval`.
+pub fn check_retained(slots: &[ReplicationSlot], interval: Duration, age: Duration) -> Result<(), Expired> {
+    let Some(slot) = slots.iter().min_by_key(|slot| slot.commit_delay) else { return Ok(()) };
+    let retention = interval.saturating_mul(u32::try_from(slot.commit_delay).unwrap_or(u32::MAX).saturating_add(1));
+    if age < retention { Ok(()) } else { Err(Expired { slot: slot.clone(), retention }) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -54,5 +75,13 @@ mod tests {
         ] {
             assert_eq!(check_free(std::slice::from_ref(&wanted), &owners).is_ok(), is_free, "{wanted}");
         }
+    }
+
+    #[test]
+    fn a_checkpoint_expires_with_the_shortest_commit_delay() {
+        let slots = [slot("long", "a:5432", u64::MAX), slot("short", "a:5432", 3)];
+        let is_retained = |slots, age| check_retained(slots, Duration::from_secs(10), Duration::from_secs(age)).is_ok();
+        assert!(is_retained(&slots, 39) && !is_retained(&slots, 40));
+        assert!(is_retained(&slots[..1], 1_000_000) && is_retained(&[], 1_000_000));
     }
 }

@@ -5,6 +5,7 @@ use perennial_test_servers::postgres::{Server, Session};
 use perennial_tests::{Cluster, ClusterBuilder, wait_for};
 
 use super::{Database, deploy, script, stays_exact_under_faults};
+use crate::backup::RESTORE_FROM;
 use crate::bad_input::refused;
 use crate::{LIMIT, binary};
 
@@ -223,4 +224,26 @@ fn submission_counts_the_slots_and_senders_of_the_whole_job() -> Result<()> {
     }
     ensure!(server.sql("SELECT count(*) FROM pg_replication_slots") == "0");
     Ok(())
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn a_backup_and_its_drill_name_a_slot_that_has_moved_on() -> Result<()> {
+    let server = &Server::start_logical();
+    server.sql(TABLES);
+    let builder = || ClusterBuilder::new(binary()).jobmanagers(1).taskmanagers(1, 2);
+    let mut original = builder().start()?;
+    write_deployment(&original, server, "first", &["a"], "")?;
+    original.run_cli(&["deploy", "first.yaml"])?;
+    let backups = original.dir().join("backups").display().to_string();
+    prints(&original, &["backup", "create", &backups], "replication slot `a`")?;
+    crate::checkpoints::more(&mut original, 6)?;
+
+    let drill = builder().config(RESTORE_FROM, &backups).config("jobmanager.backup.drill", "true").start()?;
+    wait_for("the drill to fail", LIMIT, || {
+        let output = drill.cli(&["status"]).output()?;
+        let text = String::from_utf8(output.stdout)?;
+        ensure!(!output.status.success() && text.contains("replication slot `a`"), "{text}");
+        Ok(())
+    })
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_base::BoxFuture;
-use perennial_client::{ArtifactGateway, Client, DispatcherGateway, GroupGateway};
+use perennial_client::{ArtifactGateway, Ask, Client, DispatcherGateway, GroupGateway, query};
 use perennial_commands::args::{BackupCommand, Format, Global};
 use perennial_commands::output::{self, Progress, size};
 use perennial_commands::{Exit, Failure, StopSignals, settings};
@@ -41,7 +41,8 @@ pub(crate) async fn run(command: BackupCommand, global: &Global, config: &Config
     match command {
         BackupCommand::Create { directory, keep } => {
             let repository = Repository::open(config, &directory).map_err(|error| Failure::new(Exit::Usage, error))?;
-            let cluster = Arc::new(Remote(settings::client(global, config)?));
+            let remote = Arc::new(Remote(settings::client(global, config)?));
+            let cluster = Arc::clone(&remote);
             let created =
                 with_progress("backing up", |transfer| backup::create(cluster, repository, keep, transfer)).await?;
             let copied = size(created.copied_bytes);
@@ -50,6 +51,7 @@ pub(crate) async fn run(command: BackupCommand, global: &Global, config: &Config
                 created.location,
                 describe(&created.manifest)
             ))?;
+            warn_of_slots(&remote.0, &created.manifest.jobs).await;
         }
         BackupCommand::TakeOver => {
             settings::client(global, config)?.take_over_jobs().await?;
@@ -82,6 +84,22 @@ pub(crate) async fn run(command: BackupCommand, global: &Global, config: &Config
         }
     }
     Ok(Exit::Done)
+}
+
+/// Names the jobs whose checkpoints in the backup expire as their replication slots advance.
+async fn warn_of_slots(client: &Client, jobs: &[JobSummary]) {
+    for job in jobs.iter().filter(|job| job.checkpoint.as_deref().is_some_and(|it| Home::of(it) == Home::Cluster)) {
+        // The backup is complete, whether or not the cluster still answers.
+        let Ok(details) = client.ask(query::Job(job.id)).await else { return };
+        for slot in details.iter().flat_map(|details| details.graph.replication_slots()) {
+            eprintln!(
+                "warning: the job {} ({}) can resume from this backup only during its next {} checkpoints, because its \
+                 replication slot {slot} then releases the log; store its checkpoints outside the cluster with \
+                 execution.checkpointing.dir",
+                job.id, job.name, slot.commit_delay
+            );
+        }
+    }
 }
 
 fn list(directory: &str, format: Format, config: &Configuration) -> Result<(), Failure> {

@@ -5,7 +5,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial_base::{boxed, spawn_blocking};
+use perennial_base::{boxed, spawn_blocking, unix_ms};
+use perennial_coordination::replication_slots::check_retained;
 use perennial_meta::{CORRECTIONS, Command, JobRecord, Predecessor, REVISIONS, ReadError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::group::GroupError;
@@ -260,7 +261,16 @@ impl Leader {
         let Some(path) = location else { return Ok(None) };
         // The job's own checkpoint may have been restored with state for which it has no operator.
         let restore = RestoreSettings { path, allow_non_restored: true, claim: ClaimMode::NoClaim };
-        let restored = checkpoints::open_restored(places, &restore, &mut record.graph);
-        restored.map(|restored| Some(restored.location)).map_err(|error| error_chain(&error))
+        let restored =
+            checkpoints::open_restored(places, &restore, &mut record.graph).map_err(|error| error_chain(&error))?;
+        // An external directory has the original's newest checkpoint. The backup has only one from its own time.
+        let config = self.effective_config(&record.plan, &record.graph);
+        if let Some(interval) = checkpointing(&config, &self.settings.checkpoint_dir).when.interval
+            && Home::of(&restored.location) == Home::Cluster
+        {
+            let age = Duration::from_millis(unix_ms().saturating_sub(restored.at_ms));
+            check_retained(&record.graph.replication_slots(), interval, age).map_err(|error| error.to_string())?;
+        }
+        Ok(Some(restored.location))
     }
 }
