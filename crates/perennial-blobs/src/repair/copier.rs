@@ -24,6 +24,8 @@ struct Target {
     backlog: HashSet<FileDigest>,
     /// At most one.
     task: JoinSet<Copied>,
+    /// Whether the task began with files that no majority has.
+    is_urgent: bool,
 }
 
 /// The result of one member's task.
@@ -62,17 +64,21 @@ impl Copier {
         for id in answering {
             let lacking: HashSet<_> = gaps.iter().filter(|gap| gap.can_fill(id)).map(|gap| gap.file.digest).collect();
             let known = self.0.entry(id).and_modify(|target| target.backlog.retain(|file| lacking.contains(file)));
-            known.or_insert_with(|| Target { backlog: lacking, task: JoinSet::new() });
+            known.or_insert_with(|| Target { backlog: lacking, task: JoinSet::new(), is_urgent: false });
         }
         self.0.iter().map(|(id, target)| (*id, target.backlog.len())).filter(|(_, files)| *files > 0).collect()
     }
 
-    /// Starts a task for each voter that lacks files and has no task.
+    /// Starts a task for each voter that lacks files and has no task. Files that no majority has replace a task that began without any,
+    /// because its copies pause while jobs restart.
     pub(super) fn start(&mut self, handle: &BlobHandle, roster: &Roster, gaps: &[Gap]) {
         for voter in roster.voters() {
-            if let Some(target) = self.0.get_mut(&voter.id).filter(|target| target.task.is_empty())
+            let is_urgent = gaps.iter().any(|gap| gap.can_fill(voter.id) && gap.copies < roster.needed());
+            if let Some(target) = self.0.get_mut(&voter.id)
+                && (target.task.is_empty() || (is_urgent && !target.is_urgent))
                 && let Some(task) = copy_to(handle, roster, voter, gaps)
             {
+                (target.task, target.is_urgent) = (JoinSet::new(), is_urgent);
                 target.task.spawn(task);
             }
         }

@@ -112,8 +112,12 @@ impl Arrival {
         Ok(self.progress.outcome.get().cloned().transpose().map_err(io::Error::other)?.is_none())
     }
 
-    pub(super) fn wait(&self) -> io::Result<()> {
+    pub(super) fn end_head_start(&self) {
         self.thread.iter().for_each(Thread::unpark);
+    }
+
+    pub(super) fn wait(&self) -> io::Result<()> {
+        self.end_head_start();
         self.progress.outcome.wait().clone().map_err(io::Error::other)
     }
 
@@ -132,7 +136,7 @@ impl Arrival {
 impl Drop for Arrival {
     fn drop(&mut self) {
         self.progress.is_unwanted.store(true, Ordering::Relaxed);
-        self.thread.iter().for_each(Thread::unpark);
+        self.end_head_start();
     }
 }
 

@@ -96,6 +96,11 @@ impl RunFile {
         arrival.map_or(Ok(()), |arrival| arrival.add_source(places, file, address))
     }
 
+    /// Has a download begin now, because somebody waits for it.
+    pub(super) fn end_head_start(&self) {
+        self.arrival.iter().for_each(Arrival::end_head_start);
+    }
+
     pub(super) fn wait_until_here(&self) -> io::Result<()> {
         self.arrival.as_ref().map_or(Ok(()), Arrival::wait)
     }

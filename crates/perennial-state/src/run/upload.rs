@@ -287,6 +287,7 @@ impl<'a> RunUpload<'a> {
             run.stored().copy = Some(StoredCopy { written_at: copy.written_at, ..StoredCopy::new(address, named_by) });
             return Ok(());
         }
+        run.file.end_head_start();
         while !is_full && run.is_under_way() {
             if Instant::now() > deadline {
                 return Err(Declined::BaseGone("the restored state is still being downloaded".to_owned()));
