@@ -38,6 +38,14 @@ pub fn difference(slots: &[ReplicationSlot], others: &[ReplicationSlot]) -> Vec<
     slots.iter().filter(|slot| !slot.is_among(others)).cloned().collect()
 }
 
+/// The `slots` of one version that another version does not need, so that a user may be told to drop them. An equal name counts as the
+/// same slot, because a server's address may change. A version without any may have been built before jobs declared their slots.
+pub fn unneeded(slots: &[ReplicationSlot], other_version: &[ReplicationSlot]) -> Vec<ReplicationSlot> {
+    let is_needed =
+        |slot: &ReplicationSlot| other_version.is_empty() || other_version.iter().any(|it| it.name == slot.name);
+    slots.iter().filter(|slot| !is_needed(slot)).cloned().collect()
+}
+
 /// A checkpoint whose log a slot has released, if the job has continued after it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -75,6 +83,13 @@ mod tests {
         ] {
             assert_eq!(check_free(std::slice::from_ref(&wanted), &owners).is_ok(), is_free, "{wanted}");
         }
+    }
+
+    #[test]
+    fn a_slot_stays_needed_after_a_change_of_address_and_by_a_version_that_declares_none() {
+        let old = [slot("shop", "a:5432", 3), slot("stock", "a:5432", 3)];
+        assert_eq!(unneeded(&old, &[slot("shop", "b:5432", 3)]), old[1..]);
+        assert_eq!(unneeded(&old, &[]), []);
     }
 
     #[test]

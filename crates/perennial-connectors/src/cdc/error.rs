@@ -26,7 +26,8 @@ pub(crate) enum CdcError {
     #[cfg(feature = "postgres-cdc")]
     #[error(
         "{0}, and the database's log does not have the affected rows; empty the job's sinks and start it without \
-         state, or accept the difference with 'debezium.skipped.operations' = 't' (in Rust, `skip_truncates`)"
+         state, or accept the difference with 'debezium.skipped.operations' = 't' and allow-non-restored-state (in \
+         Rust, `skip_truncates`)"
     )]
     Unlogged(String),
 }

@@ -325,19 +325,21 @@ impl Leader {
         Ok((plan, Some(Box::new(deployment::begin(known, job, revision, rollout)))))
     }
 
-    /// The replication slots that a version adds, and those that it removes. Refuses to add a slot that has another owner.
+    /// The replication slots that a version leaves behind if it fails, and those if it succeeds. Refuses to add a slot that has another owner.
     fn changed_slots(
         &self,
         known: &Deployment,
         target: &Version,
     ) -> Result<(Vec<ReplicationSlot>, Vec<ReplicationSlot>), DeploymentError> {
         let (old, new) = (known.replication_slots(), target.spec.graph.replication_slots());
-        let added = replication_slots::difference(&new, &old);
+        let removed = replication_slots::unneeded(&old, &new);
         // The savepoint may be the owner's own state, as when a deployment gets another name.
-        if target.savepoint.is_none() && (known.has_run || target.spec.initial_savepoint.is_none()) {
-            self.check_slots_are_free(&added, Some(&known.name)).map_err(unreadable)?.map_err(refused)?;
+        if target.savepoint.is_some() || (!known.has_run && target.spec.initial_savepoint.is_some()) {
+            return Ok((Vec::new(), removed));
         }
-        Ok((added, replication_slots::difference(&old, &new)))
+        let taken = replication_slots::difference(&new, &old);
+        self.check_slots_are_free(&taken, Some(&known.name)).map_err(unreadable)?.map_err(refused)?;
+        Ok((if known.has_run { replication_slots::unneeded(&new, &old) } else { new }, removed))
     }
 
     fn new_revision(

@@ -63,7 +63,9 @@ impl Leader {
 
     async fn write_submission(self: Arc<Self>, submit: SubmitJob) -> Result<JobId, SubmitJobError> {
         // A savepoint may be the owner's own state, and a repeated request would find its job as the owner.
-        if submit.restore.is_none() && self.meta.state().request(submit.request).map_err(unreadable)?.is_none() {
+        let same_id = submit.job.map(|job| self.meta.state().job_head(job)).transpose().map_err(unreadable)?.flatten();
+        let is_repeated = same_id.is_some() || self.meta.state().request(submit.request).map_err(unreadable)?.is_some();
+        if submit.restore.is_none() && !is_repeated {
             let checked = self.check_slots_are_free(&submit.graph.replication_slots(), None).map_err(unreadable)?;
             checked.map_err(|owned| SubmitJobError::CannotCheckpoint { reason: owned.to_string() })?;
         }

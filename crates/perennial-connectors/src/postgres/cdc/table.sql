@@ -27,11 +27,13 @@ SELECT
   ) AS identity,
   json_build_object(
     'file', relfilenode::int8,
+    'horizon', txid_snapshot_xmin(txid_current_snapshot()) % 4294967296,
     'columns', ARRAY(
       SELECT json_build_object(
         'number', attnum,
         'transaction', (SELECT xmin::text::int8 FROM pg_attribute WHERE (attrelid, attnum) = (a.attrelid, a.attnum)),
-        'settings', hashtextextended(ROW(atttypid, atttypmod, attnotnull, atthasmissing, attidentity, attstattarget, attacl, attoptions, (
+        'settings', hashtextextended(ROW(atttypid, atttypmod, attnotnull, atthasmissing, attidentity, attstattarget, attacl, attoptions,
+          attstorage, attcollation, to_jsonb(a) -> 'attcompression', (
           SELECT regexp_replace(adbin::text, ':location -?[0-9]+', '', 'g') FROM pg_attrdef
           WHERE (adrelid, adnum) = (attrelid, attnum) AND attgenerated = ''))::text, 0),
         'labels', ARRAY(

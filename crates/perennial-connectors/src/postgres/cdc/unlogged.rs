@@ -18,6 +18,8 @@ pub(super) struct Versions {
     /// 0 for a partitioned table, whose partitions have versions of their own.
     file: u32,
     columns: Vec<ColumnVersion>,
+    /// All older transactions had ended when the catalog was read.
+    horizon: u32,
 }
 
 #[derive(Clone, Record, Deserialize)]
@@ -42,10 +44,16 @@ impl Versions {
             let [old, new] = [self, now].map(|it| it.columns.iter().find(|version| version.number == column.number));
             let (old, new, name) = (old?, new?, &column.name);
             // `VACUUM FULL` changes only the file, and other changes of a column show in its settings.
-            if self.file != now.file && old.transaction != new.transaction && old.settings == new.settings {
-                return Some(format!(
-                    "the column `{name}` was rewritten by ALTER COLUMN, with a USING clause or by way of another type"
-                ));
+            if self.file != now.file && old.transaction != new.transaction {
+                if old.settings == new.settings {
+                    return Some(format!(
+                        "the column `{name}` was rewritten by ALTER COLUMN, with a USING clause or by way of another type"
+                    ));
+                }
+                tracing::warn!(
+                    "the column `{name}` was altered and its table was rewritten; if a USING clause has changed its \
+                     values, the results differ from the table"
+                );
             }
             let is_renamed = old.labels.iter().any(|label| !new.labels.contains(label));
             is_renamed.then(|| format!("a value in the enum of the column `{name}` was renamed"))
@@ -64,7 +72,7 @@ pub(super) async fn check(
     let mut problems = Vec::from_iter(versions.changed_values(&table.versions, &table.identity));
     for partition in table.identity.partitions.iter().filter(|partition| !known.knows(partition)) {
         if table.may_select {
-            let name = attached_with_rows(connection, settings, partition.oid).await?;
+            let name = attached_with_rows(connection, settings, partition.oid, versions.horizon).await?;
             problems.extend(name.map(|name| format!("the partition {name} was attached with rows")));
         } else {
             tracing::warn!(
@@ -94,11 +102,13 @@ struct Attachment {
     has_existed: bool,
 }
 
-/// The name of a partition, if it has a row that is older than its entry in `pg_inherits`.
+/// The name of a partition, if it has a row from before its entry in `pg_inherits`. A transaction that began earlier may still have
+/// written after the attachment, so its rows prove nothing unless it is older than `horizon`.
 async fn attached_with_rows(
     connection: &mut Connection,
     settings: &Settings,
     partition: u32,
+    horizon: u32,
 ) -> Result<Option<String>, CdcError> {
     // These queries lock the table. Waiting behind DDL would keep the snapshot from yielding to that DDL.
     connection.execute("BEGIN READ ONLY; SET LOCAL lock_timeout = '1s'").await?;
@@ -112,15 +122,26 @@ async fn attached_with_rows(
     if let Some(Attachment { name, bounds, transaction, command, has_existed }) = connection.query(&attachment).await? {
         // The user may have rights only on the root, so the bounds select the partition. A deletion overwrites `cmin`. An older
         // transaction can also write to a partition after its creation, so its rows count only if the table has existed before.
-        let has_old_row = format!(
-            "EXISTS (SELECT FROM {} WHERE {} AND ctid < '({SEARCHED_PAGES},0)' \
-             AND tableoid = ANY (ARRAY(SELECT relid::oid FROM pg_partition_tree({partition}::oid))) \
-             AND (xmin = '{transaction}' AND xmax = '0' AND cmin::text::int8 < {command} \
-             OR {has_existed} AND age(xmin) > age('{transaction}'::xid)))",
-            settings.quoted_table(),
-            bounds.as_deref().unwrap_or("true")
-        );
-        found = connection.is_true(&has_old_row).await?.then_some(name);
+        let has_row = |condition: &str| {
+            format!(
+                "EXISTS (SELECT FROM {} WHERE {} AND ctid < '({SEARCHED_PAGES},0)' \
+                 AND tableoid = ANY (ARRAY(SELECT relid::oid FROM pg_partition_tree({partition}::oid))) AND ({condition}))",
+                settings.quoted_table(),
+                bounds.as_deref().unwrap_or("true")
+            )
+        };
+        let by_earlier_command = format!("xmin = '{transaction}' AND xmax = '0' AND cmin::text::int8 < {command}");
+        let by_older_transaction = format!("{has_existed} AND age(xmin) > age('{transaction}'::xid)");
+        let is_unlogged =
+            format!("{by_earlier_command} OR {by_older_transaction} AND age(xmin) > age('{horizon}'::xid)");
+        if connection.is_true(&has_row(&is_unlogged)).await? {
+            found = Some(name);
+        } else if connection.is_true(&has_row(&by_older_transaction)).await? {
+            tracing::warn!(
+                "the partition {name} has rows of a transaction that began before it was attached; if they were \
+                 written before the attachment, they are missing from the results"
+            );
+        }
     }
     connection.execute("COMMIT").await?;
     Ok(found)

@@ -61,6 +61,7 @@ fn ddl_that_hides_changes_fails_a_running_and_a_restored_job() {
         |then| format!("CREATE TABLE @_2 PARTITION OF @ DEFAULT; INSERT INTO @ VALUES (2, 'b'); {then}");
     let standalone = "CREATE TABLE @_2 (LIKE @ INCLUDING ALL); INSERT INTO @_2 VALUES (2, 'b');";
     let attach = "ALTER TABLE @ ATTACH PARTITION @_2 DEFAULT";
+    server.sql("CREATE TABLE loaded_2 (k int PRIMARY KEY, v text); INSERT INTO loaded_2 VALUES (2, 'b')");
     let with_enum = format!("CREATE TYPE @_v AS ENUM ('a', 'running'); {}", PLAIN.replace("v text", "v @_v"));
     let cases = [
         (PLAIN, "TRUNCATE @", "the table was truncated"),
@@ -88,7 +89,7 @@ fn ddl_that_hides_changes_fails_a_running_and_a_restored_job() {
         (PARTITIONED, &new_partition("COMMIT; BEGIN; TRUNCATE @_2"), "a partition was"),
         (PARTITIONED, &new_partition("DELETE FROM @_2"), "lacks its old row"),
         (PARTITIONED, &format!("{standalone} {attach}"), "_2 was attached with rows"),
-        (PARTITIONED, &format!("{standalone} COMMIT; BEGIN; {attach}"), "_2 was attached with rows"),
+        (PARTITIONED, "ALTER TABLE @ ATTACH PARTITION loaded_2 DEFAULT", "_2 was attached with rows"),
         (PLAIN, "ALTER TABLE @ ALTER v TYPE text USING upper(v)", "the column `v` was rewritten"),
         (
             &PLAIN.replace("v text", "v text NOT NULL DEFAULT lower('X')"),
@@ -140,6 +141,7 @@ fn ddl_that_keeps_all_values_stops_neither_a_running_nor_a_restored_job() {
             PARTITIONED.to_owned(),
             &format!("CREATE TABLE @_2 (LIKE @); BEGIN; ALTER TABLE @ ATTACH PARTITION @_2 DEFAULT; {full}; COMMIT"),
         ),
+        (PLAIN.to_owned(), "ALTER TABLE @ ALTER v SET STORAGE MAIN, ADD w float DEFAULT random()"),
     ];
     thread::scope(|scope| {
         for (number, (definition, change)) in cases.into_iter().enumerate() {
@@ -168,6 +170,19 @@ fn ddl_that_keeps_all_values_stops_neither_a_running_nor_a_restored_job() {
             });
         }
     });
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn a_transaction_that_began_before_an_attachment_may_write_to_the_partition() {
+    let server = &Server::start_logical();
+    let saved = Replica::of_new(server, "t", PARTITIONED).stop();
+    // The subtransaction has a higher id than the transaction that inserts the row.
+    let change = "BEGIN; CREATE TABLE @_2 (LIKE @); ALTER TABLE @_2 REPLICA IDENTITY FULL; \
+        SAVEPOINT s; ALTER TABLE @ ATTACH PARTITION @_2 DEFAULT; RELEASE s; INSERT INTO @ VALUES (2, 'b'); COMMIT";
+    sql(server, "t", change);
+    let mut replica = Replica::restore(&saved, source(server, "t"));
+    replica.checkpoint_until("both rows", |rows| rows.keys().eq(["1", "2"]));
 }
 
 #[test]
