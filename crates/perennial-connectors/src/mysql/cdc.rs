@@ -48,7 +48,7 @@ pub struct CdcSource {
     pub skips_truncates: bool,
     /// Whether to accept foreign keys that change captured rows, which the log does not show.
     pub ignores_cascades: bool,
-    /// Whether a snapshot starts under a lock on the table.
+    /// Whether a snapshot always starts under a lock on the table, and not only to wait for prepared XA transactions.
     pub locks_table: bool,
 }
 

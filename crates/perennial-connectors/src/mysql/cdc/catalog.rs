@@ -174,6 +174,13 @@ fn check_definition(definition: &str, columns: &[Column], watched: &Watched) -> 
     }
 }
 
+/// The server checks the right on the database before it looks for the table, so this locks nothing.
+pub(super) async fn may_lock(source: &CdcSource, connection: &mut Connection) -> bool {
+    let absent = TableName { table: "perennial: no such table".to_owned(), ..source.table.name.clone() };
+    let locked = connection.execute(&format!("LOCK TABLES {absent} READ")).await;
+    !matches!(locked, Err(Failure::Refused { code: 1044, .. }))
+}
+
 /// Tries each right, because grants can come from roles and patterns.
 pub(super) async fn check_rights(
     source: &CdcSource,
@@ -184,14 +191,9 @@ pub(super) async fn check_rights(
     if source.mode != StartupMode::LatestOffset {
         connection.execute(&format!("{} LIMIT 0", source.table.select(&catalog.columns))).await?;
     }
-    if source.mode == StartupMode::Initial && source.needs_lock(&connection) {
-        // The server checks the right on the database before it looks for the table, so this locks nothing.
-        let absent = TableName { table: "perennial: no such table".to_owned(), ..source.table.name.clone() };
-        if let Err(Failure::Refused { code: 1044, .. }) =
-            connection.execute(&format!("LOCK TABLES {absent} READ")).await
-        {
-            return Err(missing("LOCK TABLES on the database"));
-        }
+    if source.mode == StartupMode::Initial && source.needs_lock(&connection) && !may_lock(source, &mut connection).await
+    {
+        return Err(missing("LOCK TABLES on the database"));
     }
     if source.reads_log() {
         let (end, name) = position::log_end(&mut connection, catalog).await?;

@@ -3,6 +3,8 @@
 //! MySQL does not tell which transactions a snapshot sees. It sees all that were committed before it began, and none that were logged
 //! after it began. The source reads the short part of the log in between, and its last image of each key replaces the snapshot's row.
 //! The result is the table at the end of that part.
+//!
+//! A prepared XA transaction is the exception: the log has its rows long before its commit. Only a lock waits for it.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -46,27 +48,19 @@ pub(super) struct Overlay {
 
 impl Overlay {
     /// Starts the snapshot's transaction on `connection`, and returns the position of the snapshot with the overlay. `second` is
-    /// another connection to the same server.
+    /// another connection to the same server. None, without a transaction, if the snapshot needs a lock.
     pub(super) async fn begin(
         source: &CdcSource,
         catalog: &Catalog,
         state: &State,
         connection: &mut Connection,
         second: Connection,
-    ) -> Result<(GtidSet, Self), CdcError> {
-        // The rows of a prepared transaction are earlier in the log, and only a lock waits for its commit.
-        let [_, prepared] = connection.first("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'").await?;
-        if prepared != "0" {
-            tracing::warn!(
-                "the server uses XA PREPARE, and the snapshot of {} misses a transaction that is prepared now; if such \
-                 transactions change this table, set 'debezium.snapshot.locking.mode' = 'minimal'",
-                source.table.name
-            );
-        }
+    ) -> Result<Option<(GtidSet, Self)>, CdcError> {
         let read = Box::pin(read_changes(source, catalog, state, connection, second));
-        let (position, rows) = timeout(START_TIMEOUT, read).await.map_err(|_| postponed("unfinished commits"))??;
+        let changes = timeout(START_TIMEOUT, read).await.map_err(|_| postponed("unfinished commits"))??;
+        let Some((position, rows)) = changes else { return Ok(None) };
         let keys = rows.iter().filter(|(_, row)| row.is_some()).map(|(key, _)| key.clone()).collect();
-        Ok((position, Self { rows, ahead: key::sort(connection, catalog, keys).await?.into() }))
+        Ok(Some((position, Self { rows, ahead: key::sort(connection, catalog, keys).await?.into() })))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -106,7 +100,7 @@ async fn read_changes(
     state: &State,
     connection: &mut Connection,
     second: Connection,
-) -> Result<(GtidSet, HashMap<Vec<String>, Option<Row>>), CdcError> {
+) -> Result<Option<(GtidSet, HashMap<Vec<String>, Option<Row>>)>, CdcError> {
     // File offsets serve on every server: a transaction is visible before `gtid_executed` has it, but not before the log has it.
     let (start, name) = position::log_end(connection, catalog).await?;
     catalog.confirm(source, connection).await?;
@@ -117,6 +111,11 @@ async fn read_changes(
         sleep(COMMIT_POLL_INTERVAL).await;
         log.read_to(position::log_end(connection, catalog).await?.0, &mut changes).await?;
     }
+    // After an interruption, the source reads the log from the first position, and meets each transaction that was prepared since.
+    let is_first = state.passed.is_none();
+    if is_first && position::suspects_prepared(connection).await? {
+        return Ok(None);
+    }
     let naming = state.naming(catalog);
     if naming == Naming::Gtids {
         changes.gtids.insert_all(&gtid::executed(connection).await?);
@@ -124,7 +123,11 @@ async fn read_changes(
     connection.execute(START_SNAPSHOT).await?;
     let (end, _) = position::log_end(connection, catalog).await?;
     log.read_to(end, &mut changes).await?;
-    Ok((if naming == Naming::Gtids { changes.gtids } else { end.earlier() }, changes.rows))
+    if is_first && changes.has_two_phases {
+        connection.execute("ROLLBACK").await?;
+        return Ok(None);
+    }
+    Ok(Some((if naming == Naming::Gtids { changes.gtids } else { end.earlier() }, changes.rows)))
 }
 
 fn postponed(cause: &str) -> CdcError {
@@ -139,12 +142,17 @@ struct Changes {
     bytes: usize,
     transactions: usize,
     gtids: GtidSet,
+    has_two_phases: bool,
 }
 
 impl Output for Changes {
     fn begin(&mut self, gtid: Option<&Gtid>) {
         self.transactions += 1;
         gtid.into_iter().for_each(|gtid| self.gtids.insert(gtid));
+    }
+
+    fn note_two_phases(&mut self) {
+        self.has_two_phases = true;
     }
 
     fn accept_ddl(&self) -> Result<(), CdcError> {

@@ -53,6 +53,18 @@ pub(super) async fn files(connection: &mut Connection, server: u128) -> Result<V
     connection.texts("SHOW BINARY LOGS").await?.into_iter().map(parse).collect()
 }
 
+/// Whether the server shows signs of a prepared XA transaction. Without the right to list them, any use of XA since the server's start
+/// counts. That misses one which has survived a restart.
+pub(super) async fn suspects_prepared(connection: &mut Connection) -> Result<bool, Failure> {
+    match connection.rows("XA RECOVER").await {
+        Err(Failure::Refused { code: 1227 | 1401, .. }) => {
+            let [_, started] = connection.first("SHOW GLOBAL STATUS LIKE 'Com_xa_start'").await?;
+            Ok(started != "0")
+        }
+        prepared => Ok(!prepared?.is_empty()),
+    }
+}
+
 /// At least the number of transactions that are in the log and not yet committed. Each owns a GTID, or counts as anonymous, from before
 /// it is logged until after its commit.
 pub(super) async fn committing(connection: &mut Connection) -> Result<usize, CdcError> {

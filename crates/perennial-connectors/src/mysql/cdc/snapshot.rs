@@ -5,7 +5,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use tokio::time::sleep;
 
-use super::catalog::Catalog;
+use super::catalog::{self, Catalog};
 use super::gtid::GtidSet;
 use super::key::Comparer;
 use super::layout::{Images, Target};
@@ -38,12 +38,7 @@ pub(super) async fn read(
             state.check_history(connection).await?;
             feed.send(state).await;
         }
-        let second = second_connection(source, catalog).await?;
-        let (position, overlay) = if source.needs_lock(connection) {
-            (begin_with_lock(source, catalog, state.naming(catalog), connection, second).await?, Overlay::default())
-        } else {
-            Overlay::begin(source, catalog, state, connection, second).await?
-        };
+        let (position, overlay) = Box::pin(begin(source, catalog, connection, state)).await?;
         state.passed.get_or_insert_with(|| position.clone());
         (position, overlay)
     } else {
@@ -54,6 +49,33 @@ pub(super) async fn read(
         result = Box::pin(read_rows(source, catalog, connection, &position, overlay, state, feed)) => result,
         result = Box::pin(yield_to_ddl(source, catalog, id)) => result,
     }
+}
+
+/// Starts the snapshot's transaction, if possible without a lock, and returns its position.
+async fn begin(
+    source: &CdcSource,
+    catalog: &Catalog,
+    connection: &mut Connection,
+    state: &mut State,
+) -> Result<(GtidSet, Overlay), CdcError> {
+    if !source.needs_lock(connection) {
+        let second = second_connection(source, catalog).await?;
+        if let Some(begun) = Overlay::begin(source, catalog, state, connection, second).await? {
+            if state.passed.is_none() {
+                state.prepared = Some(Vec::new());
+            }
+            return Ok(begun);
+        }
+        if !catalog::may_lock(source, connection).await {
+            return Err(CdcError::setup(
+                "the server uses XA transactions, and the snapshot needs a brief table lock to wait for prepared ones",
+                "GRANT LOCK TABLES on the database",
+            ));
+        }
+        tracing::info!("the snapshot of {} starts under a lock, because the server uses XA", source.table.name);
+    }
+    let lock = second_connection(source, catalog).await?;
+    Ok((begin_with_lock(source, catalog, state.naming(catalog), connection, lock).await?, Overlay::default()))
 }
 
 /// `ALTER TABLE` waits for the snapshot, and all other sessions wait behind it. If a probe has to wait too, this ends the snapshot's

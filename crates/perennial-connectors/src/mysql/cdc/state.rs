@@ -43,6 +43,9 @@ pub(crate) struct State {
     key: Vec<(String, String)>,
     /// At `passed`. None in states of releases that needed the log's own names, and after a statement that did not fit.
     pub(super) definition: Option<Arc<Definition>>,
+    /// The ids of the XA transactions that were prepared after a snapshot began without a lock, and have not ended at `passed`. The
+    /// snapshot may have missed any other. None after another kind of start.
+    pub(super) prepared: Option<Vec<String>>,
 }
 
 /// The kind and the scale of a column.
@@ -73,6 +76,7 @@ impl State {
             widened: BTreeMap::new(),
             key: key_of(catalog),
             definition: Some(Arc::clone(&catalog.definition)),
+            prepared: None,
         }
     }
 
@@ -103,6 +107,19 @@ impl State {
     pub(super) fn reach(&mut self, point: FileOffset) {
         point.add_earlier_to(self.passed.get_or_insert_default());
         self.forget_passed_ranges();
+    }
+
+    /// Follows the end of a prepared XA transaction.
+    pub(super) fn end_prepared(&mut self, xid: &str, is_committed: bool) -> Result<(), CdcError> {
+        let Some(prepared) = &mut self.prepared else { return Ok(()) };
+        if is_committed && !prepared.iter().any(|known| known == xid) {
+            return Err(CdcError::Gap(format!(
+                "the XA transaction {xid} was prepared before the snapshot and committed after its start, so the job has \
+                 missed any changes that it made to the table; to prevent this in future, grant XA_RECOVER_ADMIN and LOCK TABLES"
+            )));
+        }
+        prepared.retain(|known| known != xid);
+        Ok(())
     }
 
     /// Follows a statement that has altered the table.

@@ -49,6 +49,9 @@ pub(super) trait Output {
     /// A transaction of any table begins, with its real GTID if it has one.
     fn begin(&mut self, _: Option<&Gtid>) {}
 
+    /// An XA transaction of any table is prepared, or a prepared one ends.
+    fn note_two_phases(&mut self) {}
+
     /// Called before a statement changes the table without row events.
     fn accept_ddl(&self) -> Result<(), CdcError> {
         Ok(())
@@ -134,6 +137,11 @@ fn effect(catalog: &Catalog, database: &str, statement: &str, out: &impl Output)
     }
 }
 
+/// The id in a statement such as `XA START X'78',X'',1`, which the server writes itself.
+fn xid(statement: &str) -> &str {
+    statement.split(' ').nth(2).unwrap_or_default()
+}
+
 #[derive(PartialEq, Eq)]
 enum Boundary {
     /// DDL is a transaction of one statement.
@@ -153,6 +161,8 @@ struct OpenTransaction {
     /// The rows of the captured table in an XA transaction, and their size.
     held: Vec<RowsEventData<'static>>,
     held_bytes: usize,
+    /// The id of an XA transaction, as the log writes it in all statements.
+    xid: String,
 }
 
 pub(super) struct Log<'a> {
@@ -313,6 +323,7 @@ impl<'a> Log<'a> {
             images: 0,
             held: Vec::new(),
             held_bytes: 0,
+            xid: String::new(),
         });
         unfinished.map_or(Ok(()), |_| Err(unreadable("a transaction has no end event")))
     }
@@ -335,6 +346,12 @@ impl<'a> Log<'a> {
                 "a prepared XA transaction has changed the table, and the CDC source supports only XA COMMIT … ONE PHASE".to_owned(),
             ));
         }
+        if let Some(open) = self.open.as_ref().filter(|open| !is_committed && !open.is_repeated) {
+            out.note_two_phases();
+            if let Some(prepared) = &mut self.state.prepared {
+                prepared.push(open.xid.clone());
+            }
+        }
         for rows in held {
             self.emit(&rows, out).await?;
             out.flush_if_full(&self.state).await;
@@ -347,7 +364,7 @@ impl<'a> Log<'a> {
         let open = self.open.as_mut().ok_or_else(|| unreadable("it has a statement outside a transaction"))?;
         match text {
             "BEGIN" => open.boundary = Boundary::Begin,
-            _ if text.starts_with("XA START") => open.boundary = Boundary::XaStart,
+            _ if text.starts_with("XA START") => (open.boundary, open.xid) = (Boundary::XaStart, xid(text).to_owned()),
             // The server logs rows that were rolled back if the transaction has also changed a non-transactional table.
             _ if text.starts_with("ROLLBACK") && (open.images > 0 || !open.held.is_empty()) => {
                 return Err(CdcError::Gap(
@@ -357,6 +374,10 @@ impl<'a> Log<'a> {
                 ));
             }
             _ if open.is_repeated => {}
+            _ if text.starts_with("XA COMMIT") || text.starts_with("XA ROLLBACK") => {
+                out.note_two_phases();
+                self.state.end_prepared(xid(text), text.starts_with("XA COMMIT"))?;
+            }
             _ => match effect(self.catalog, database, text, out)? {
                 Effect::Truncated if !self.source.skips_truncates => {
                     return Err(CdcError::Truncated("the table or one of its partitions was truncated".to_owned()));

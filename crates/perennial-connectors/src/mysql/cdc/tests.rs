@@ -4,6 +4,7 @@ mod defaults;
 mod exactness;
 mod failures;
 mod migrations;
+mod prepared;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
