@@ -80,6 +80,14 @@ impl<K: Key> Timers<K> {
         true
     }
 
+    /// Adds a timer for a key that need not be loaded.
+    pub fn load_and_register(&mut self, key: &K, timer: Timer) -> Result<(), TaskError> {
+        self.queue(timer.domain).tidy()?;
+        self.pending.load(key)?;
+        self.register(key, timer);
+        Ok(())
+    }
+
     /// Removes a timer of a key. Returns whether there was one.
     pub fn delete(&mut self, key: &K, timer: Timer) -> bool {
         if !self.take(key, timer) {

@@ -204,6 +204,18 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         self.scope.outputs.flush()
     }
 
+    /// Between two batches: scans all keys, and registers a processing-time timer at 0 for those whose state is selected.
+    #[cold]
+    pub(super) fn schedule_keys(&mut self, is_selected: &dyn Fn(&S) -> bool) -> Result<(), TaskError> {
+        let timers = &mut self.scope.timers;
+        self.table.scan(|key, value| {
+            cancellation::check();
+            if is_selected(value) { timers.load_and_register(key, Timer::processing_time(0)) } else { Ok(()) }
+        })?;
+        self.ask_for_time();
+        Ok(())
+    }
+
     /// An event of the chain: fires timers first, with `on_timer`, then passes it on.
     pub(super) fn control<O: Operator<U>>(
         &mut self,

@@ -52,7 +52,16 @@ pub trait KeyedProcessFunction<K: Key, T, S, U>: Send {
     fn state_prefetcher(&self) -> Option<fn(&S)> {
         None
     }
+
+    /// Asked after each batch. With a predicate, the operator scans all its keys, and registers a processing-time timer at 0 for each
+    /// state that matches. The predicate must not read pages.
+    #[doc(hidden)]
+    fn take_key_scan(&mut self) -> Option<StatePredicate<S>> {
+        None
+    }
 }
+
+type StatePredicate<S> = Box<dyn Fn(&S) -> bool>;
 
 /// A function over two streams keyed alike, with one state per key that both share. Flink's `KeyedCoProcessFunction`.
 pub trait KeyedCoProcessFunction<K: Key, A, B, S, U>: Send {
@@ -182,7 +191,8 @@ where
                 function.process_element(ctx, record, state, out)
             })
         })?;
-        core.end()
+        core.end()?;
+        function.take_key_scan().map_or(Ok(()), |is_selected| core.schedule_keys(&is_selected))
     }
 
     fn control(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {

@@ -33,9 +33,18 @@ struct SplitInput<S> {
     has_more: bool,
 }
 
+/// The operators that store the splits of a source with several outputs.
+struct SplitOwners<P> {
+    operators: Vec<StateContext>,
+    /// Gives the index of a split's operator, and the bytes that it stores.
+    encode: fn(&P) -> (usize, Vec<u8>),
+}
+
 /// Begins a chain that reads from a [`Source`].
-pub struct SourceHead<T, S> {
+pub struct SourceHead<T, S: Source<T>> {
     of: StateContext,
+    /// `None` if the source's own operator stores its splits.
+    owners: Option<SplitOwners<S::Split>>,
     source: S,
     input: Option<SplitInput<S>>,
     /// The newest checkpoint that this attempt has a part in.
@@ -57,18 +66,55 @@ impl<T: Send + 'static, S: Source<T>> SourceHead<T, S> {
     /// Feeds `first` from `source`, which goes on from where the checkpoint is that `of` is restored from.
     pub fn new(
         mut of: StateContext,
-        mut source: S,
+        source: S,
         context: &RuntimeContext,
         counters: Arc<Counters>,
         first: Box<dyn Output<T>>,
     ) -> Result<Self, TaskError> {
         let list = if source.divides_all() { of.take_union_list() } else { of.take_list() };
         let decode = |list: Vec<Vec<u8>>| list.iter().map(|bytes| of.decode(SPLITS, bytes)).collect();
-        let restored = list.filter(|_| !Bug::SourceForgetsPosition.is_planted()).map(decode).transpose()?;
+        let restored = list.map(decode).transpose()?;
+        Self::open(of, restored, source, context, counters, first)
+    }
+
+    /// The same for a source whose splits are stored by `operators` of its chain. Each split has the index of its operator.
+    pub fn with_split_owners<P: Record>(
+        of: StateContext,
+        mut operators: Vec<StateContext>,
+        source: S,
+        context: &RuntimeContext,
+        counters: Arc<Counters>,
+        first: Box<dyn Output<T>>,
+    ) -> Result<Self, TaskError>
+    where
+        S: Source<T, Split = (u32, P)>,
+    {
+        let mut restored: Option<Vec<(u32, P)>> = None;
+        for (index, operator) in (0..).zip(&mut operators) {
+            let Some(list) = operator.take_list() else { continue };
+            let splits = restored.get_or_insert_default();
+            for bytes in list {
+                splits.push((index, operator.decode(SPLITS, &bytes)?));
+            }
+        }
+        let owners = SplitOwners { operators, encode: |(index, split): &(u32, P)| (*index as usize, encoded(split)) };
+        Ok(Self { owners: Some(owners), ..Self::open(of, restored, source, context, counters, first)? })
+    }
+
+    fn open(
+        of: StateContext,
+        restored: Option<Vec<S::Split>>,
+        mut source: S,
+        context: &RuntimeContext,
+        counters: Arc<Counters>,
+        first: Box<dyn Output<T>>,
+    ) -> Result<Self, TaskError> {
+        let restored = restored.filter(|_| !Bug::SourceForgetsPosition.is_planted());
         source.open(context, restored).map_err(|error| open_error(&of, error))?;
         let config = configuration(context.config()).ok();
         Ok(Self {
             of,
+            owners: None,
             source,
             input: None,
             taken: CheckpointId(0),
@@ -200,11 +246,16 @@ impl<T: Send + 'static, S: Source<T>> Head for SourceHead<T, S> {
             // A source that has come to its end has no position.
             ChainEvent::Snapshot(writer) if !writer.is_finished() => {
                 let splits = self.source.snapshot(writer.checkpoint()).map_err(user)?;
-                let splits = splits.iter().map(encoded).collect();
-                if self.source.divides_all() {
-                    writer.union_list(&self.of, splits);
-                } else {
-                    writer.list(&self.of, splits);
+                match &self.owners {
+                    Some(SplitOwners { operators, encode }) => {
+                        for (index, bytes) in splits.iter().map(encode) {
+                            operators.get(index).into_iter().for_each(|of| writer.list(of, vec![bytes.clone()]));
+                        }
+                    }
+                    None if self.source.divides_all() => {
+                        writer.union_list(&self.of, splits.iter().map(encoded).collect())
+                    }
+                    None => writer.list(&self.of, splits.iter().map(encoded).collect()),
                 }
             }
             // One taken without this attempt is of the attempt that has replaced it.

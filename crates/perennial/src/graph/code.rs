@@ -25,6 +25,8 @@ pub(crate) struct OperatorContext<'a> {
     /// Full name, for errors.
     pub(crate) name: &'a str,
     pub(crate) operator: &'a OperatorInfo,
+    /// Its direct consumers in the same chain.
+    pub(crate) chained: Vec<&'a OperatorInfo>,
     pub(crate) task: &'a TaskContext,
     pub(crate) builder: &'a TaskBuilder,
     /// Counters of the subtask.
@@ -82,6 +84,11 @@ impl NodeOutputs {
             code.records.add_side(&code.tag, output, &mut sides)?;
         }
         Ok((main, sides))
+    }
+
+    /// All outputs of a node whose outputs have one type.
+    pub(crate) fn all<T: 'static>(self) -> Result<Vec<Box<dyn Output<T>>>, TaskError> {
+        self.outputs.into_iter().map(|(_, output)| typed(output)).collect()
     }
 
     /// The main output of a node that cannot have side outputs.
@@ -224,6 +231,6 @@ fn typed<T: 'static>(output: AnyOutput) -> Result<Box<dyn Output<T>>, TaskError>
 }
 
 /// What the types of `DataStream` rule out.
-fn wrong_job(reason: &str) -> TaskError {
+pub(crate) fn wrong_job(reason: &str) -> TaskError {
     TaskError::WrongJob { reason: reason.to_owned() }
 }

@@ -6,7 +6,7 @@ use perennial_runtime::{ExecutableJob, Head, TaskBuilder, TaskError, VertexFacto
 use perennial_types::OperatorInfo;
 
 use super::code::{AnyOutput, AnyRoute, NodeCode, NodeOutputs, OperatorContext, OutputCode};
-use super::plan::LinkTarget;
+use super::plan::{LinkTarget, chained_after};
 use super::{Link, NodeId, Plan};
 
 /// The code of a whole StreamGraph, under the same indexes.
@@ -58,6 +58,7 @@ impl Shared {
         Ok(OperatorContext {
             name: &operator.name,
             operator,
+            chained: chained_after(node, &self.links).map(|node| self.operator(node)).collect::<Result<_, _>>()?,
             task: &task.context,
             builder: task,
             counters: task.counters(),

@@ -158,7 +158,7 @@ fn vertex(head: NodeId, graph: &StreamGraph, nodes: &[Resolved], links: &[Vec<Li
     })
 }
 
-fn chained_after(node: NodeId, links: &[Vec<Link>]) -> impl Iterator<Item = NodeId> {
+pub(super) fn chained_after(node: NodeId, links: &[Vec<Link>]) -> impl Iterator<Item = NodeId> {
     links.get(node).into_iter().flatten().filter_map(|link| match link.to {
         LinkTarget::Chained(next) => Some(next),
         LinkTarget::Exchange { .. } => None,

@@ -5,6 +5,7 @@ mod divide;
 mod generator;
 mod legacy;
 mod sequence;
+mod shared;
 
 use std::any::type_name;
 use std::convert::identity;
