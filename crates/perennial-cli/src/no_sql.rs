@@ -4,6 +4,7 @@ use perennial_base::{BoxFuture, boxed};
 use perennial_jobmanager::sql::{SessionState, Started, StatementRunner, Task, Wait};
 use perennial_rpc::dispatcher::sql::Output;
 use perennial_rpc::dispatcher::{DispatcherGateway, ErrorCode, RequestError};
+use perennial_types::{PlanRequest, ReplicationSlot};
 
 pub(crate) struct Runner;
 
@@ -30,6 +31,14 @@ impl StatementRunner for Runner {
         _: &'a dyn DispatcherGateway,
         _: &'a Wait,
     ) -> BoxFuture<'a, Result<Option<Output>, RequestError>> {
+        refusal()
+    }
+
+    fn replication_slots(
+        &self,
+        _: PlanRequest,
+        _: Vec<ReplicationSlot>,
+    ) -> BoxFuture<'_, Result<Vec<ReplicationSlot>, RequestError>> {
         refusal()
     }
 }

@@ -8,6 +8,7 @@ mod local;
 pub(crate) mod planner;
 mod runner;
 mod shell;
+pub(crate) mod slots;
 mod warnings;
 
 use std::collections::BTreeMap;

@@ -62,7 +62,7 @@ mod tls;
 mod turn;
 
 #[cfg(any(feature = "mysql-cdc", feature = "postgres-cdc"))]
-pub use cdc::{CapturedRow, ChangeKind, StartupMode};
+pub use cdc::{CapturedRow, ChangeKind, OutputOptions, StartupMode};
 pub use delivery_guarantee::DeliveryGuarantee;
 pub use file::{
     BadRow, BucketAssigner, Compression, FileError, FileSink, FileSinks, FileSource, FileSources, RollingPolicy,

@@ -18,7 +18,7 @@ mod table;
 
 pub use address::{Address, AddressError};
 #[cfg(feature = "mysql-cdc")]
-pub use cdc::CdcSource;
+pub use cdc::{CdcDecoder, CdcSource};
 pub use column::Value;
 pub use error::MySqlError;
 pub use lookup::{Lookup, LookupKey};

@@ -60,7 +60,9 @@ pub struct Expired {
 
 /// Checks a checkpoint of this `age` against the slots of a job that takes one in each `interval`.
 pub fn check_retained(slots: &[ReplicationSlot], interval: Duration, age: Duration) -> Result<(), Expired> {
-    let Some(slot) = slots.iter().min_by_key(|slot| slot.commit_delay) else { return Ok(()) };
+    let Some(slot) = slots.iter().filter(|slot| !slot.is_replaceable).min_by_key(|slot| slot.commit_delay) else {
+        return Ok(());
+    };
     let retention = interval.saturating_mul(u32::try_from(slot.commit_delay).unwrap_or(u32::MAX).saturating_add(1));
     if age < retention { Ok(()) } else { Err(Expired { slot: slot.clone(), retention }) }
 }
@@ -98,5 +100,8 @@ mod tests {
         let is_retained = |slots, age| check_retained(slots, Duration::from_secs(10), Duration::from_secs(age)).is_ok();
         assert!(is_retained(&slots, 39) && !is_retained(&slots, 40));
         assert!(is_retained(&slots[..1], 1_000_000) && is_retained(&[], 1_000_000));
+        let mut replaceable = slots.clone();
+        replaceable[1].is_replaceable = true;
+        assert!(is_retained(&replaceable, 1_000_000));
     }
 }

@@ -55,14 +55,17 @@ impl DispatcherHandle {
         Self { forwards: false, ..self.clone() }
     }
 
-    /// Carries out the statements of the SQL gateway with `runner` whenever this member leads. Ends with the JobManager.
+    /// Carries out the statements of the SQL gateway with `runner` whenever this member leads, and lets it reach the replication
+    /// slots of SQL deployments. Ends with the JobManager.
     pub fn serve_sql(&self, runner: Arc<dyn StatementRunner>) -> BoxFuture<'static, ()> {
         let (mut role, dispatcher) = (self.role.clone(), self.without_forwarding());
         boxed(async move {
             loop {
                 let current = role.borrow_and_update().clone();
                 if let Role::Leader(leader) = current {
-                    leader.token().run_until_cancelled(sql_gateway::supervise(&leader, &dispatcher, &runner)).await;
+                    let statements = sql_gateway::supervise(&leader, &dispatcher, &runner);
+                    let both = async { tokio::join!(statements, leader.watch_idle_slots(&runner)) };
+                    leader.token().run_until_cancelled(both).await;
                 }
                 if role.changed().await.is_err() {
                     return;

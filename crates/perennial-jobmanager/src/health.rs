@@ -221,8 +221,10 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
         requested = leader.resources.requested_taskmanagers().await;
     }
     let schedule = local.backups.borrow().clone();
+    let mut deployments = leader.deployment_statuses()?;
+    deployments.iter_mut().for_each(|deployment| leader.idle_slots.add_measurements(deployment));
     let automation = Automation {
-        deployments: &leader.deployment_statuses()?,
+        deployments: &deployments,
         taskmanagers: requested.map(|requested| (requested, taskmanagers.len() as u32)),
         backups: schedule.backups(),
     };

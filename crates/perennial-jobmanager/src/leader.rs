@@ -8,6 +8,7 @@ mod attach;
 mod autoscale;
 mod deployments;
 mod history;
+mod idle_slots;
 mod jobs;
 mod leases;
 mod links;
@@ -72,6 +73,7 @@ pub(crate) struct Leader {
     deployment_changed: Notify,
     autoscalers: autoscale::Autoscalers,
     sql_gateway: sql_gateway::Gateway,
+    pub(crate) idle_slots: idle_slots::IdleSlots,
     sessions: Arc<Sessions>,
     tasks: TaskGroup,
     /// A committed entry of this epoch: the intent behind stopping what no job owns.
@@ -181,6 +183,7 @@ impl Leader {
             deployment_changed: Notify::new(),
             autoscalers: autoscale::Autoscalers::default(),
             sql_gateway: sql_gateway::Gateway::default(),
+            idle_slots: idle_slots::IdleSlots::default(),
             sessions,
             tasks: tasks.clone(),
             index,

@@ -143,6 +143,13 @@ fn in_url(table: &Table) -> impl Iterator<Item = (String, String)> {
     found.map(|(name, value)| Some((name.to_owned(), value?.to_owned()))).into_iter().flatten()
 }
 
+/// The name and type of a column, in a text that a wider type with the same values shares.
+pub(crate) fn describe_column(name: &str, ty: &DataType) -> String {
+    let mut types = BTreeMap::new();
+    add_types(name, ty, &Usage::Whole, &mut types);
+    Vec::from_iter(types.iter().map(|(name, ty)| format!("column {name} as {ty}"))).join(", ")
+}
+
 /// Describes a column, or each field of it that is read, so that a wider type with the same values has the same text.
 fn add_types(name: &str, ty: &DataType, usage: &Usage, types: &mut BTreeMap<String, String>) {
     let text = match ty {

@@ -28,7 +28,8 @@ pub(crate) fn build(
     // The last step is a sink. Whoever deploys the job sees only its graph.
     definitions.last_mut().into_iter().flatten().for_each(|last| last.warnings = connect::warnings(plan));
     let (definitions, demands) = (&definitions, Demands::of(plan, test.is_some()));
-    let mut graph = Graph { env, plan, test, definitions, demands, streams: BTreeMap::new(), result: None };
+    let readers = connect::Readers::add(env, plan)?;
+    let mut graph = Graph { env, plan, test, definitions, demands, readers, streams: BTreeMap::new(), result: None };
     for (index, step) in plan.steps.iter().enumerate() {
         // A `Calc` may have been built with an earlier one.
         if !graph.streams.contains_key(&index) {
@@ -44,6 +45,7 @@ struct Graph<'a> {
     test: Option<&'a ChaosTest>,
     definitions: &'a [Option<Definition>],
     demands: Vec<Demands>,
+    readers: connect::Readers,
     /// The output of each step.
     streams: BTreeMap<usize, DataStream<Row>>,
     result: Option<DataStream<Row>>,
@@ -73,7 +75,7 @@ impl Graph<'_> {
         }
         match (&step.operator, inputs.as_slice()) {
             (Operator::Source(source), []) => {
-                let mut rows = connect::source(self.env, source, self.test, &context)?;
+                let mut rows = connect::source(self.env, source, &self.readers, self.test, &context)?;
                 if step.changes == Changes::Retract {
                     rows = consumers::guard(&keep_order(rows, step), &source.table.name, &context);
                 }

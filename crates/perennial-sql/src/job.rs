@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 
 use perennial::{Args, JobError, StreamExecutionEnvironment};
-use perennial_sql_planner::physical::{Operator, Source, Step};
+use perennial_sql_planner::physical::{Operator, Plan, Source, Step};
 use perennial_sql_planner::{Action, Job, Session, Span, SqlError, secrets};
 use perennial_types::config::options::{
     AUTOSCALER_ENABLED, CHECKPOINTING_DIR, CHECKPOINTING_INTERVAL, PIPELINE_SQL_BOUNDED, PIPELINE_SQL_SCRIPT,
@@ -23,10 +23,7 @@ use crate::{Error, gateway, graph, read_script};
 ///
 /// With `--result gateway`, the script ends with a `SELECT` of the SQL gateway instead.
 pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error> {
-    let (name, text) = script(env, args)?;
-    let values = env.option(PIPELINE_SQL_SECRETS.key).map_or(Ok(Vec::new()), |json| serde_json::from_str(&json));
-    let values =
-        values.map_err(|_| usage("pipeline.sql.secrets is invalid", "set the option to a JSON array of strings"))?;
+    let ((name, text), values) = (script(env, args)?, secret_values(env)?);
     let needs_first_version = match args.get("planner") {
         None => false,
         Some("1") => true,
@@ -110,6 +107,19 @@ fn check_path(step: &Step) -> Result<(), SqlError> {
 
 fn usage(problem: &str, remedy: &str) -> Error {
     JobError::Job { problem: problem.to_owned(), remedy: remedy.to_owned() }.into()
+}
+
+/// The plan of a submitted `INSERT`, with its passwords.
+pub(crate) fn plan_of(request: &PlanRequest) -> Result<Plan, Error> {
+    let (env, args) = (crate::local::environment(&request.config), Args::new(request.args.clone()));
+    let ((name, text), values, mut session) = (script(&env, &args)?, secret_values(&env)?, Session::new());
+    let job = secrets::insert(&text, &values).and_then(|text| only_insert(&mut session, name, &text));
+    job.map(|job| job.plan).map_err(|error| Error::rendered(&session, &error))
+}
+
+fn secret_values(env: &StreamExecutionEnvironment) -> Result<Vec<String>, Error> {
+    let values = env.option(PIPELINE_SQL_SECRETS.key).map_or(Ok(Vec::new()), |json| serde_json::from_str(&json));
+    values.map_err(|_| usage("pipeline.sql.secrets is invalid", "set the option to a JSON array of strings"))
 }
 
 fn script<'a>(env: &StreamExecutionEnvironment, args: &'a Args) -> Result<(&'a str, String), Error> {

@@ -21,12 +21,18 @@ pub struct ReplicationSlot {
     pub servers: Vec<String>,
     /// The slot retains the log for so many checkpoints before the latest.
     pub commit_delay: u64,
+    /// Whether the job reads its tables again if the slot lacks the log that it needs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_replaceable: bool,
+    /// How much log it retains on the database's disk, if that was measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retained_bytes: Option<u64>,
 }
 
 impl ReplicationSlot {
     /// A slot at one of these servers.
     pub fn new(name: &str, servers: Vec<String>, commit_delay: u64) -> Self {
-        Self { name: name.to_owned(), servers, commit_delay }
+        Self { name: name.to_owned(), servers, commit_delay, ..Self::default() }
     }
 
     /// Whether both name a common server. Two names of one host count as different servers.

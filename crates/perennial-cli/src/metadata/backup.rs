@@ -91,7 +91,8 @@ async fn warn_of_slots(client: &Client, jobs: &[JobSummary]) {
     for job in jobs.iter().filter(|job| job.checkpoint.as_deref().is_some_and(|it| Home::of(it) == Home::Cluster)) {
         // The backup is complete, whether or not the cluster still answers.
         let Ok(details) = client.ask(query::Job(job.id)).await else { return };
-        for slot in details.iter().flat_map(|details| details.graph.replication_slots()) {
+        for slot in details.iter().flat_map(|details| details.graph.replication_slots()).filter(|it| !it.is_replaceable)
+        {
             eprintln!(
                 "warning: the job {} ({}) can resume from this backup only during its next {} checkpoints, because its \
                  replication slot {slot} then releases the log; store its checkpoints outside the cluster with \

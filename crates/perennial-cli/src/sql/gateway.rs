@@ -9,6 +9,7 @@ use perennial_base::{BoxFuture, boxed};
 use perennial_client::Prepared;
 use perennial_commands::args::{Format, Restore};
 use perennial_commands::restore_settings;
+use perennial_commands::sql::JOB;
 use perennial_jobmanager::ArtifactHandle;
 use perennial_jobmanager::sql::{SessionState, Started, StatementRunner, Task, Wait};
 use perennial_rpc::dispatcher::request::{self, SendRequest};
@@ -19,7 +20,7 @@ use perennial_rpc::dispatcher::{
 };
 use perennial_types::config::options;
 use perennial_types::sql_catalog::{Change, Name};
-use perennial_types::{Configuration, JobId, JobStatus, PlanRequest, SnapshotKind, error_chain};
+use perennial_types::{Configuration, JobId, JobStatus, PlanRequest, ReplicationSlot, SnapshotKind, error_chain};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::sync::Semaphore;
@@ -28,6 +29,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::catalog::{Dropping, older_plan, refused, report, table_rows, table_spec};
 use super::cluster::job_rows;
 use super::planner::{Effect, Input, Planned, ROLE, output};
+use super::slots;
 
 /// Statements that are planned at a time: each is a process that may use a whole core.
 const PLANS_MAX: usize = 2;
@@ -52,6 +54,16 @@ pub(crate) struct Runner {
 fn executable() -> PathBuf {
     let named = std::env::current_exe().ok().filter(|path| path.exists());
     named.unwrap_or_else(|| format!("/proc/{}/exe", std::process::id()).into())
+}
+
+/// Runs a child process that reads `input`. A panic's message may quote a statement, so it stays out of the log.
+async fn run_child(command: &mut Command, input: Vec<u8>) -> std::io::Result<std::process::Output> {
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn()?;
+    if let Some(mut stdin) = child.stdin.take() {
+        stdin.write_all(&input).await?;
+    }
+    child.wait_with_output().await
 }
 
 fn request_error(error: impl MaybeUnavailable) -> RequestError {
@@ -156,16 +168,8 @@ impl Runner {
             None => None,
         };
         let _permit = self.plans.acquire().await;
-        let exchange = async {
-            let mut command = Command::new(executable());
-            // A panic's message may quote the statement, so it stays out of the log.
-            command.arg(ROLE).env_clear().stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-            let mut child = command.kill_on_drop(true).spawn()?;
-            if let Some(mut stdin) = child.stdin.take() {
-                stdin.write_all(&serde_json::to_vec(input)?).await?;
-            }
-            child.wait_with_output().await
-        };
+        let exchange =
+            async { run_child(Command::new(executable()).arg(ROLE).env_clear(), serde_json::to_vec(input)?).await };
         let ended = timeout(self.plan_timeout, exchange).await;
         let ended = ended.map_err(|_| {
             refused(
@@ -307,5 +311,24 @@ impl StatementRunner for Runner {
         wait: &'a Wait,
     ) -> BoxFuture<'a, Result<Option<Output>, RequestError>> {
         boxed(poll(dispatcher, wait))
+    }
+
+    fn replication_slots(
+        &self,
+        job: PlanRequest,
+        dropped: Vec<ReplicationSlot>,
+    ) -> BoxFuture<'_, Result<Vec<ReplicationSlot>, RequestError>> {
+        boxed(async move {
+            if job.job.as_deref() != Some(JOB) {
+                return Err(refused("the cluster knows the database's password only for SQL jobs"));
+            }
+            let input = serde_json::to_vec(&(job, dropped)).map_err(refused)?;
+            let ended = timeout(self.plan_timeout, run_child(Command::new(executable()).arg(slots::ROLE), input)).await;
+            let ended = ended.map_err(|_| refused("the database has not answered in time"))?.map_err(refused)?;
+            let slots: Result<_, String> = serde_json::from_slice(&ended.stdout).map_err(|_| {
+                refused(format!("the process that connects to the database has failed ({})", ended.status))
+            })?;
+            slots.map_err(refused)
+        })
     }
 }

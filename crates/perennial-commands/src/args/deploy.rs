@@ -68,6 +68,9 @@ pub enum DeploymentCommand {
         /// Also delete all checkpoints that the deployment's jobs have retained. Savepoints are kept
         #[arg(long)]
         delete_state: bool,
+        /// Also drop the PostgreSQL replication slots of a SQL job. Its savepoints and backups then lack the changes that followed them
+        #[arg(long)]
+        drop_slots: bool,
     },
 }
 

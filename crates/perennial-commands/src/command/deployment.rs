@@ -37,11 +37,8 @@ pub(crate) async fn run(command: DeploymentCommand, global: &Global, config: &Co
         }
         DeploymentCommand::Abort { name } => abort(&client, &name, config.get(&options::CLIENT_TIMEOUT)).await?,
         DeploymentCommand::Rollback(options) => return deploy::roll_back(&client, options).await,
-        DeploymentCommand::Delete { name, delete_state: false } => {
-            delete::keeping_state(&client, &name, config.get(&options::CLIENT_TIMEOUT)).await?;
-        }
-        DeploymentCommand::Delete { name, delete_state: true } => {
-            delete::with_state(&client, &name, config.get(&options::CLIENT_TIMEOUT)).await?;
+        DeploymentCommand::Delete { name, delete_state, drop_slots } => {
+            delete::run(&client, &name, config.get(&options::CLIENT_TIMEOUT), delete_state, drop_slots).await?;
         }
     }
     Ok(Exit::Done)

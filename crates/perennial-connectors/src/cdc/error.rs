@@ -1,6 +1,8 @@
-//! The errors of change capture, by what follows from them.
+//! The errors of change capture, by what follows from them. In upsert mode, most permanent failures start a repair instead.
 
 use perennial::UserError;
+
+use super::TableId;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CdcError {
@@ -13,6 +15,9 @@ pub(crate) enum CdcError {
     /// Settings or definitions are unsuitable. The job fails permanently, but its state stays valid.
     #[error("{problem}; {remedy}")]
     Setup { problem: String, remedy: String },
+    /// No table has the name. The job fails permanently, unless the table may be about to return.
+    #[error("{0}")]
+    NoTable(String),
     /// Changes are missing or unreadable. The job fails permanently.
     #[error("{0}; to read the whole table again, empty the job's sinks and start it without state")]
     Gap(String),
@@ -30,6 +35,23 @@ pub(crate) enum CdcError {
          Rust, `skip_truncates`)"
     )]
     Unlogged(String),
+    /// The error concerns only one of the reader's tables.
+    #[error("{1}")]
+    InTable(Box<TableId>, Box<CdcError>),
+}
+
+/// Assigns an error to a table.
+pub(crate) trait InTable<T> {
+    fn in_table(self, table: &TableId) -> Result<T, CdcError>;
+}
+
+impl<T> InTable<T> for Result<T, CdcError> {
+    fn in_table(self, table: &TableId) -> Self {
+        self.map_err(|error| match error {
+            CdcError::InTable(..) => error,
+            _ => CdcError::InTable(Box::new(table.clone()), Box::new(error)),
+        })
+    }
 }
 
 impl CdcError {
@@ -39,6 +61,24 @@ impl CdcError {
 
     pub(crate) fn setup(problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self::Setup { problem: problem.into(), remedy: remedy.into() }
+    }
+
+    /// The table that it concerns, or `None` for all tables, and the error itself.
+    pub(crate) fn split(self) -> (Option<TableId>, Self) {
+        match self {
+            Self::InTable(table, error) => (Some(*table), *error),
+            error => (None, error),
+        }
+    }
+
+    /// Why changes are missing, without the remedy.
+    pub(super) fn gap(&self) -> Option<&str> {
+        match self {
+            Self::Gap(problem) | Self::Truncated(problem) => Some(problem),
+            #[cfg(feature = "postgres-cdc")]
+            Self::Unlogged(problem) => Some(problem),
+            _ => None,
+        }
     }
 }
 

@@ -7,41 +7,68 @@ use std::sync::mpsc::SyncSender;
 use perennial::{RuntimeContext, UserError};
 use tokio::sync::{mpsc, watch};
 
-use super::ChangeKind;
 use super::row::Rows;
+use super::{ChangeKind, Progress, ReaderState};
+
+/// All tables of a reader.
+pub(crate) type Tables<S> = Arc<Vec<Progress<S>>>;
+
+pub(super) struct Batch<S> {
+    pub(super) rows: Rows,
+    /// After the last row.
+    pub(super) tables: Tables<S>,
+}
 
 pub(super) enum Message<S> {
-    /// Rows, and the reader's state after the last of them.
-    Batch(Rows, S),
+    Batch(Batch<S>),
     End(Result<(), UserError>),
 }
 
-/// Takes the rows of a reader whose state is `S`.
+/// Takes the rows of a reader that has an `S` for each table.
 pub(crate) struct Feed<S> {
     pub(crate) context: RuntimeContext,
-    /// The state of a completed checkpoint: the log before it may be released.
+    /// The tables of a completed checkpoint: the log before their positions may be released.
     #[cfg_attr(not(feature = "postgres-cdc"), expect(dead_code, reason = "MySQL retains no log for a reader"))]
-    pub(crate) committed: watch::Receiver<Option<S>>,
+    pub(crate) committed: watch::Receiver<Tables<S>>,
+    /// After the last row of the current batch. Their order is fixed during a connection attempt.
+    pub(crate) tables: Tables<S>,
+    /// Set by a reader that has created a replication slot, and whose next start would do without it.
+    pub(crate) has_created_slot: bool,
+    /// Whether a checkpoint may have a position in the log.
+    pub(super) is_checkpointed: Arc<AtomicBool>,
     pub(super) queue: mpsc::Sender<Message<S>>,
     pub(super) rows: Rows,
     /// Where the reader continues after a lost connection.
-    pub(super) sent: Option<S>,
+    pub(super) sent: Tables<S>,
+    /// Whether the source has restored state or sent a batch.
+    pub(super) has_started: bool,
     pub(super) has_sent_rows: bool,
+    /// Whether the last batch has ended inside a transaction.
+    pub(super) has_split_transaction: bool,
     /// Signalled with the first batch.
     pub(super) resumed: Option<SyncSender<()>>,
     /// Whether the first checkpoint needs that batch: set for a source with state, and after a failed connection.
     pub(super) must_resume: Arc<AtomicBool>,
 }
 
-impl<S: Clone> Feed<S> {
-    /// Adds a row to the current batch. Both rows of an update belong in one batch.
+impl<S: ReaderState> Feed<S> {
+    /// Adds a row of one of the [`tables`](Self::tables) to the current batch. Both rows of an update belong in one batch.
     pub(crate) fn push<V: AsRef<[u8]>>(
         &mut self,
+        table: usize,
         kind: ChangeKind,
         commit_ms: Option<i64>,
         values: impl IntoIterator<Item = Option<V>>,
     ) {
-        self.rows.push(kind, commit_ms, values);
+        if kind != ChangeKind::UpdateBefore || self.tables.get(table).is_some_and(|it| !it.table.is_upsert) {
+            self.rows.push(table, kind, commit_ms, values);
+        }
+    }
+
+    /// Says that a column of the last row keeps its value.
+    #[cfg(feature = "postgres-cdc")]
+    pub(crate) fn mark_unchanged(&mut self, column: usize) {
+        self.rows.mark_unchanged(column);
     }
 
     /// Whether the current batch has to be sent.
@@ -49,16 +76,33 @@ impl<S: Clone> Feed<S> {
         self.rows.is_full()
     }
 
-    /// Sends the current batch, which may be empty, with the state after it. Waits while the queue is full. Cancel-safe.
-    pub(crate) async fn send(&mut self, state: &S) {
+    /// The same while the log is read. Batches end between transactions if possible, because the task emits only whole ones.
+    pub(crate) fn is_due(&self, is_in_transaction: bool) -> bool {
+        if is_in_transaction { self.is_full() } else { self.has_split_transaction || self.rows.is_nearly_full() }
+    }
+
+    /// Sets the state that a table has after the current batch.
+    pub(crate) fn update(&mut self, table: usize, state: S) {
+        let Some(progress) = Arc::make_mut(&mut self.tables).get_mut(table) else { return };
+        if !progress.table.obsolete.is_empty() && state.is_snapshot_complete() {
+            self.rows.ended.extend(progress.table.predecessors());
+            Arc::make_mut(&mut progress.table).obsolete.clear();
+        }
+        progress.state = Some(state);
+    }
+
+    /// Sends the current batch, which may be empty. Waits while the queue is full. Cancel-safe.
+    pub(crate) async fn send(&mut self) {
         // The queue closes when the task ends, which also cancels the reader.
         let Ok(permit) = self.queue.reserve().await else { return std::future::pending().await };
+        self.has_started = true;
         self.has_sent_rows |= !self.rows.is_empty();
+        self.has_split_transaction = self.tables.iter().flat_map(|it| &it.state).any(S::is_in_transaction);
         if let Some(resumed) = self.resumed.take() {
             _ = resumed.try_send(());
         }
-        self.sent = Some(state.clone());
-        permit.send(Message::Batch(self.rows.take(), state.clone()));
+        self.sent = Arc::clone(&self.tables);
+        permit.send(Message::Batch(Batch { rows: self.rows.take(), tables: Arc::clone(&self.tables) }));
         self.context.waker().wake();
     }
 }

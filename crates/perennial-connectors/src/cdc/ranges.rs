@@ -42,6 +42,12 @@ impl<P: Clone + PartialEq> Ranges<P> {
         Self { ranges: Vec::new(), is_complete: true }
     }
 
+    /// Whether a row may have been emitted.
+    #[cfg(feature = "postgres-cdc")]
+    pub(crate) fn has_begun(&self) -> bool {
+        self.is_complete || !self.ranges.is_empty()
+    }
+
     /// Whether the table has been read to its end.
     pub(crate) fn is_complete(&self) -> bool {
         self.is_complete

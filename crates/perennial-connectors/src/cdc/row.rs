@@ -7,6 +7,11 @@ use std::str::FromStr;
 
 use perennial::{Record, UserError};
 
+use super::{CapturedTable, Progress};
+
+/// Stands for a value that an update has not changed, and that the log omits.
+const UNCHANGED: Range<usize> = usize::MAX..usize::MAX;
+
 /// What happened to a row. An update of the primary key is a `Delete` and an `Insert`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Record)]
 #[non_exhaustive]
@@ -31,6 +36,7 @@ impl ChangeKind {
 /// A row that enters or leaves a table. Columns are numbered from 0, in the order in which the source names them.
 #[derive(Clone, Copy)]
 pub struct CapturedRow<'a> {
+    table: &'a CapturedTable,
     header: &'a Header,
     values: &'a [Option<Range<usize>>],
     bytes: &'a [u8],
@@ -45,6 +51,38 @@ impl<'a> CapturedRow<'a> {
     /// When its transaction was committed, in milliseconds since 1970. `None` for a row of the snapshot.
     pub fn commit_ms(&self) -> Option<i64> {
         self.header.commit_ms
+    }
+
+    /// The schema of its table; in MySQL, the database.
+    pub fn schema_name(&self) -> &'a str {
+        &self.table.id.schema
+    }
+
+    /// The name of its table, which tells the shards of a pattern apart.
+    pub fn table_name(&self) -> &'a str {
+        &self.table.id.name
+    }
+
+    /// In upsert mode, identifies the snapshot of its table that the row belongs to or follows.
+    #[doc(hidden)]
+    pub fn generation(&self) -> u64 {
+        self.table.generation
+    }
+
+    /// In upsert mode, whether this is no row but a marker: all remaining rows of its generation have left the table.
+    #[doc(hidden)]
+    pub fn ends_generation(&self) -> bool {
+        self.header.table.is_none()
+    }
+
+    /// In upsert mode, whether the column keeps the value that the row had before this update.
+    #[doc(hidden)]
+    pub fn is_unchanged(&self, column: usize) -> bool {
+        self.values.get(column) == Some(&Some(UNCHANGED))
+    }
+
+    pub(super) fn table(&self) -> &'a CapturedTable {
+        self.table
     }
 
     /// A value as the database prints it. `None` for null, or if there is no such column.
@@ -78,6 +116,8 @@ impl<'a> CapturedRow<'a> {
 }
 
 struct Header {
+    /// An index into the tables of the batch. `None` in a marker.
+    table: Option<usize>,
     kind: ChangeKind,
     commit_ms: Option<i64>,
     values: Range<usize>,
@@ -89,15 +129,18 @@ pub(super) struct Rows {
     headers: Vec<Header>,
     values: Vec<Option<Range<usize>>>,
     bytes: Vec<u8>,
+    /// Tables as they were in generations that end after these rows.
+    pub(super) ended: Vec<CapturedTable>,
 }
 
 impl Rows {
-    /// A batch is emitted as a whole, so these limits bound how long it delays a checkpoint.
+    /// A snapshot or a large transaction can be interrupted after each batch.
     const ROWS_MAX: usize = 256;
     const BYTES_MAX: usize = 256 << 10;
 
     pub(super) fn push<V: AsRef<[u8]>>(
         &mut self,
+        table: usize,
         kind: ChangeKind,
         commit_ms: Option<i64>,
         values: impl IntoIterator<Item = Option<V>>,
@@ -108,7 +151,15 @@ impl Rows {
             self.bytes.extend_from_slice(value?.as_ref());
             Some(start..self.bytes.len())
         }));
-        self.headers.push(Header { kind, commit_ms, values: first..self.values.len() });
+        self.headers.push(Header { table: Some(table), kind, commit_ms, values: first..self.values.len() });
+    }
+
+    #[cfg(feature = "postgres-cdc")]
+    pub(super) fn mark_unchanged(&mut self, column: usize) {
+        let values = self.headers.last().and_then(|last| self.values.get_mut(last.values.clone()));
+        if let Some(value) = values.and_then(|values| values.get_mut(column)) {
+            *value = Some(UNCHANGED);
+        }
     }
 
     /// Leaves buffers for a batch of the same size, which then need not grow step by step.
@@ -117,22 +168,35 @@ impl Rows {
             headers: Vec::with_capacity(self.headers.len()),
             values: Vec::with_capacity(self.values.len()),
             bytes: Vec::with_capacity(self.bytes.len().min(Self::BYTES_MAX).next_power_of_two()),
+            ended: Vec::new(),
         };
         mem::replace(self, next)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.headers.is_empty()
+        self.headers.is_empty() && self.ended.is_empty()
+    }
+
+    /// The number of rows, and their bytes.
+    pub(super) fn size(&self) -> (usize, usize) {
+        (self.headers.len(), self.bytes.len())
     }
 
     pub(super) fn is_full(&self) -> bool {
         self.headers.len() >= Self::ROWS_MAX || self.bytes.len() >= Self::BYTES_MAX
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = CapturedRow<'_>> {
-        self.headers.iter().map(|header| {
+    /// Whether the next small transaction may not fit any more.
+    pub(super) fn is_nearly_full(&self) -> bool {
+        self.headers.len() >= Self::ROWS_MAX * 3 / 4 || self.bytes.len() >= Self::BYTES_MAX * 3 / 4
+    }
+
+    pub(super) fn iter<'a, S>(&'a self, tables: &'a [Progress<S>]) -> impl Iterator<Item = CapturedRow<'a>> {
+        const MARKER: &Header = &Header { table: None, kind: ChangeKind::Delete, commit_ms: None, values: 0..0 };
+        let rows = self.headers.iter().filter_map(|header| {
             let values = self.values.get(header.values.clone()).unwrap_or_default();
-            CapturedRow { header, values, bytes: &self.bytes }
-        })
+            Some(CapturedRow { table: &tables.get(header.table?)?.table, header, values, bytes: &self.bytes })
+        });
+        rows.chain(self.ended.iter().map(|table| CapturedRow { table, header: MARKER, values: &[], bytes: &[] }))
     }
 }

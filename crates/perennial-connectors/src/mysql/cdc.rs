@@ -12,6 +12,7 @@ mod key;
 mod layout;
 mod overlay;
 mod position;
+mod reader;
 mod snapshot;
 mod state;
 mod statement;
@@ -27,9 +28,8 @@ use perennial::{DataStream, Record, StreamExecutionEnvironment, UserError};
 use super::Table;
 use super::connection::{Access, Connection};
 use super::error::Failure;
-use crate::cdc::{CapturedRow, CdcError, Decode, Feed, Ranges, Reader, StartupMode, add_source};
-use catalog::Catalog;
-use state::State;
+use crate::cdc::{CapturedRow, CdcError, OutputOptions, StartupMode, add_source};
+use reader::MySqlReader;
 
 /// The empty `sql_mode` allows zero dates in keys. The server drops a reader that is back-pressured for `net_write_timeout`, which also
 /// bounds how long the snapshot of a lost machine blocks `ALTER TABLE`.
@@ -38,9 +38,13 @@ const SETUP: &str = "SET sql_mode = '', sql_quote_show_create = 1, max_execution
 
 const START_SNAPSHOT: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
 
+/// Makes a record of a row.
+pub type CdcDecoder<T> = Arc<dyn Fn(CapturedRow<'_>) -> Result<T, UserError> + Send + Sync>;
+
 /// The rows of a table and then their changes, exactly once.
+#[derive(Clone)]
 pub struct CdcSource {
-    /// Its name has to include the database.
+    /// Its name has to include the database. Both parts may be patterns.
     pub table: Table,
     /// If not empty, the table must have this primary key.
     pub expected_key: Vec<String>,
@@ -50,16 +54,22 @@ pub struct CdcSource {
     pub ignores_cascades: bool,
     /// Whether a snapshot always starts under a lock on the table, and not only to wait for prepared XA transactions.
     pub locks_table: bool,
+    pub options: OutputOptions,
 }
 
 impl CdcSource {
-    pub fn add_to<T: Record>(
-        self,
+    /// Reads tables through one connection to the first one's server, and returns a stream for each. A source that reads only a
+    /// snapshot has to be alone.
+    pub fn read_together<T: Record>(
         env: &StreamExecutionEnvironment,
-        decode: impl Fn(CapturedRow<'_>) -> Result<T, UserError> + Send + Sync + 'static,
-    ) -> DataStream<T> {
-        let decode: Decode<T> = Arc::new(decode);
-        add_source(env, "MySQL CDC", self, decode)
+        sources: Vec<(Self, CdcDecoder<T>)>,
+    ) -> Vec<DataStream<T>> {
+        let (sources, decoders): (Vec<_>, _) = sources.into_iter().unzip();
+        MySqlReader::new(sources).map(|reader| add_source(env, "MySQL CDC", reader, decoders)).unwrap_or_default()
+    }
+
+    fn reads_log(&self) -> bool {
+        self.mode != StartupMode::Snapshot
     }
 
     /// A snapshot without a lock sorts keys with `VALUES`, which older servers lack.
@@ -79,63 +89,12 @@ impl CdcSource {
     }
 }
 
-impl Reader for CdcSource {
-    type State = State;
-
-    fn describe(&self) -> String {
-        format!("{} from {}", self.table.name, self.table.address)
-    }
-
-    fn reads_log(&self) -> bool {
-        self.mode != StartupMode::Snapshot
-    }
-
-    async fn check(&self) -> Result<(), CdcError> {
-        let mut connection = self.connect().await?;
-        let catalog = Catalog::read(self, &mut connection).await?;
-        catalog::check_rights(self, &catalog, connection).await
-    }
-
-    async fn read(&self, state: Option<State>, feed: &mut Feed<State>) -> Result<(), CdcError> {
-        if state.is_none() {
-            // A missing right should not be noticed only after a long snapshot.
-            self.check().await?;
-        }
-        let mut connection = self.connect().await?;
-        let catalog = Catalog::read(self, &mut connection).await?;
-        let mut state = match state {
-            Some(state) => state,
-            None if self.mode == StartupMode::LatestOffset => {
-                tracing::warn!(
-                    "the CDC source for {} has no stored position in the binary log and starts at the \
-                    latest offset, so all changes until now are skipped",
-                    self.describe()
-                );
-                let position = position::current(&mut connection, &catalog, catalog.naming).await?;
-                catalog.confirm(self, &mut connection).await?;
-                State::new(&catalog, Ranges::skipped(), Some(position))
-            }
-            None => State::new(&catalog, Ranges::unread(), None),
-        };
-        state.adopt(&catalog)?;
-        if !state.ranges.is_complete() {
-            snapshot::read(self, &catalog, &mut connection, &mut state, feed).await?;
-            feed.send(&state).await;
-        }
-        if self.reads_log() { stream::read(self, &catalog, connection, state, feed).await } else { Ok(()) }
-    }
-
-    fn is_past_snapshot(state: &State) -> bool {
-        state.ranges.is_passed()
-    }
-}
-
 impl From<Failure> for CdcError {
     fn from(failure: Failure) -> Self {
         match failure {
             Failure::Unsuitable { problem, remedy } => Self::Setup { problem, remedy },
-            // The table was rebuilt after the snapshot began.
-            Failure::Refused { code: 1412, .. } => Self::unavailable(failure),
+            // The table was rebuilt or dropped, or has lost a column, since its catalog was read. The next attempt reads that again.
+            Failure::Refused { code: 1054 | 1146 | 1412, .. } => Self::unavailable(failure),
             _ if failure.is_transient() => Self::unavailable(failure),
             _ => Self::Refused(failure.into()),
         }

@@ -120,13 +120,20 @@ fn idle_slots(deployment: &DeploymentStatus, all: &[DeploymentStatus]) -> Vec<Re
     let idle = slots.filter(|slot| !all.iter().filter(is_active).any(|it| slot.is_among(&it.replication_slots)));
     let subject = format!("deployment {}", deployment.name);
     idle.map(|slot| {
-        Reason::new(ReasonKind::ReplicationSlot, &subject, "does not read its replication slot")
-            .detail(format!("the slot {slot} retains the database's log"))
-            .next_step(format!(
+        let reason = Reason::new(ReasonKind::ReplicationSlot, &subject, "does not read its replication slot");
+        match slot.retained_bytes {
+            Some(bytes) => reason
+                .detail(format!("the slot {slot} retains {:.1} MB of the database's log", bytes as f64 / 1e6))
+                .next_step(format!(
+                    "Resume the deployment, or run `perennial deployment delete {} --drop-slots`.",
+                    deployment.name
+                )),
+            None => reason.detail(format!("the slot {slot} retains the database's log")).next_step(format!(
                 "Resume the deployment, or delete it and drop the slot. To see the retained bytes, run SELECT \
                  pg_current_wal_lsn() - restart_lsn FROM pg_replication_slots WHERE slot_name = '{}'",
                 slot.name
-            ))
+            )),
+        }
     })
     .collect()
 }

@@ -78,6 +78,9 @@ pub(super) async fn handle(
         AnyRequest::CheckSavepoint(request::CheckSavepoint(location)) => {
             leader()?.check_savepoint(location).await.map(AnyResponse::CheckSavepoint)?
         }
+        AnyRequest::DropSlots(request::DropSlots(name, slots)) => {
+            AnyResponse::DropSlots(leader()?.drop_slots(&name, slots).await?)
+        }
         AnyRequest::TaskManagerVersions(_) => AnyResponse::TaskManagerVersions(leader()?.taskmanager_versions()),
         AnyRequest::MaskedCatalog(_) => AnyResponse::MaskedCatalog(leader()?.catalog().await?.masked()),
         AnyRequest::Catalog(_) => AnyResponse::Catalog(leader()?.catalog().await?),

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use perennial_security::Role;
 use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
-use perennial_types::{JobId, Parallelism, RequestId, TaskManagerId, sql_catalog};
+use perennial_types::{JobId, Parallelism, ReplicationSlot, RequestId, TaskManagerId, sql_catalog};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -237,6 +237,10 @@ requests! {
         /// Checks that the leader can read the checkpoint or savepoint at a location. Refused with
         /// [`ErrorCode::NotFound`](super::ErrorCode::NotFound) if there is none.
         CheckSavepoint(String) { name: "CheckSavepoint", role: Submitter, responder: Leader, response: () }
+        /// Drops replication slots that a deployment has left, just after its deletion. Returns those that no longer exist.
+        DropSlots(String, Vec<ReplicationSlot>) {
+            name: "DropSlots", role: Submitter, responder: Leader, response: Vec<ReplicationSlot>
+        }
         /// Reads the SQL catalog with its secrets masked.
         MaskedCatalog { name: "MaskedCatalog", role: Viewer, responder: Leader, response: sql_catalog::Catalog }
         /// Reads the SQL catalog with its secrets.

@@ -89,9 +89,12 @@ pub(super) fn table(path: &Path, at: Span, declaration: &Declaration, catalog: &
         );
     }
     let mut columns = columns(declaration, catalog)?;
-    let primary_key = physical(&columns, &declaration.primary_key, "PRIMARY KEY")?;
+    let is_captured =
+        declaration.options.iter().any(|option| option.key == "connector" && option.value.ends_with("-cdc"));
+    let shard_names: &[&str] = if is_captured { &["database_name", "schema_name", "table_name"] } else { &[] };
+    let primary_key = physical(&columns, &declaration.primary_key, "PRIMARY KEY", shard_names)?;
     columns.iter_mut().enumerate().for_each(|(index, column)| column.not_null |= primary_key.contains(&index));
-    let partitioned_by = physical(&columns, &declaration.partitioned_by, "PARTITIONED BY")?;
+    let partitioned_by = physical(&columns, &declaration.partitioned_by, "PARTITIONED BY", &[])?;
     let watermark =
         declaration.watermark.as_ref().map(|(name, expr)| watermark(&columns, name, expr, catalog)).transpose()?;
     let options = declaration.options.clone();
@@ -144,11 +147,13 @@ fn find<'a>(columns: &'a [Column], name: &Ident) -> Result<(usize, &'a Column), 
     })
 }
 
-fn physical(columns: &[Column], names: &[Ident], clause: &str) -> Result<Vec<usize>, SqlError> {
+/// The indexes of these columns, which have to be physical or have one of the `metadata`.
+fn physical(columns: &[Column], names: &[Ident], clause: &str, metadata: &[&str]) -> Result<Vec<usize>, SqlError> {
     let mut indexes = Vec::new();
     for name in names {
         let (index, column) = find(columns, name)?;
-        if column.kind != ColumnKind::Physical {
+        let is_allowed = matches!(&column.kind, ColumnKind::Metadata { key, .. } if metadata.contains(&key.as_str()));
+        if column.kind != ColumnKind::Physical && !is_allowed {
             return Err(SqlError::new(span(name.span), format!("{clause} cannot use a computed or metadata column")));
         }
         if indexes.contains(&index) {

@@ -1,20 +1,24 @@
 //! What the connectors for change capture share: options, metadata, and the conversion of captured rows.
 
 mod exact;
+mod readers;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use perennial::UserError;
-use perennial_connectors::{CapturedRow, ChangeKind, StartupMode};
+use perennial_connectors::{CapturedRow, ChangeKind, OutputOptions, StartupMode};
 use perennial_sql_expr::{DataType, Evaluator, Expr, Row, RowKind, Timestamp, Value, Zone};
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::physical::Operator;
 use perennial_sql_planner::table::Changes;
 
+pub(crate) use self::readers::Readers;
+pub use self::readers::replication_slots;
+pub(super) use self::readers::{Capture, Database};
 use super::columns::{cast, metadata, physical, set};
 use super::watermark::Emit;
-use super::{AddSource, Scan, TableSource};
-use crate::operators::Context;
+use super::{Input, Scan, TableSource};
+use crate::declaration::describe_column;
+use crate::operators::table_copy::{self, TableCopy};
 use crate::options::{OptionSpec, Options};
 
 const ONE_QUERY: &str = "No effect: the snapshot is read with a single resumable query";
@@ -27,7 +31,12 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "table-name",
         "",
-        "Required: the name of one table, case-sensitive and without quotes. Patterns are not supported",
+        "Required: the name of the table, case-sensitive and without quotes, or a [pattern for shards](change-capture.md#shards)",
+    ),
+    OptionSpec::new(
+        "changelog-mode",
+        "all",
+        "With `upsert`, the job stores the table's rows and [repairs itself](change-capture.md#upsert-mode) when changes are missing",
     ),
     OptionSpec::new(
         "scan.startup.mode",
@@ -61,8 +70,9 @@ pub(super) struct CapturedTable<'a> {
     pub(super) name: &'a str,
     pub(super) mode: StartupMode,
     pub(super) skips_truncates: bool,
-    /// The declared primary key, which may be empty. The plan relies on it, so it has to be the database's.
+    /// The physical columns of the declared primary key, which may be empty. The plan relies on it, so it has to be the database's.
     pub(super) key: Vec<&'a str>,
+    is_upsert: bool,
 }
 
 impl<'a> CapturedTable<'a> {
@@ -71,6 +81,22 @@ impl<'a> CapturedTable<'a> {
         let options = Options::new(table, "");
         let modes = [("initial", Initial), ("latest-offset", LatestOffset), ("snapshot", Snapshot)];
         let skipped = options.choice("debezium.skipped.operations", &[("none", false), ("t", true)])?;
+        let mode = options.choice("scan.startup.mode", &modes)?.unwrap_or_default();
+        let key = physical(table).filter(|(index, _)| table.primary_key.contains(index));
+        let key = Vec::from_iter(key.map(|(_, column)| column.name.as_str()));
+        if key.is_empty() && !table.primary_key.is_empty() {
+            return Err(SqlError::new(table.span, "the PRIMARY KEY has only metadata columns")
+                .hint("add the columns of the database's primary key"));
+        }
+        let is_upsert = options.choice("changelog-mode", &[("all", false), ("upsert", true)])?.unwrap_or(false);
+        let obstacle = match mode {
+            _ if key.is_empty() => Some("declare the database's PRIMARY KEY"),
+            LatestOffset => Some("remove 'scan.startup.mode': the job has to store each row before its changes"),
+            _ => (skipped == Some(true)).then_some("remove 'debezium.skipped.operations': a TRUNCATE starts a repair"),
+        };
+        if let Some(hint) = obstacle.filter(|_| is_upsert) {
+            return Err(options.error("changelog-mode", "cannot be `upsert` for this table").hint(hint));
+        }
         Ok(Self {
             hostname: options.require("hostname")?,
             port: options.parse("port", "a port number", |text| text.parse().ok())?,
@@ -78,22 +104,31 @@ impl<'a> CapturedTable<'a> {
             password: options.text("password"),
             database: options.require("database-name")?,
             name: options.require("table-name")?,
-            mode: options.choice("scan.startup.mode", &modes)?.unwrap_or_default(),
+            mode,
             skips_truncates: skipped.unwrap_or(false),
-            key: table.primary_key.iter().filter_map(|index| Some(table.columns.get(*index)?.name.as_str())).collect(),
+            key,
+            is_upsert: is_upsert && mode != Snapshot,
         })
     }
 
-    pub(super) fn source(&self, add: AddSource) -> TableSource {
+    /// Tables with equal texts for their `connection` share a reader.
+    pub(super) fn source(&self, connection: String, database: Database, copy: Option<TableCopy>) -> TableSource {
         let is_bounded = self.mode == StartupMode::Snapshot;
         let changes = if is_bounded { Changes::InsertOnly } else { Changes::Retract };
-        TableSource { changes, emit: Emit::Periodic, is_serial: true, is_bounded, add }
+        let input =
+            Input::Captured(Box::new(Capture { connection: (!is_bounded).then_some(connection), database, copy }));
+        TableSource { changes, emit: Emit::Periodic, is_serial: true, is_bounded, input }
     }
 }
 
-/// Whether the plan is a `SELECT`, which must not disturb a job that reads the same table.
-pub(super) fn is_query(context: &Context<'_>) -> bool {
-    context.steps.iter().any(|step| matches!(step.operator, Operator::Collect))
+/// What a metadata column has.
+#[derive(Clone)]
+pub(super) enum Metadata {
+    Constant(Value),
+    /// In MySQL, the database.
+    Schema,
+    Table,
+    CommitTime,
 }
 
 /// One in so many rows is searched for rounded values outside the key. Searching all would slow the source down.
@@ -113,20 +148,29 @@ struct DecodedColumn {
 pub(super) struct Decoder {
     width: usize,
     columns: Vec<DecodedColumn>,
-    /// Index, constant value (`None` for `op_ts`), and the cast to the declared type.
-    metadata: Vec<(usize, Option<Value>, Evaluator)>,
+    /// Each with its index, and the cast to its declared type.
+    metadata: Vec<(usize, Metadata, Evaluator)>,
+    /// What the job stores in upsert mode.
+    pub(super) copy: Option<TableCopy>,
+    pub(super) options: OutputOptions,
     dialect: Dialect,
     zone: Zone,
     row_count: AtomicU32,
 }
 
 impl Decoder {
-    /// `names` are the keys and values of the metadata other than `op_ts`.
-    pub(super) fn new(scan: &Scan<'_>, dialect: Dialect, names: &[(&str, &str)]) -> Result<Self, SqlError> {
+    /// `names` are the keys of the metadata other than `op_ts`.
+    pub(super) fn new(
+        scan: &Scan<'_>,
+        table: &CapturedTable<'_>,
+        dialect: Dialect,
+        names: &[(&str, Metadata)],
+    ) -> Result<Self, SqlError> {
         let mut columns = Vec::new();
         let key = &scan.table.primary_key;
-        let uses_key = key.iter().all(|index| scan.uses(*index));
-        for (index, column) in physical(scan.table).filter(|(index, _)| scan.uses(*index)) {
+        let uses = |index: usize| scan.uses(index) || (table.is_upsert && key.contains(&index));
+        let uses_key = key.iter().all(|index| uses(*index));
+        for (index, column) in physical(scan.table).filter(|(index, _)| uses(*index)) {
             if !(dialect.is_supported)(&column.ty) {
                 let error = SqlError::unsupported(column.span, format!("the type {} in a CDC table", column.ty));
                 return Err(error.hint("declare the column as STRING"));
@@ -135,10 +179,10 @@ impl Decoder {
             columns.push(DecodedColumn { index, name, ty, is_key, has_warned: AtomicBool::new(false) });
         }
         let mut filled = Vec::new();
-        for (index, column, key) in metadata(scan.table).filter(|(index, ..)| scan.uses(*index)) {
+        for (index, column, key) in metadata(scan.table).filter(|(index, ..)| uses(*index)) {
             let (value, ty) = match names.iter().find(|(name, _)| *name == key) {
-                Some(&(_, value)) => (Some(Value::String(value.into())), DataType::String),
-                None if key == "op_ts" => (None, DataType::TimestampLtz(3)),
+                Some((_, value)) => (value.clone(), DataType::String),
+                None if key == "op_ts" => (Metadata::CommitTime, DataType::TimestampLtz(3)),
                 None => {
                     let error = SqlError::new(column.span, format!("this table has no metadata `{key}`"));
                     return Err(error.suggest(key, names.iter().map(|(name, _)| *name).chain(["op_ts"])));
@@ -147,7 +191,27 @@ impl Decoder {
             filled.push((index, value, cast(Expr::column(0, ty), &column.ty, column, scan.zone)?));
         }
         let (width, zone) = (scan.table.columns.len(), scan.zone.clone());
-        Ok(Self { width, columns, metadata: filled, dialect, zone, row_count: AtomicU32::new(0) })
+        let read = columns.iter().map(|column| column.index).chain(filled.iter().map(|(index, ..)| *index));
+        let describe =
+            |index: usize| scan.table.columns.get(index).map(|it| (index, describe_column(&it.name, &it.ty)));
+        let times = filled.iter().filter(|(_, value, _)| matches!(value, Metadata::CommitTime));
+        let copy = table.is_upsert.then(|| TableCopy {
+            width,
+            key: key.clone(),
+            columns: read.filter_map(describe).collect(),
+            commit_times: times.map(|(index, ..)| *index).collect(),
+        });
+        let key_lacks = |is_wanted: fn(&Metadata) -> bool| {
+            let has = |(index, _, name): (usize, _, &str)| {
+                key.contains(&index) && names.iter().any(|(known, value)| *known == name && is_wanted(value))
+            };
+            !key.is_empty() && !metadata(scan.table).any(has)
+        };
+        let mut options = OutputOptions::default();
+        options.upsert_columns = copy.as_ref().map(|it| it.columns.iter().map(|(_, text)| text.clone()).collect());
+        options.key_lacks_schema = key_lacks(|value| matches!(value, Metadata::Schema));
+        options.key_lacks_table = key_lacks(|value| matches!(value, Metadata::Table));
+        Ok(Self { width, columns, metadata: filled, copy, options, dialect, zone, row_count: AtomicU32::new(0) })
     }
 
     /// The columns that the source has to read.
@@ -156,7 +220,11 @@ impl Decoder {
     }
 
     pub(super) fn decode(&self, row: CapturedRow<'_>) -> Result<Row, UserError> {
-        let mut values = Vec::from_iter((0..self.width).map(|_| Value::Null));
+        if row.ends_generation() {
+            return Ok(table_copy::marker(self.width, row.generation()));
+        }
+        let mut values = Vec::with_capacity(self.width + usize::from(self.copy.is_some()));
+        values.extend((0..self.width).map(|_| Value::Null));
         let is_sample = self.row_count.fetch_add(1, Ordering::Relaxed).is_multiple_of(SAMPLE_INTERVAL);
         for (position, column @ DecodedColumn { index, name, ty, .. }) in self.columns.iter().enumerate() {
             let Some(bytes) = row.bytes(position) else { continue };
@@ -172,9 +240,18 @@ impl Decoder {
             }
             set(&mut values, *index, value);
         }
-        for (index, constant, cast) in &self.metadata {
-            let commit = Value::Timestamp(Timestamp { millis: row.commit_ms().unwrap_or(0), nanos: 0 });
-            set(&mut values, *index, cast.eval(&[constant.clone().unwrap_or(commit)])?);
+        for (index, metadata, cast) in &self.metadata {
+            let value = match metadata {
+                Metadata::Constant(value) => value.clone(),
+                Metadata::Schema => Value::String(row.schema_name().into()),
+                Metadata::Table => Value::String(row.table_name().into()),
+                Metadata::CommitTime => Value::Timestamp(Timestamp { millis: row.commit_ms().unwrap_or(0), nanos: 0 }),
+            };
+            set(&mut values, *index, cast.eval(&[value])?);
+        }
+        if self.copy.is_some() {
+            let unchanged = self.columns.iter().enumerate().filter(|(position, _)| row.is_unchanged(*position));
+            table_copy::annotate(&mut values, row.generation(), unchanged.map(|(_, column)| column.index));
         }
         let kind = match row.kind() {
             ChangeKind::UpdateBefore => RowKind::UpdateBefore,

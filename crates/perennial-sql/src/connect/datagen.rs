@@ -10,7 +10,7 @@ use perennial_sql_planner::table::{Changes, Table};
 
 use super::columns::{physical, set};
 use super::watermark::{self, Emit};
-use super::{ConnectorSpec, SCAN_PARALLELISM, Scan, TableSource};
+use super::{ConnectorSpec, Input, SCAN_PARALLELISM, Scan, TableSource};
 use crate::operators::Context;
 use crate::options::{OptionSpec, Options};
 
@@ -81,7 +81,7 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
         emit: Emit::Periodic,
         is_serial: false,
         is_bounded,
-        add: Box::new(add),
+        input: Input::Own(Box::new(add)),
     })
 }
 

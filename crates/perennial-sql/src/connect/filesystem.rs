@@ -15,7 +15,9 @@ use perennial_types::ByteSize;
 use super::columns::{Layout, fatal, physical, set, written_metadata};
 use super::partition::{DEFAULT_NAME, Partitioning};
 use super::watermark::{self, Emit};
-use super::{ConnectorSpec, SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, Target, partition_by};
+use super::{
+    ConnectorSpec, Input, SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, Target, partition_by,
+};
 use crate::formats::{Format, Transport};
 use crate::options::{OptionSpec, Options};
 
@@ -152,7 +154,13 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let changes = format.changes();
     let is_serial = changes != Changes::InsertOnly;
     let is_bounded = emit == Emit::OnProgress;
-    Ok(TableSource { changes, emit, is_serial, is_bounded, add: Box::new(|env, _| env.read_files(source)) })
+    Ok(TableSource {
+        changes,
+        emit,
+        is_serial,
+        is_bounded,
+        input: Input::Own(Box::new(|env, _| env.read_files(source))),
+    })
 }
 
 /// Fills the columns that are the same for all rows of a file.

@@ -31,6 +31,8 @@ use perennial_sql_planner::table::{Changes, ColumnKind, Table};
 use perennial_sql_planner::updates::{needs_transactions, splits_updates};
 use perennial_types::config::options::PIPELINE_SQL_BACKFILL;
 
+pub(crate) use cdc::Readers;
+pub use cdc::replication_slots;
 pub(crate) use elasticsearch::is_index;
 pub use registry::{CONNECTORS, ConnectorSpec, Offline, Registry};
 pub(crate) use registry::{option_spec, shows_every_change};
@@ -40,6 +42,7 @@ use crate::formats::NulledFields;
 use crate::formats::pruning::Predicate;
 use crate::operators::Context;
 use crate::operators::sorted::results;
+use crate::operators::table_copy;
 use crate::operators::upserts::{self, Buffering};
 use crate::options::{OptionSpec, Options};
 use crate::verify::ChaosTest;
@@ -96,7 +99,13 @@ struct TableSource {
     is_serial: bool,
     /// Whether its input ends.
     is_bounded: bool,
-    add: AddSource,
+    input: Input,
+}
+
+enum Input {
+    Own(AddSource),
+    /// An output of one of the job's [`Readers`].
+    Captured(Box<cdc::Capture>),
 }
 
 /// A table that a query writes.
@@ -160,6 +169,7 @@ pub fn is_bounded(plan: &Plan) -> bool {
 pub(crate) fn source(
     env: &StreamExecutionEnvironment,
     source: &Source,
+    readers: &Readers,
     test: Option<&ChaosTest>,
     context: &Context<'_>,
 ) -> Result<DataStream<Row>, SqlError> {
@@ -167,15 +177,18 @@ pub(crate) fn source(
     let is_by_key = context.step.changes == Changes::Upsert;
     let predicate = Predicate::of(source, context);
     let scan = Scan { usage: &source.usage, is_by_key, predicate, ..Scan::new(table, &context.settings.zone) };
-    let TableSource { emit, is_serial, add, .. } = registry::source(&scan)?;
-    postgres_cdc::check_slot(context)?;
+    let TableSource { emit, is_serial, input, .. } = registry::source(&scan)?;
     let parallelism = parallelism(table, SCAN_PARALLELISM)?;
     let scale = |stream: DataStream<Row>| match parallelism {
         _ if is_serial => stream.set_parallelism(1).set_max_parallelism(1),
         Some(parallelism) => stream.set_parallelism(parallelism),
         None => stream,
     };
-    let rows = scale(context.identify(&add(env, context)).name(&context.name));
+    let (rows, copy) = match input {
+        Input::Own(add) => (add(env, context), None),
+        Input::Captured(capture) => (readers.output(context.step)?, capture.copy),
+    };
+    let rows = scale(context.identify(&rows).name(&context.name));
     // Each watermark ends a batch.
     let emit = if context.steps.iter().all(watermark::is_ignored_by) { Emit::Periodic } else { emit };
     let mut rows = watermark::assign(&rows, table, emit, context.settings, &scale)?;
@@ -184,6 +197,9 @@ pub(crate) fn source(
     }
     if let Some(test) = test {
         rows = scale(test.source(&rows, context.step));
+    }
+    if let Some(copy) = copy {
+        return Ok(table_copy::build(&scale(table_copy::spread_markers(&rows, &copy)), copy, context));
     }
     // The identity has the job's parallelism, so later operators can forward its rows, which keeps them in order.
     Ok(if is_serial { rows.global().map(|row| row).name("Changelog") } else { rows })

@@ -1,11 +1,14 @@
 //! The connector `mysql-cdc`.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use perennial_connectors::CapturedRow;
 use perennial_connectors::mysql::{Address, CdcSource, Table, TableName};
 use perennial_sql_expr::{DataType, Value, Zone};
 use perennial_sql_planner::SqlError;
 
-use super::cdc::{self, CapturedTable, Decoder, Dialect};
+use super::cdc::{self, CapturedTable, Database, Decoder, Dialect, Metadata};
 use super::jdbc::{mysql, values};
 use super::{ConnectorSpec, Scan, TableSource, watermark};
 use crate::options::{OptionSpec, Options};
@@ -53,7 +56,7 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "server-id",
         "",
-        "No effect: the source needs no unique server ID, and never conflicts with other readers or replicas",
+        "Tables with different values use separate connections. The server never sees it, so it cannot conflict with a replica",
     ),
     OptionSpec::new(
         "heartbeat.interval",
@@ -80,9 +83,10 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
         return Err(error.hint("use 'initial', which reads all rows and then their changes, or start from a savepoint"));
     }
     let table = CapturedTable::of(scan)?;
-    let mut address = Address::new(table.hostname, table.port);
+    let (mut address, mut properties) = (Address::new(table.hostname, table.port), BTreeMap::new());
     for option in &scan.table.options {
         if let Some(name) = option.key.strip_prefix("jdbc.properties.") {
+            properties.insert(name, &option.value);
             address
                 .set(name, &option.value)
                 .map_err(|_| options.error(&option.key, "is not supported, or has an unsupported value"))?;
@@ -97,7 +101,10 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     address.password = table.password.map(str::to_owned).or(address.password);
     let zone = options.parse("server-time-zone", "a time zone such as UTC or Asia/Shanghai", Zone::parse)?;
     let scan = Scan { usage: scan.usage, ..Scan::new(scan.table, zone.as_ref().unwrap_or(scan.zone)) };
-    let decoder = Decoder::new(&scan, DIALECT, &[("database_name", table.database), ("table_name", table.name)])?;
+    let decoder =
+        Decoder::new(&scan, &table, DIALECT, &[("database_name", Metadata::Schema), ("table_name", Metadata::Table)])?;
+    let connection = (address.to_string(), table.username, table.password, properties, options.text("server-id"));
+    let copy = decoder.copy.clone();
     let name = TableName { database: Some(table.database.to_owned()), table: table.name.to_owned() };
     let source = CdcSource {
         table: Table { address, name, columns: decoder.columns() },
@@ -110,6 +117,7 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
         ignores_cascades: options
             .choice("scan.cascading-foreign-keys", &[("fail", false), ("ignore", true)])?
             .unwrap_or(false),
+        options: decoder.options.clone(),
     };
     let width = source.table.columns.len();
     let decode = move |row: CapturedRow<'_>| {
@@ -117,5 +125,5 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
         let remedy = "'jdbc.properties.zeroDateTimeBehavior' = 'CONVERT_TO_NULL'";
         decoder.decode(row).map_err(|error| mysql::explain_zero_dates(error, values, remedy))
     };
-    Ok(table.source(Box::new(move |env, _| source.add_to(env, decode))))
+    Ok(table.source(format!("{connection:?}"), Database::MySql(source, Arc::new(decode)), copy))
 }

@@ -3,14 +3,12 @@
 mod values;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use perennial_connectors::{PostgresCdcSource, PostgresCdcSources, StartupMode};
+use perennial_connectors::{PostgresCdcSource, StartupMode};
+use perennial_sql_expr::Value;
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::physical::{Operator, Source, Step};
-use perennial_sql_planner::table::Table;
 
-use super::cdc::{self, CapturedTable, Decoder};
+use super::cdc::{self, CapturedTable, Database, Decoder, Metadata};
 use super::{ConnectorSpec, Scan, TableSource, watermark};
-use crate::operators::Context;
 use crate::options::{OptionSpec, Options};
 
 pub(super) const POSTGRES_CDC: ConnectorSpec = ConnectorSpec {
@@ -35,11 +33,11 @@ pub(super) const POSTGRES_CDC: ConnectorSpec = ConnectorSpec {
 
 const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("port", "5432", "The server's port"),
-    OptionSpec::new("schema-name", "public", "The table's schema"),
+    OptionSpec::new("schema-name", "public", "The table's schema, or a pattern"),
     OptionSpec::new(
         "slot.name",
         "",
-        "Required unless `scan.startup.mode` is `snapshot`: the replication slot, which no other table or job may use",
+        "Required unless `scan.startup.mode` is `snapshot`: the replication slot. The tables of one job can share it, but no other job may use it",
     ),
     OptionSpec::new(
         "scan.lsn-commit.checkpoints-num-delay",
@@ -62,7 +60,6 @@ const OPTIONS: &[OptionSpec] = &[
         "The TLS mode: `prefer`, `disable`, `require`, `verify-ca` or `verify-full`. TLS always verifies the server",
     ),
     OptionSpec::new("decoding.plugin.name", "pgoutput", "Only `pgoutput` is supported"),
-    OptionSpec::new("changelog-mode", "all", "Only `all` is supported"),
     OptionSpec::new(
         "heartbeat.interval.ms",
         "",
@@ -73,13 +70,18 @@ const OPTIONS: &[OptionSpec] = &[
 fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let (table, options) = (CapturedTable::of(scan)?, Options::new(scan.table, ""));
     options.choice("decoding.plugin.name", &[("pgoutput", ())])?;
-    options.choice("changelog-mode", &[("all", ())])?;
     let schema = options.text("schema-name").unwrap_or("public");
-    let names = [("database_name", table.database), ("schema_name", schema), ("table_name", table.name)];
-    let decoder = Decoder::new(scan, values::DIALECT, &names)?;
+    let names = [
+        ("database_name", Metadata::Constant(Value::String(table.database.into()))),
+        ("schema_name", Metadata::Schema),
+        ("table_name", Metadata::Table),
+    ];
+    let decoder = Decoder::new(scan, &table, values::DIALECT, &names)?;
+    let (copy, output_options) = (decoder.copy.clone(), decoder.options.clone());
     let address = address(&table, &options)?;
     let mut source =
         PostgresCdcSource::new(&address, schema, table.name, decoder.columns(), move |row| decoder.decode(row))
+            .with_output_options(output_options)
             .with_startup_mode(table.mode)
             .with_expected_key(table.key.iter().copied());
     if let Some(name) = options.text("debezium.publication.name") {
@@ -95,10 +97,7 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
         source = source.skip_truncates();
     }
     let slot = if table.mode == StartupMode::Snapshot { None } else { Some(options.require("slot.name")?.to_owned()) };
-    Ok(table.source(Box::new(move |env, context| match slot {
-        Some(slot) if !cdc::is_query(context) => env.read_postgres_changes(source.with_slot(&slot)),
-        _ => env.read_postgres_changes(source),
-    })))
+    Ok(table.source(format!("{address} {slot:?}"), Database::Postgres { source, slot }, copy))
 }
 
 fn address(table: &CapturedTable<'_>, options: &Options<'_>) -> Result<String, SqlError> {
@@ -110,20 +109,4 @@ fn address(table: &CapturedTable<'_>, options: &Options<'_>) -> Result<String, S
         Vec::from_iter(table.hostname.split(',').map(|host| format!("{}:{port}", encode(host.trim())))).join(",");
     let password = table.password.map(|password| format!(":{}", encode(password))).unwrap_or_default();
     Ok(format!("postgresql://{}{password}@{hosts}/{}?sslmode={mode}", encode(table.username), encode(table.database)))
-}
-
-/// The table of a step that reads through a slot, with the slot's host, port and name.
-fn slot_of(step: &Step) -> Option<(&Table, String)> {
-    let Operator::Source(Source { table, .. }) = &step.operator else { return None };
-    Some((table, table.replication_slot()?))
-}
-
-/// Refuses a source whose slot an earlier step uses: a slot has one position and one reader.
-pub(super) fn check_slot(context: &Context<'_>) -> Result<(), SqlError> {
-    let Some((table, slot)) = slot_of(context.step).filter(|_| !cdc::is_query(context)) else { return Ok(()) };
-    let earlier = context.steps.iter().take_while(|step| step.uid != context.step.uid);
-    let Some((other, _)) = earlier.filter_map(slot_of).find(|(_, other)| *other == slot) else { return Ok(()) };
-    let error = Options::new(table, "")
-        .error("slot.name", format!("names the replication slot that the table `{}` already uses", other.name));
-    Err(error.hint("give each table its own replication slot"))
 }

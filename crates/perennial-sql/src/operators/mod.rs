@@ -12,6 +12,7 @@ pub(crate) mod over;
 mod paths;
 mod rows;
 pub(crate) mod sorted;
+pub(crate) mod table_copy;
 #[cfg(test)]
 mod test_driver;
 pub(crate) mod unnest;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::anyhow;
 use perennial_client::query::{RetainedSnapshot, RetainedSnapshots, SnapshotOwner};
 use perennial_client::{Client, DispatcherGateway, DisposeSavepointError};
-use perennial_rpc::dispatcher::request::{MaskedCatalog, SendRequest};
+use perennial_rpc::dispatcher::request::{DropSlots, MaskedCatalog, SendRequest};
 use perennial_types::deployment::{DeploymentStatus, Revision, RevisionOutcome};
 use perennial_types::sql_catalog::Kind;
 use perennial_types::{JobId, ReplicationSlot};
@@ -18,7 +18,40 @@ use crate::output;
 const DISPOSE_HINT: &str =
     "`perennial savepoint list` shows the retained checkpoints, and `perennial savepoint -d LOCATION` deletes one";
 
-pub(super) async fn keeping_state(client: &Client, name: &str, timeout: Duration) -> Result<(), Failure> {
+pub(super) async fn run(
+    client: &Client,
+    name: &str,
+    timeout: Duration,
+    deletes_state: bool,
+    drops_slots: bool,
+) -> Result<(), Failure> {
+    let mut slots = Vec::new();
+    let mut result = match deletes_state {
+        true => with_state(client, name, timeout, &mut slots).await,
+        false => keeping_state(client, name, timeout, &mut slots).await,
+    };
+    if drops_slots && result.is_ok() && !slots.is_empty() {
+        result = drop_slots(client, name, &mut slots).await;
+    }
+    slots.iter().for_each(|slot| eprintln!("warning: {}", slot.drop_advice()));
+    result
+}
+
+/// Leaves in `slots` those that still exist.
+async fn drop_slots(client: &Client, name: &str, slots: &mut Vec<ReplicationSlot>) -> Result<(), Failure> {
+    let failed = |cause: String| Failure::new(Exit::Failed, anyhow!("replication slots of {name} are left: {cause}"));
+    let gone = client.request(DropSlots(name.to_owned(), slots.clone())).await.map_err(|it| failed(it.to_string()))?;
+    slots.retain(|slot| !slot.is_among(&gone));
+    gone.iter().try_for_each(|slot| output::line(format_args!("Dropped replication slot {slot}")))?;
+    if slots.is_empty() { Ok(()) } else { Err(failed("none of its stored versions connects to them".to_owned())) }
+}
+
+async fn keeping_state(
+    client: &Client,
+    name: &str,
+    timeout: Duration,
+    slots: &mut Vec<ReplicationSlot>,
+) -> Result<(), Failure> {
     // Release 0.1.3 lists no checkpoints, and keeps them.
     let retained = client.retained_snapshots().await?.unwrap_or_default();
     if let Some(location) = deleted_by_leader(name, &retained)
@@ -31,7 +64,7 @@ pub(super) async fn keeping_state(client: &Client, name: &str, timeout: Duration
              savepoint get` copies a checkpoint",
         ));
     }
-    let jobs = remove(client, name, timeout).await?;
+    let jobs = remove(client, name, timeout, slots).await?;
     // The deletion has succeeded, even if the list is unavailable.
     let listed = client.retained_snapshots().await;
     let listed = listed.inspect_err(|error| eprintln!("warning: cannot list the retained checkpoints: {error}"));
@@ -45,13 +78,18 @@ pub(super) async fn keeping_state(client: &Client, name: &str, timeout: Duration
     Ok(())
 }
 
-pub(super) async fn with_state(client: &Client, name: &str, timeout: Duration) -> Result<(), Failure> {
+async fn with_state(
+    client: &Client,
+    name: &str,
+    timeout: Duration,
+    slots: &mut Vec<ReplicationSlot>,
+) -> Result<(), Failure> {
     let unsupported = || {
         Failure::new(Exit::Refused, anyhow!("the cluster runs an older version, which cannot list its checkpoints"))
             .hint("upgrade the JobManagers, or omit --delete-state")
     };
     client.retained_snapshots().await?.ok_or_else(unsupported)?;
-    let jobs = remove(client, name, timeout).await?;
+    let jobs = remove(client, name, timeout, slots).await?;
     let retained = client.retained_snapshots().await?.ok_or_else(unsupported)?;
     let mut problems = retained.problems;
     for snapshot in retained.snapshots.iter().filter(|it| jobs.contains(&it.job) && !it.uncommitted_sinks.is_empty()) {
@@ -87,15 +125,20 @@ async fn is_materialized_table(client: &Client, name: &str) -> bool {
     entries.iter().any(|entry| entry.kind == Kind::MaterializedTable && entry.name.to_string() == name)
 }
 
-/// Deletes a deployment, waits until it is gone, and returns its jobs.
-async fn remove(client: &Client, name: &str, timeout: Duration) -> Result<BTreeSet<JobId>, Failure> {
+/// Deletes a deployment, waits until it is gone, and returns its jobs. Sets the `slots` that it leaves, also if the wait fails.
+async fn remove(
+    client: &Client,
+    name: &str,
+    timeout: Duration,
+    slots: &mut Vec<ReplicationSlot>,
+) -> Result<BTreeSet<JobId>, Failure> {
     // The response to a retried deletion cannot tell whether the deployment existed.
     let status = find(client, name).await?;
     let others = client.deployments().await?.into_iter().filter(|other| other.name != name);
-    let slots = left_slots(&status, others.flat_map(|other| other.replication_slots).collect());
+    let left = left_slots(&status, others.flat_map(|other| other.replication_slots).collect());
     let mut jobs: BTreeSet<JobId> = jobs_of(status).collect();
     client.delete_deployment(name.to_owned()).await?;
-    slots.iter().for_each(|slot| eprintln!("warning: {}", slot.drop_advice()));
+    *slots = left;
     let start = Instant::now();
     while let Some(status) = client.deployments().await?.into_iter().find(|it| it.name == name && it.is_deleting) {
         if start.elapsed() > timeout {
@@ -125,7 +168,9 @@ fn left_slots(status: &DeploymentStatus, mut taken: Vec<ReplicationSlot>) -> Vec
 pub fn slots_of_failure(revision: &Revision) -> Vec<String> {
     let has_failed = matches!(revision.outcome, RevisionOutcome::Failed | RevisionOutcome::RolledBack);
     let slots = revision.added_slots.iter().filter(|_| has_failed);
-    slots.map(|slot| format!("if the failed job has created it, {}", slot.drop_advice())).collect()
+    slots
+        .map(|slot| format!("if the failed job has created it and could not drop it, {}", slot.drop_advice()))
+        .collect()
 }
 
 /// A warning for each checkpoint of these jobs whose output may not be committed.

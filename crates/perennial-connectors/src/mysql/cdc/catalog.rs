@@ -8,7 +8,7 @@ use super::position::{self, Naming, Request};
 use super::statement::Watched;
 use super::value::Charset;
 use super::{CdcSource, stream};
-use crate::cdc::{CdcError, Reader, StartupMode};
+use crate::cdc::{CdcError, NameFilter, StartupMode};
 use crate::mysql::TableName;
 use crate::mysql::column::{Column, Kind};
 use crate::mysql::connection::Connection;
@@ -49,9 +49,11 @@ impl Catalog {
         let table = &source.table;
         let [_, create_table] = match connection.first(&format!("SHOW CREATE TABLE {}", table.name)).await {
             Err(Failure::Refused { code: 1049 | 1146, .. }) => {
-                let remedy = "check the name, which must be that of one table, not a pattern; if the table was \
-                    dropped, empty the job's sinks and start it without state";
-                return Err(CdcError::setup("the table does not exist", remedy));
+                return Err(CdcError::NoTable(
+                    "the table does not exist; check the name, and if the table was dropped, empty the job's sinks and \
+                     start it without state"
+                        .to_owned(),
+                ));
             }
             row => row?,
         };
@@ -96,6 +98,28 @@ impl Catalog {
     pub(super) fn key_columns(&self) -> impl Iterator<Item = &Column> {
         self.key.iter().filter_map(|index| self.columns.get(*index))
     }
+}
+
+/// The databases and names of the tables that pass both filters.
+pub(super) async fn find_tables(
+    connection: &mut Connection,
+    [database, name]: [NameFilter<'_>; 2],
+) -> Result<Vec<(String, String)>, CdcError> {
+    let condition = |column: &str, filter| {
+        let (NameFilter::Exact(text) | NameFilter::Pattern(text)) = filter;
+        let text = if let NameFilter::Exact(_) = filter { format!("\\Q{text}\\E") } else { text.to_owned() };
+        let hex = String::from_iter(format!("^(?:{text})$").bytes().map(|byte| format!("{byte:02x}")));
+        format!(
+            "REGEXP_LIKE(CONVERT({column} USING utf8mb4), CONVERT(X'{hex}' USING utf8mb4), IF(@@lower_case_table_names, 'i', 'c'))"
+        )
+    };
+    let query = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'BASE TABLE' AND {} AND {} \
+         AND TABLE_SCHEMA NOT IN ('mysql', 'performance_schema', 'sys') ORDER BY 1, 2",
+        condition("TABLE_SCHEMA", database),
+        condition("TABLE_NAME", name)
+    );
+    Ok(connection.texts(&query).await?.into_iter().map(|[database, name]| (database, name)).collect())
 }
 
 async fn read_definition(source: &CdcSource, connection: &mut Connection) -> Result<Definition, Failure> {
@@ -181,26 +205,29 @@ pub(super) async fn may_lock(source: &CdcSource, connection: &mut Connection) ->
     !matches!(locked, Err(Failure::Refused { code: 1044, .. }))
 }
 
+fn missing(right: &str) -> CdcError {
+    CdcError::setup("the database user lacks a required privilege", format!("GRANT {right}"))
+}
+
 /// Tries each right, because grants can come from roles and patterns.
 pub(super) async fn check_rights(
     source: &CdcSource,
     catalog: &Catalog,
-    mut connection: Connection,
+    connection: &mut Connection,
 ) -> Result<(), CdcError> {
-    let missing = |right| CdcError::setup("the database user lacks a required privilege", format!("GRANT {right}"));
     if source.mode != StartupMode::LatestOffset {
         connection.execute(&format!("{} LIMIT 0", source.table.select(&catalog.columns))).await?;
     }
-    if source.mode == StartupMode::Initial && source.needs_lock(&connection) && !may_lock(source, &mut connection).await
-    {
+    if source.mode == StartupMode::Initial && source.needs_lock(connection) && !may_lock(source, connection).await {
         return Err(missing("LOCK TABLES on the database"));
     }
-    if source.reads_log() {
-        let (end, name) = position::log_end(&mut connection, catalog).await?;
-        match stream::open(connection, &Request::From(end, name)).await {
-            Err(Failure::Refused { code: 1045 | 1227, .. }) => return Err(missing("REPLICATION SLAVE ON *.*")),
-            opened => drop(opened?),
-        }
-    }
     Ok(())
+}
+
+pub(super) async fn check_log_right(catalog: &Catalog, mut connection: Connection) -> Result<(), CdcError> {
+    let (end, name) = position::log_end(&mut connection, catalog).await?;
+    match stream::open(connection, &Request::From(end, name)).await {
+        Err(Failure::Refused { code: 1045 | 1227, .. }) => Err(missing("REPLICATION SLAVE ON *.*")),
+        opened => Ok(opened.map(drop)?),
+    }
 }

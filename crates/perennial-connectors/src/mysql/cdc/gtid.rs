@@ -64,6 +64,16 @@ impl GtidSet {
         }
     }
 
+    pub(super) fn intersection(&self, other: &Self) -> Self {
+        let mut both = Self::default();
+        for (origin, intervals) in &self.intervals {
+            let others = other.intervals.get(origin).into_iter().flatten();
+            let overlaps = others.flat_map(|b| intervals.iter().map(move |a| (a.0.max(b.0), a.1.min(b.1))));
+            overlaps.filter(|(start, end)| start < end).for_each(|(start, end)| both.add(origin, start, end - 1));
+        }
+        both
+    }
+
     fn add(&mut self, origin: &Origin, first: u64, last: u64) {
         let intervals = self.intervals.entry(origin.clone()).or_default();
         intervals.insert(intervals.partition_point(|(start, _)| *start < first), (first, last.saturating_add(1)));
@@ -138,6 +148,9 @@ mod tests {
             assert_eq!(&set, &GtidSet::parse(&set.to_string()).unwrap());
             for other in (1..21).flat_map(|number| [(false, number), (true, number)]) {
                 assert_eq!(set.contains(&gtid(&other)), inserted.contains(&other));
+                let common =
+                    set.intersection(&(4..12).map(|number| gtid(&(true, number))).collect::<Vec<_>>().iter().collect());
+                assert_eq!(common.contains(&gtid(&other)), inserted.contains(&other) && matches!(other, (true, 4..12)));
                 assert_eq!(set.contains_all(&gtids.iter().chain([&gtid(&other)]).collect()), inserted.contains(&other));
             }
         }

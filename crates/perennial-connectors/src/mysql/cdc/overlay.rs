@@ -17,9 +17,9 @@ use super::key::{self, Comparer};
 use super::layout::Images;
 use super::position::{self, Naming, Request};
 use super::state::State;
-use super::stream::{Log, Output};
+use super::stream::{Log, Output, TableLog};
 use super::{CdcSource, START_SNAPSHOT};
-use crate::cdc::{CdcError, ChangeKind};
+use crate::cdc::{CdcError, ChangeKind, TableId};
 use crate::mysql::connection::Connection;
 
 const START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -50,13 +50,14 @@ impl Overlay {
     /// Starts the snapshot's transaction on `connection`, and returns the position of the snapshot with the overlay. `second` is
     /// another connection to the same server. None, without a transaction, if the snapshot needs a lock.
     pub(super) async fn begin(
+        id: &TableId,
         source: &CdcSource,
         catalog: &Catalog,
         state: &State,
         connection: &mut Connection,
         second: Connection,
     ) -> Result<Option<(GtidSet, Self)>, CdcError> {
-        let read = Box::pin(read_changes(source, catalog, state, connection, second));
+        let read = Box::pin(read_changes(id, source, catalog, state, connection, second));
         let changes = timeout(START_TIMEOUT, read).await.map_err(|_| postponed("unfinished commits"))??;
         let Some((position, rows)) = changes else { return Ok(None) };
         let keys = rows.iter().filter(|(_, row)| row.is_some()).map(|(key, _)| key.clone()).collect();
@@ -95,6 +96,7 @@ impl Overlay {
 }
 
 async fn read_changes(
+    id: &TableId,
     source: &CdcSource,
     catalog: &Catalog,
     state: &State,
@@ -104,7 +106,8 @@ async fn read_changes(
     // File offsets serve on every server: a transaction is visible before `gtid_executed` has it, but not before the log has it.
     let (start, name) = position::log_end(connection, catalog).await?;
     catalog.confirm(source, connection).await?;
-    let mut log = Log::open(source, catalog, second, state.at(start, catalog), &Request::From(start, name)).await?;
+    let table = TableLog::new(id, source, catalog, state.at(start, catalog));
+    let mut log = Log::open(vec![table], second, &Request::From(start, name)).await?;
     let mut changes = Changes::default();
     // Waits until all transactions before `start` are committed. With ordered commits, the uncommitted ones are the last of the log.
     while position::committing(connection).await? > if catalog.orders_commits { changes.transactions } else { 0 } {
@@ -159,7 +162,7 @@ impl Output for Changes {
         Err(postponed("DDL statements"))
     }
 
-    fn add(&mut self, kind: ChangeKind, _: i64, images: &Images<'_>, row: usize) -> Result<(), CdcError> {
+    fn add(&mut self, _: usize, kind: ChangeKind, _: i64, images: &Images<'_>, row: usize) -> Result<(), CdcError> {
         let values = images.emitted(row).flatten().chain(images.key(row));
         self.bytes += values.map(|value| value.len() + VALUE_BYTES).sum::<usize>();
         let image =
@@ -168,5 +171,5 @@ impl Output for Changes {
         if self.bytes > BYTES_MAX { Err(postponed("large transactions")) } else { Ok(()) }
     }
 
-    async fn flush_if_full(&mut self, _: &State) {}
+    async fn flush_if_full(&mut self, _: &mut Log<'_>) {}
 }

@@ -22,6 +22,20 @@ pub(super) enum Request {
     From(FileOffset, String),
 }
 
+impl Request {
+    /// The part of the log that has both. None if they name transactions in different ways.
+    pub(super) fn union(self, other: Self) -> Option<Self> {
+        match (self, other) {
+            (Self::Omitting(a), Self::Omitting(b)) => Some(Self::Omitting(a.intersection(&b))),
+            (Self::From(a, name), Self::From(b, _)) if (a.file, a.offset) <= (b.file, b.offset) => {
+                Some(Self::From(a, name))
+            }
+            (Self::From(..), other @ Self::From(..)) => Some(other),
+            _ => None,
+        }
+    }
+}
+
 /// The current file, its size, and the databases that the log includes and excludes.
 pub(super) async fn status(connection: &mut Connection) -> Result<[String; 4], Failure> {
     let is_old = connection.client.server_version() < (8, 2, 0);

@@ -1,5 +1,6 @@
 //! Reads the rows of the table in key order, at a known position of the log.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
@@ -11,9 +12,10 @@ use super::key::Comparer;
 use super::layout::{Images, Target};
 use super::overlay::{Overlay, Row};
 use super::position::{self, Naming};
+use super::reader::Capture;
 use super::state::State;
 use super::{CdcSource, START_SNAPSHOT, json, key};
-use crate::cdc::{CdcError, ChangeKind, Feed, Reader};
+use crate::cdc::{CdcError, ChangeKind, Feed, TableId};
 use crate::mysql::column::{Column, Kind};
 use crate::mysql::connection::{Connection, cell, wait};
 use crate::mysql::error::Failure;
@@ -27,32 +29,29 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const LOCK_SETUP: &str = "SET lock_wait_timeout = 1, wait_timeout = 2";
 
 pub(super) async fn read(
-    source: &CdcSource,
-    catalog: &Catalog,
+    capture: &Capture,
     connection: &mut Connection,
     state: &mut State,
     feed: &mut Feed<State>,
 ) -> Result<(), CdcError> {
+    let Capture { id, source, catalog, .. } = capture;
     let (position, overlay) = if source.reads_log() {
-        if state.ranges.last_position().is_some() {
-            state.check_history(connection).await?;
-            feed.send(state).await;
-        }
-        let (position, overlay) = Box::pin(begin(source, catalog, connection, state)).await?;
-        state.passed.get_or_insert_with(|| position.clone());
+        let (position, overlay) = Box::pin(begin(id, source, catalog, connection, state)).await?;
+        state.passed.get_or_insert_with(|| Arc::new(position.clone()));
         (position, overlay)
     } else {
         Default::default()
     };
     let id = connection.client.id();
     tokio::select! {
-        result = Box::pin(read_rows(source, catalog, connection, &position, overlay, state, feed)) => result,
+        result = Box::pin(read_rows(capture, connection, &position, overlay, state, feed)) => result,
         result = Box::pin(yield_to_ddl(source, catalog, id)) => result,
     }
 }
 
 /// Starts the snapshot's transaction, if possible without a lock, and returns its position.
 async fn begin(
+    id: &TableId,
     source: &CdcSource,
     catalog: &Catalog,
     connection: &mut Connection,
@@ -60,7 +59,7 @@ async fn begin(
 ) -> Result<(GtidSet, Overlay), CdcError> {
     if !source.needs_lock(connection) {
         let second = second_connection(source, catalog).await?;
-        if let Some(begun) = Overlay::begin(source, catalog, state, connection, second).await? {
+        if let Some(begun) = Overlay::begin(id, source, catalog, state, connection, second).await? {
             if state.passed.is_none() {
                 state.prepared = Some(Vec::new());
             }
@@ -111,8 +110,7 @@ async fn second_connection(source: &CdcSource, catalog: &Catalog) -> Result<Conn
 }
 
 async fn read_rows(
-    source: &CdcSource,
-    catalog: &Catalog,
+    &Capture { index: table, ref source, ref catalog, .. }: &Capture,
     connection: &mut Connection,
     position: &GtidSet,
     mut overlay: Overlay,
@@ -144,26 +142,29 @@ async fn read_rows(
         }
         let key = || Vec::from_iter(images.key(0).map(str::to_owned));
         match if overlay.is_empty() { None } else { overlay.take(&key()) } {
-            None => feed.push(ChangeKind::Insert, None, images.emitted(0)),
-            Some(changed) => push_all(changed, feed),
+            None => feed.push(table, ChangeKind::Insert, None, images.emitted(0)),
+            Some(changed) => push_all(table, changed, feed),
         }
         if feed.is_full() {
             let last_key = key();
-            push_all(overlay.take_up_to(Some(&last_key), &mut comparer).await?, feed);
+            push_all(table, overlay.take_up_to(Some(&last_key), &mut comparer).await?, feed);
             state.ranges.advance(position, Some(last_key));
-            feed.send(state).await;
+            feed.update(table, state.clone());
+            feed.send().await;
         }
     }
     // This also reports an error that ended the result early.
     connection.execute("COMMIT").await?;
-    push_all(overlay.take_up_to(None, &mut comparer).await?, feed);
+    push_all(table, overlay.take_up_to(None, &mut comparer).await?, feed);
     state.ranges.advance(position, None);
     state.forget_passed_ranges();
+    feed.update(table, state.clone());
+    feed.send().await;
     Ok(())
 }
 
-fn push_all(rows: impl IntoIterator<Item = Row>, feed: &mut Feed<State>) {
-    rows.into_iter().for_each(|row| feed.push(ChangeKind::Insert, None, row));
+fn push_all(table: usize, rows: impl IntoIterator<Item = Row>, feed: &mut Feed<State>) {
+    rows.into_iter().for_each(|row| feed.push(table, ChangeKind::Insert, None, row));
 }
 
 /// Starts a transaction, and returns the position that it sees. MySQL cannot do both atomically, so the connection `lock` keeps writers

@@ -12,7 +12,7 @@ use super::catalog::Catalog;
 use super::definition::Definition;
 use super::gtid::{FileOffset, Gtid, GtidSet, parse_uuid};
 use super::position::{self, Naming, Request};
-use crate::cdc::{CdcError, Ranges};
+use crate::cdc::{CdcError, Ranges, ReaderState};
 use crate::mysql::column::Kind;
 use crate::mysql::connection::Connection;
 
@@ -26,26 +26,45 @@ pub(super) struct Transaction {
     pub(super) commit_us: u64,
 }
 
+/// The state of one table. Each batch has a copy, so its large parts are shared.
 #[derive(Clone, Record)]
 pub(crate) struct State {
     pub(super) ranges: Ranges<GtidSet>,
     /// The transactions that are behind the source. None before the snapshot, and in a snapshot without the log.
-    pub(super) passed: Option<GtidSet>,
+    pub(super) passed: Option<Arc<GtidSet>>,
     /// The latest of `passed` that was read from the log.
     pub(super) last: Option<Transaction>,
     /// A transaction that was read in part, with the number of its row images of this table that are behind the source.
     pub(super) partial: Option<(Transaction, u64)>,
     /// The type that each column had when it was first read, by its name in lower case. Values keep the text of this type.
-    columns: BTreeMap<String, StoredType>,
+    columns: Arc<BTreeMap<String, StoredType>>,
     /// The latest type of the columns that have been widened since.
-    widened: BTreeMap<String, StoredType>,
+    widened: Arc<BTreeMap<String, StoredType>>,
     /// Name and collation of each column of the primary key.
-    key: Vec<(String, String)>,
+    key: Arc<Vec<(String, String)>>,
     /// At `passed`. None in states of releases that needed the log's own names, and after a statement that did not fit.
     pub(super) definition: Option<Arc<Definition>>,
     /// The ids of the XA transactions that were prepared after a snapshot began without a lock, and have not ended at `passed`. The
     /// snapshot may have missed any other. None after another kind of start.
     pub(super) prepared: Option<Vec<String>>,
+}
+
+impl ReaderState for State {
+    fn is_snapshot_complete(&self) -> bool {
+        self.ranges.is_complete()
+    }
+
+    fn is_past_snapshot(&self) -> bool {
+        self.ranges.is_passed()
+    }
+
+    fn is_in_transaction(&self) -> bool {
+        self.partial.is_some()
+    }
+
+    fn has_position_of(&self, other: &Self) -> bool {
+        self.passed == other.passed
+    }
 }
 
 /// The kind and the scale of a column.
@@ -69,21 +88,23 @@ impl State {
     pub(super) fn new(catalog: &Catalog, ranges: Ranges<GtidSet>, passed: Option<GtidSet>) -> Self {
         Self {
             ranges,
-            passed,
+            passed: passed.map(Arc::new),
             last: None,
             partial: None,
-            columns: BTreeMap::new(),
-            widened: BTreeMap::new(),
-            key: key_of(catalog),
+            columns: Arc::default(),
+            widened: Arc::default(),
+            key: Arc::new(key_of(catalog)),
             definition: Some(Arc::clone(&catalog.definition)),
             prepared: None,
         }
     }
 
-    pub(super) fn pass(&mut self, transaction: Transaction) {
-        self.passed.get_or_insert_default().insert(&transaction.gtid);
-        self.partial.take_if(|(partial, _)| *partial == transaction);
-        self.last = Some(transaction);
+    /// Adds the transactions that the reader has `passed` for all its tables, of which `last` is the latest. This table may be ahead.
+    pub(super) fn follow(&mut self, passed: &Arc<GtidSet>, last: Option<&Transaction>) {
+        match &mut self.passed {
+            Some(own) if !passed.contains_all(own) => Arc::make_mut(own).insert_all(passed),
+            _ => (self.passed, self.last) = (Some(Arc::clone(passed)), last.cloned().or(self.last.take())),
+        }
         self.forget_passed_ranges();
     }
 
@@ -99,14 +120,8 @@ impl State {
             .map_or(catalog.naming, |passed| FileOffset::end_of(passed).map_or(Naming::Gtids, |_| Naming::FileOffsets))
     }
 
-    pub(super) fn has_passed(&self, position: &GtidSet) -> bool {
-        self.passed.as_ref().is_some_and(|passed| passed.contains_all(position))
-    }
-
-    /// Passes all transactions before a point.
-    pub(super) fn reach(&mut self, point: FileOffset) {
-        point.add_earlier_to(self.passed.get_or_insert_default());
-        self.forget_passed_ranges();
+    pub(super) fn has_passed(&self, transaction: &Gtid) -> bool {
+        self.passed.as_ref().is_some_and(|passed| passed.contains(transaction))
     }
 
     /// Follows the end of a prepared XA transaction.
@@ -134,7 +149,7 @@ impl State {
 
     /// Fails if rows that were emitted would now have other values, or if the ranges would have another order.
     pub(super) fn adopt(&mut self, catalog: &Catalog) -> Result<(), CdcError> {
-        if !self.ranges.is_passed() && self.key != key_of(catalog) {
+        if !self.ranges.is_passed() && *self.key != key_of(catalog) {
             return Err(CdcError::Gap("the primary key or its collation has changed during the snapshot".to_owned()));
         }
         let (known, widened) = (mem::take(&mut self.columns), mem::take(&mut self.widened));
@@ -146,8 +161,8 @@ impl State {
             if !keeps_values(latest, ty) || catalog.key.contains(&index) && ty != latest {
                 return Err(changed_type(&column.name));
             }
-            self.widened.extend((ty != first).then(|| (name.clone(), ty)));
-            self.columns.insert(name, first);
+            Arc::make_mut(&mut self.widened).extend((ty != first).then(|| (name.clone(), ty)));
+            Arc::make_mut(&mut self.columns).insert(name, first);
         }
         Ok(())
     }
@@ -167,7 +182,7 @@ impl State {
     /// Checks that the server has all transactions that were read, and a log of all others. Returns what to ask it for. `last`
     /// is sent again if possible, so that its commit time can be compared.
     pub(super) async fn check_history(&self, connection: &mut Connection) -> Result<Request, CdcError> {
-        let Some(passed) = &self.passed else {
+        let Some(passed) = self.passed.as_deref() else {
             return Err(CdcError::Gap(
                 "the restored state comes from a table snapshot that has no binary log position".to_owned(),
             ));

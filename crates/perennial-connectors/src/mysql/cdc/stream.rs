@@ -1,23 +1,25 @@
 //! Reads the binary log as a replica does. The log has only committed transactions, so only XA transactions are buffered.
 
+mod table;
+
 use std::hash::{BuildHasher, RandomState};
 use std::mem;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt, TryStreamExt};
 use mysql_async::binlog::EventFlags;
-use mysql_async::binlog::events::{Event, EventData, GtidEvent, RowsEventData};
+use mysql_async::binlog::events::{Event, EventData, GtidEvent, RowsEventData, TableMapEvent};
 use mysql_async::{BinlogStream, BinlogStreamRequest};
 
-use super::catalog::{Catalog, IGNORE_CASCADES};
-use super::gtid::{FileOffset, Gtid};
-use super::key::Comparer;
-use super::layout::{Images, Layout};
+pub(super) use self::table::TableLog;
+use super::gtid::{FileOffset, Gtid, GtidSet};
+use super::layout::Images;
 use super::position::Request;
+use super::reader::MySqlReader;
 use super::state::{State, Transaction};
-use super::statement::Effect;
-use super::{CdcSource, unreadable};
-use crate::cdc::{CdcError, ChangeKind, Feed, Filter, Pacer, update_kinds};
+use super::unreadable;
+use crate::cdc::{Attempt, CdcError, ChangeKind, Feed, InTable, Pacer};
 use crate::mysql::connection::{ANSWER_TIMEOUT, Connection, wait};
 use crate::mysql::error::Failure;
 
@@ -28,7 +30,7 @@ const SETUP: &str = "SET @master_heartbeat_period = 1000000000, @source_heartbea
 /// While the log has a backlog, the position and a batch that is not full are sent this often.
 const SEND_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The rows of the captured table that one XA transaction may have.
+/// The rows of captured tables that one XA transaction may have.
 const XA_BYTES_MAX: usize = 256 << 20;
 
 pub(super) async fn open(mut connection: Connection, request: &Request) -> Result<BinlogStream, Failure> {
@@ -44,7 +46,7 @@ pub(super) async fn open(mut connection: Connection, request: &Request) -> Resul
     wait(ANSWER_TIMEOUT, Box::pin(connection.client.get_binlog_stream(request))).await
 }
 
-/// Takes what the log has for the captured table.
+/// Takes what the log has for the captured tables.
 pub(super) trait Output {
     /// A transaction of any table begins, with its real GTID if it has one.
     fn begin(&mut self, _: Option<&Gtid>) {}
@@ -52,44 +54,64 @@ pub(super) trait Output {
     /// An XA transaction of any table is prepared, or a prepared one ends.
     fn note_two_phases(&mut self) {}
 
-    /// Called before a statement changes the table without row events.
+    /// Called before a statement changes a captured table without row events.
     fn accept_ddl(&self) -> Result<(), CdcError> {
         Ok(())
     }
 
-    fn add(&mut self, kind: ChangeKind, commit_ms: i64, images: &Images<'_>, row: usize) -> Result<(), CdcError>;
+    /// `table` is an index into the tables of the log.
+    fn add(
+        &mut self,
+        table: usize,
+        kind: ChangeKind,
+        commit_ms: i64,
+        images: &Images<'_>,
+        row: usize,
+    ) -> Result<(), CdcError>;
 
     /// Called between the rows of a buffered transaction.
-    async fn flush_if_full(&mut self, state: &State);
+    async fn flush_if_full(&mut self, log: &mut Log<'_>);
 }
 
 impl Output for Feed<State> {
-    fn add(&mut self, kind: ChangeKind, commit_ms: i64, images: &Images<'_>, row: usize) -> Result<(), CdcError> {
-        self.push(kind, Some(commit_ms), images.emitted(row));
+    fn add(
+        &mut self,
+        table: usize,
+        kind: ChangeKind,
+        commit_ms: i64,
+        images: &Images<'_>,
+        row: usize,
+    ) -> Result<(), CdcError> {
+        self.push(table, kind, Some(commit_ms), images.emitted(row));
         Ok(())
     }
 
-    async fn flush_if_full(&mut self, state: &State) {
+    async fn flush_if_full(&mut self, log: &mut Log<'_>) {
         if self.is_full() {
-            self.send(state).await;
+            log.send(self).await;
         }
     }
 }
 
+/// Reads the changes of all tables of the feed. Returns when a pattern matches a new table.
 pub(super) async fn read(
-    source: &CdcSource,
-    catalog: &Catalog,
+    reader: &MySqlReader,
+    tables: Vec<TableLog<'_>>,
     mut connection: Connection,
-    state: State,
     feed: &mut Feed<State>,
-) -> Result<(), CdcError> {
-    let request = state.check_history(&mut connection).await?;
-    let mut log = Log::open(source, catalog, connection, state, &request).await?;
+) -> Result<Attempt, CdcError> {
+    let request = check_history(tables.iter().map(|table| &table.state), &mut connection).await?;
+    let mut log = Log::open(tables, connection, &request).await?;
     let (mut sent, mut pacer) = (Instant::now(), Pacer::new(Pacer::TCP_INTERVAL));
+    // A table may have been created between the expansion of the patterns and the first position.
+    log.has_read_ddl = true;
     loop {
+        if mem::take(&mut log.has_read_ddl) && Box::pin(reader.has_new_shard(&feed.tables)).await? {
+            return Ok(Attempt::Reconnect);
+        }
         let ready = log.events.try_next().now_or_never();
-        if ready.is_none() || feed.is_full() || sent.elapsed() > SEND_INTERVAL {
-            feed.send(&log.state).await;
+        if ready.is_none() || feed.is_due(log.open.is_some()) || sent.elapsed() > SEND_INTERVAL {
+            log.send(feed).await;
             sent = Instant::now();
         }
         let event = match ready {
@@ -109,13 +131,36 @@ pub(super) async fn read(
             }
             Err(Failure::Refused { code: 1236, message, .. }) => {
                 // A server that is shutting down fails here, and a purged log gets its own message.
-                log.state.check_history(&mut Box::pin(source.connect()).await?).await?;
+                let mut connection = Box::pin(reader.connect()).await?;
+                check_history(log.update_states(), &mut connection).await?;
                 let remedy = "resume the job on a server that has the binary log, or empty the job's sinks and start it without state";
                 return Err(CdcError::setup(format!("the server cannot send its binary log: {message}"), remedy));
             }
             Err(failure) => return Err(CdcError::unavailable(failure)),
         }
     }
+}
+
+/// Checks that the server can continue from all these states, and returns what to ask it for.
+pub(super) async fn check_history(
+    states: impl Iterator<Item = &State>,
+    connection: &mut Connection,
+) -> Result<Request, CdcError> {
+    let mixed = || {
+        CdcError::setup(
+            "some of the tables have GTIDs as their positions, and others offsets in files",
+            "give the two groups different values of 'server-id'",
+        )
+    };
+    let mut request: Option<Request> = None;
+    for state in states {
+        let own = state.check_history(connection).await?;
+        request = Some(match request {
+            Some(others) => others.union(own).ok_or_else(mixed)?,
+            None => own,
+        });
+    }
+    request.ok_or_else(|| unreadable("no table has a position in it"))
 }
 
 fn closed() -> CdcError {
@@ -128,13 +173,6 @@ fn without_gtid() -> CdcError {
         server"
             .to_owned(),
     )
-}
-
-fn effect(catalog: &Catalog, database: &str, statement: &str, out: &impl Output) -> Result<Effect, CdcError> {
-    match catalog.watched.effect(database, statement) {
-        Effect::None => Ok(Effect::None),
-        effect => out.accept_ddl().map(|()| effect),
-    }
 }
 
 /// The id in a statement such as `XA START X'78',X'',1`, which the server writes itself.
@@ -154,12 +192,10 @@ enum Boundary {
 struct OpenTransaction {
     id: Transaction,
     boundary: Boundary,
-    /// Whether it is behind the source already.
+    /// Whether it is behind all tables already.
     is_repeated: bool,
-    /// Of the captured table, so far.
-    images: u64,
-    /// The rows of the captured table in an XA transaction, and their size.
-    held: Vec<RowsEventData<'static>>,
+    /// The rows of captured tables in an XA transaction, each with the index of its table, and their size.
+    held: Vec<(usize, RowsEventData<'static>)>,
     held_bytes: usize,
     /// The id of an XA transaction, as the log writes it in all statements.
     xid: String,
@@ -169,51 +205,63 @@ pub(super) struct Log<'a> {
     events: BinlogStream,
     /// Where the next transaction can begin. None if transactions are named by their GTIDs.
     cursor: Option<FileOffset>,
-    source: &'a CdcSource,
-    catalog: &'a Catalog,
-    state: State,
+    tables: Vec<TableLog<'a>>,
+    /// The transactions that are behind all tables. Their states learn of them only with each batch.
+    passed: Arc<GtidSet>,
+    /// The latest of them that was read from the log.
+    last: Option<Transaction>,
+    /// The transactions that the tables had read last, wholly or in part, when the log was opened.
+    known: Vec<Transaction>,
     open: Option<OpenTransaction>,
-    /// The number by which row events refer to the captured table.
-    table_id: Option<u64>,
-    /// The event from which `layout` was made. Each statement repeats it.
-    table_map: Vec<u8>,
-    layout: Layout,
-    images: Images<'a>,
-    /// Compares keys until the ranges of the snapshot are passed.
-    comparer: Comparer<'a>,
+    /// The tables that the open transaction changes: the number by which its row events refer to each, and its index.
+    mapped: Vec<(u64, usize)>,
+    /// Whether a statement may have created a table.
+    has_read_ddl: bool,
 }
 
 impl<'a> Log<'a> {
     pub(super) async fn open(
-        source: &'a CdcSource,
-        catalog: &'a Catalog,
+        tables: Vec<TableLog<'a>>,
         connection: Connection,
-        state: State,
         request: &Request,
     ) -> Result<Self, CdcError> {
+        let states = || tables.iter().map(|table| &table.state);
+        let passed = states().filter_map(|state| state.passed.clone()).reduce(|a, b| Arc::new(a.intersection(&b)));
+        let last = states().filter(|state| state.passed == passed).find_map(|state| state.last.clone());
+        let partial = states().flat_map(|state| &state.partial).map(|(transaction, _)| transaction);
+        let mut known = Vec::from_iter(states().flat_map(|state| &state.last).chain(partial).cloned());
+        known.dedup();
         Ok(Self {
             events: open(connection, request).await?,
             cursor: if let Request::From(start, _) = request { Some(*start) } else { None },
-            source,
-            catalog,
-            state,
+            tables,
+            passed: passed.unwrap_or_default(),
+            last,
+            known,
             open: None,
-            table_id: None,
-            table_map: Vec::new(),
-            layout: Layout::default(),
-            images: Images::new(source, catalog),
-            comparer: Comparer::new(source, catalog),
+            mapped: Vec::new(),
+            has_read_ddl: false,
         })
     }
 
     /// Reads all transactions before `end`, in a log that was opened at an offset.
     pub(super) async fn read_to(&mut self, end: FileOffset, out: &mut impl Output) -> Result<(), CdcError> {
         let earlier = end.earlier();
-        while !self.state.has_passed(&earlier) {
+        while !self.passed.contains_all(&earlier) {
             let event = wait(ANSWER_TIMEOUT, self.events.try_next()).await.map_err(CdcError::unavailable)?;
             self.apply(&event.ok_or_else(closed)?, out).await?;
         }
         Ok(())
+    }
+
+    fn update_states(&mut self) -> impl Iterator<Item = &State> {
+        self.tables.iter_mut().for_each(|table| table.follow(&self.passed, self.last.as_ref()));
+        self.tables.iter().map(|table| &table.state)
+    }
+
+    async fn send(&mut self, feed: &mut Feed<State>) {
+        self.update_states().enumerate().for_each(|(index, state)| feed.update(index, state.clone()));
+        feed.send().await;
     }
 
     async fn apply(&mut self, event: &Event, out: &mut impl Output) -> Result<(), CdcError> {
@@ -241,27 +289,8 @@ impl<'a> Log<'a> {
             Some(EventData::TableMapEvent(_) | EventData::RowsEvent(_)) if self.open.is_none() => {
                 return Err(unreadable("it has rows outside a transaction"));
             }
-            Some(EventData::TableMapEvent(map))
-                if is_new && self.catalog.watched.is_table(&map.database_name(), &map.table_name()) =>
-            {
-                self.table_id = Some(map.table_id());
-                if self.table_map != event.data() {
-                    (self.layout, self.table_map) =
-                        (Layout::new(&map, self.catalog, &self.state)?, event.data().to_vec());
-                }
-            }
-            Some(EventData::RowsEvent(rows)) if self.table_id == Some(rows.table_id()) => match &mut self.open {
-                Some(open) if open.boundary == Boundary::XaStart => {
-                    open.held_bytes += event.data().len();
-                    if open.held_bytes > XA_BYTES_MAX {
-                        let problem =
-                            format!("an XA transaction has changed more than {} MB of the table", XA_BYTES_MAX >> 20);
-                        return Err(CdcError::Gap(problem));
-                    }
-                    open.held.push(rows.into_owned());
-                }
-                _ => self.emit(&rows, out).await?,
-            },
+            Some(EventData::TableMapEvent(map)) if is_new => self.map(&map, event.data())?,
+            Some(EventData::RowsEvent(rows)) => self.rows(&rows, event.data().len(), out).await?,
             Some(EventData::IncidentEvent(_)) if is_new || self.open.is_none() => {
                 return Err(CdcError::Gap(
                     "the server could not log some changes (its binary log has an incident \
@@ -277,11 +306,42 @@ impl<'a> Log<'a> {
         Ok(())
     }
 
+    fn map(&mut self, map: &TableMapEvent<'_>, bytes: &[u8]) -> Result<(), CdcError> {
+        let Some(open) = &self.open else { return Ok(()) };
+        let (database, name) = (map.database_name(), map.table_name());
+        for (index, table) in self.tables.iter_mut().enumerate() {
+            if table.catalog.watched.is_table(&database, &name) && !table.state.has_passed(&open.id.gtid) {
+                table.map(map, bytes).in_table(table.id)?;
+                self.mapped.retain(|(_, other)| *other != index);
+                self.mapped.push((map.table_id(), index));
+            }
+        }
+        Ok(())
+    }
+
+    async fn rows(&mut self, rows: &RowsEventData<'_>, bytes: usize, out: &mut impl Output) -> Result<(), CdcError> {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        for &(_, index) in self.mapped.iter().filter(|(number, _)| *number == rows.table_id()) {
+            let Some(table) = self.tables.get_mut(index) else { continue };
+            if open.boundary != Boundary::XaStart {
+                table.emit(index, &open.id, rows, out).await.in_table(table.id)?;
+                continue;
+            }
+            open.held_bytes += bytes;
+            if open.held_bytes > XA_BYTES_MAX {
+                let problem = format!("an XA transaction has changed more than {} MB of the table", XA_BYTES_MAX >> 20);
+                return Err(CdcError::Gap(problem)).in_table(table.id);
+            }
+            open.held.push((index, rows.clone().into_owned()));
+        }
+        Ok(())
+    }
+
     /// Lets the position follow the log between transactions, so that the files of an idle server may be purged.
     fn move_to(&mut self, cursor: Option<FileOffset>) {
         self.cursor = cursor;
         if let Some(cursor) = cursor.filter(|_| self.open.is_none()) {
-            self.state.reach(cursor);
+            cursor.add_earlier_to(Arc::make_mut(&mut self.passed));
         }
     }
 
@@ -308,19 +368,15 @@ impl<'a> Log<'a> {
             }
         };
         let id = Transaction { gtid, commit_us: start.original_commit_timestamp() };
-        let State { last, partial, passed, .. } = &self.state;
-        if last.iter().chain(partial.iter().map(|(known, _)| known)).any(|known| known.gtid == id.gtid && *known != id)
-        {
+        if self.known.iter().any(|known| known.gtid == id.gtid && *known != id) {
             let problem =
                 "the server has lost transactions that were already read, and has reused their GTIDs or offsets";
             return Err(CdcError::Gap(problem.to_owned()));
         }
-        let is_repeated = passed.as_ref().is_some_and(|passed| passed.contains(&id.gtid));
         let unfinished = self.open.replace(OpenTransaction {
+            is_repeated: self.passed.contains(&id.gtid),
             id,
             boundary: Boundary::Statement,
-            is_repeated,
-            images: 0,
             held: Vec::new(),
             held_bytes: 0,
             xid: String::new(),
@@ -329,32 +385,32 @@ impl<'a> Log<'a> {
     }
 
     fn commit(&mut self) {
-        self.table_id = None;
         if let Some(open) = self.open.take().filter(|open| !open.is_repeated) {
-            self.state.pass(open.id);
+            for (_, index) in self.mapped.drain(..) {
+                self.tables.get_mut(index).into_iter().for_each(|table| table.commit(&open.id));
+            }
+            Arc::make_mut(&mut self.passed).insert(&open.id.gtid);
+            self.last = Some(open.id);
         }
         self.move_to(self.cursor);
-        if self.state.ranges.is_passed() {
-            self.comparer.disconnect();
-        }
     }
 
     async fn end_xa(&mut self, is_committed: bool, out: &mut impl Output) -> Result<(), CdcError> {
-        let held = self.open.as_mut().map(|open| mem::take(&mut open.held)).unwrap_or_default();
-        if !is_committed && !held.is_empty() {
-            return Err(CdcError::Gap(
-                "a prepared XA transaction has changed the table, and the CDC source supports only XA COMMIT … ONE PHASE".to_owned(),
-            ));
-        }
-        if let Some(open) = self.open.as_ref().filter(|open| !is_committed && !open.is_repeated) {
-            out.note_two_phases();
-            if let Some(prepared) = &mut self.state.prepared {
-                prepared.push(open.xid.clone());
+        let Some(open) = &mut self.open else { return Ok(()) };
+        let (id, held) = (open.id.clone(), mem::take(&mut open.held));
+        if !is_committed && !open.is_repeated {
+            if let Some(table) = held.first().and_then(|(index, _)| self.tables.get(*index)) {
+                let problem = "a prepared XA transaction has changed the table, and the CDC source supports only XA COMMIT … ONE PHASE";
+                return Err(CdcError::Gap(problem.to_owned())).in_table(table.id);
             }
+            out.note_two_phases();
+            let states = self.tables.iter_mut().map(|table| &mut table.state).filter(|it| !it.has_passed(&id.gtid));
+            states.flat_map(|state| &mut state.prepared).for_each(|prepared| prepared.push(open.xid.clone()));
         }
-        for rows in held {
-            self.emit(&rows, out).await?;
-            out.flush_if_full(&self.state).await;
+        for (index, rows) in held {
+            let Some(table) = self.tables.get_mut(index) else { continue };
+            table.emit(index, &id, &rows, out).await.in_table(table.id)?;
+            out.flush_if_full(self).await;
         }
         self.commit();
         Ok(())
@@ -365,90 +421,32 @@ impl<'a> Log<'a> {
         match text {
             "BEGIN" => open.boundary = Boundary::Begin,
             _ if text.starts_with("XA START") => (open.boundary, open.xid) = (Boundary::XaStart, xid(text).to_owned()),
-            // The server logs rows that were rolled back if the transaction has also changed a non-transactional table.
-            _ if text.starts_with("ROLLBACK") && (open.images > 0 || !open.held.is_empty()) => {
-                return Err(CdcError::Gap(
-                    "a transaction has rolled back rows that are in the binary log and were \
-                    already read"
-                        .to_owned(),
-                ));
-            }
             _ if open.is_repeated => {}
-            _ if text.starts_with("XA COMMIT") || text.starts_with("XA ROLLBACK") => {
-                out.note_two_phases();
-                self.state.end_prepared(xid(text), text.starts_with("XA COMMIT"))?;
+            // The server logs rows that were rolled back if the transaction has also changed a non-transactional table.
+            _ if text.starts_with("ROLLBACK") => {
+                if let Some(table) = self.mapped.first().and_then(|(_, index)| self.tables.get(*index)) {
+                    let problem = "a transaction has rolled back rows that are in the binary log and were already read";
+                    return Err(CdcError::Gap(problem.to_owned())).in_table(table.id);
+                }
             }
-            _ => match effect(self.catalog, database, text, out)? {
-                Effect::Truncated if !self.source.skips_truncates => {
-                    return Err(CdcError::Truncated("the table or one of its partitions was truncated".to_owned()));
+            _ => {
+                let is_xa_end = text.starts_with("XA COMMIT") || text.starts_with("XA ROLLBACK");
+                if is_xa_end {
+                    out.note_two_phases();
                 }
-                Effect::Unlogged(how) => return Err(CdcError::Gap(how)),
-                Effect::Cascades => {
-                    let problem = "the table now has a cascading foreign key, whose changes MySQL does not log";
-                    let remedy =
-                        format!("remove it, empty the job's sinks and start it without state, or {IGNORE_CASCADES}");
-                    return Err(CdcError::setup(problem, remedy));
+                self.has_read_ddl |= !is_xa_end && open.boundary == Boundary::Statement;
+                for table in self.tables.iter_mut().filter(|table| !table.state.has_passed(&open.id.gtid)) {
+                    let applied = match is_xa_end {
+                        true => table.state.end_prepared(xid(text), text.starts_with("XA COMMIT")),
+                        false => table.statement(database, text, out).await,
+                    };
+                    applied.in_table(table.id)?;
                 }
-                Effect::Altered => {
-                    let read = async { Catalog::read(self.source, &mut self.source.connect().await?).await };
-                    let altered = Box::pin(read).await?;
-                    self.state.adopt(&altered)?;
-                    self.state.alter(text, &altered);
-                    self.table_map.clear();
-                }
-                Effect::None | Effect::Truncated => {}
-            },
+            }
         }
         if open.boundary == Boundary::Statement || matches!(text, "COMMIT" | "ROLLBACK") {
             self.commit();
         }
-        Ok(())
-    }
-
-    async fn emit(&mut self, event: &RowsEventData<'_>, out: &mut impl Output) -> Result<(), CdcError> {
-        let Self { state, open: Some(open), layout, images, comparer, .. } = self else {
-            return Ok(());
-        };
-        let gap = |problem: &str| Err(CdcError::Gap(problem.to_owned()));
-        let behind = match &state.partial {
-            _ if matches!(event, RowsEventData::PartialUpdateRowsEvent(_)) => {
-                return gap(
-                    "a change was logged with binlog_row_value_options=PARTIAL_JSON, and partial JSON updates \
-                    are unsupported; set binlog_row_value_options to '' on the MySQL server and in every session",
-                );
-            }
-            Some((id, _)) if *id != open.id => {
-                return gap(
-                    "this server has logged the table's transactions in a different order than the server that \
-                    the job read before",
-                );
-            }
-            Some((_, count)) => *count,
-            None => 0,
-        };
-        layout.decode(event, images)?;
-        let filter = state.ranges.filter(|position| position.contains(&open.id.gtid));
-        let mut is_unseen = Vec::new();
-        if let Filter::UpTo(bound) = filter {
-            let keys = Vec::from_iter((0..images.len()).map(|row| images.key(row).map(str::to_owned).collect()));
-            is_unseen = comparer.are_at_most(&keys, bound).await?;
-        }
-        let sides = (event.columns_before_image().is_some(), event.columns_after_image().is_some());
-        for row in (behind.saturating_sub(open.images) as usize)..images.len() {
-            let kind = match sides {
-                (false, _) => ChangeKind::Insert,
-                (_, false) => ChangeKind::Delete,
-                _ => {
-                    let [old, new] = update_kinds(images.key(row).eq(images.key(row ^ 1)));
-                    if row % 2 == 0 { old } else { new }
-                }
-            };
-            if filter == Filter::All || is_unseen.get(row) == Some(&true) {
-                out.add(kind, (open.id.commit_us / 1000) as i64, images, row)?;
-            }
-        }
-        open.images += images.len() as u64;
-        state.partial = Some((open.id.clone(), open.images.max(behind)));
         Ok(())
     }
 }

@@ -17,8 +17,8 @@ use perennial::testing::{Savepoint, TestJob};
 use perennial_test_servers::mysql::{PASSWORD, Server};
 use perennial_types::error_chain;
 
-use super::CdcSource;
-use crate::cdc::StartupMode;
+use super::{CdcDecoder, CdcSource};
+use crate::cdc::{CapturedRow, OutputOptions, StartupMode};
 use crate::mysql::{Address, Table, TableName};
 
 /// Captures `shop.t`.
@@ -34,6 +34,7 @@ fn source(server: &Server, columns: &str) -> CdcSource {
         skips_truncates: false,
         ignores_cascades: false,
         locks_table: false,
+        options: OutputOptions::default(),
     }
 }
 
@@ -59,7 +60,7 @@ impl Mirror {
         let (env, mirror, width) = (StreamExecutionEnvironment::local(), self.clone(), source.table.columns.len());
         env.set_parallelism(1).enable_checkpointing(Duration::from_secs(3600));
         let before = self.changes();
-        let changes = source.add_to(&env, move |row| {
+        let decode: CdcDecoder<u64> = Arc::new(move |row: CapturedRow<'_>| {
             let values = (0..width).map(|column| String::from_utf8_lossy(row.bytes(column).unwrap_or(b"NULL")));
             let line = Vec::from_iter(values).join("|");
             thread::sleep(delay * ((mirror.changes() - before) / 256) as u32);
@@ -71,7 +72,7 @@ impl Mirror {
             }
             Ok(mirror.changes.fetch_add(1, Ordering::SeqCst) as u64)
         });
-        changes.uid("source").discard();
+        CdcSource::read_together(&env, vec![(source, decode)])[0].uid("source").discard();
         from.map_or_else(|| TestJob::start(&env), |savepoint| TestJob::start_from(savepoint, &env)).unwrap()
     }
 

@@ -9,7 +9,7 @@ use super::Settings;
 use super::connection::Connection;
 use super::state::{TableIdentity, changed_column};
 use super::unlogged::Versions;
-use crate::cdc::CdcError;
+use crate::cdc::{CdcError, NameFilter};
 
 #[derive(Deserialize)]
 pub(super) struct Table {
@@ -23,6 +23,7 @@ pub(super) struct Table {
     virtual_generated: Vec<String>,
     /// Of the table and its partitions.
     without_full_identity: Vec<String>,
+    without_key_identity: Vec<String>,
     unlogged: Vec<String>,
     /// Whether it has been rewritten since the transaction's snapshot, to which it then appears empty.
     pub(super) is_rewritten: bool,
@@ -31,6 +32,30 @@ pub(super) struct Table {
     /// Whether the user may read all rows and columns. `latest-offset` does not need that.
     pub(super) may_select: bool,
     pub(super) server_version: u32,
+}
+
+/// The schemas and names of the tables that pass both filters. A partition is left out if its ancestor passes too.
+pub(super) async fn find_tables(
+    connection: &mut Connection,
+    [schema, name]: [NameFilter<'_>; 2],
+) -> Result<Vec<(String, String)>, CdcError> {
+    #[derive(Deserialize)]
+    struct Found {
+        tables: Vec<(String, String)>,
+    }
+    let [schema, name] = [schema, name].map(|filter| match filter {
+        NameFilter::Exact(name) => format!("= {}", escape_literal(name)),
+        NameFilter::Pattern(pattern) => format!("~ {}", escape_literal(&format!("^(?:{pattern})$"))),
+    });
+    let sql = format!(
+        "WITH matched AS (SELECT c.oid, nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
+           WHERE nspname {schema} AND relname {name} AND relkind IN ('r', 'p') \
+           AND nspname !~ '^(pg_|information_schema$)') \
+         SELECT ARRAY(SELECT json_build_array(nspname, relname) FROM matched m WHERE NOT EXISTS ( \
+           SELECT FROM pg_partition_ancestors(m.oid) WHERE relid <> m.oid AND relid IN (SELECT oid FROM matched)) \
+           ORDER BY nspname, relname) AS tables"
+    );
+    Ok(connection.query::<Found>(&sql).await?.map(|found| found.tables).unwrap_or_default())
 }
 
 impl Table {
@@ -47,10 +72,8 @@ impl Table {
         );
         let mut table: Self = connection.query(&sql).await?.ok_or_else(|| match known {
             Some(_) => CdcError::Gap("the table was dropped or renamed".to_owned()),
-            None => CdcError::setup(
-                "there is no such table",
-                "specify one table and its schema; both names are \
-                case-sensitive",
+            None => CdcError::NoTable(
+                "there is no such table; check its name and schema, which are case-sensitive".to_owned(),
             ),
         })?;
         let TableIdentity { columns, key, .. } = &mut table.identity;
@@ -113,12 +136,17 @@ impl Table {
         }
     }
 
-    pub(super) fn check_replica_identity(&self) -> Result<(), CdcError> {
-        let alter = |name| format!("ALTER TABLE {name} REPLICA IDENTITY FULL");
-        match self.without_full_identity.iter().map(alter).collect::<Vec<_>>().as_slice() {
+    pub(super) fn check_replica_identity(&self, settings: &Settings) -> Result<(), CdcError> {
+        let (tables, identity, needed) = if settings.is_upsert {
+            (&self.without_key_identity, "DEFAULT", "keys")
+        } else {
+            (&self.without_full_identity, "FULL", "values")
+        };
+        let alter = |name| format!("ALTER TABLE {name} REPLICA IDENTITY {identity}");
+        match tables.iter().map(alter).collect::<Vec<_>>().as_slice() {
             [] => Ok(()),
             all => Err(CdcError::setup(
-                "the write-ahead log would lack the old values of changed rows",
+                format!("the write-ahead log would lack the old {needed} of changed rows"),
                 format!("run {}", all.join("; ")),
             )),
         }
@@ -134,8 +162,12 @@ impl Table {
     }
 
     /// Makes `<` agree with `ORDER BY`. Otherwise an extension's type, such as `citext`, may be compared as text.
-    pub(super) async fn use_key_operators(&self, connection: &mut Connection) -> Result<(), CdcError> {
-        let schemas = escape_literal(&self.operator_schemas.join(","));
+    pub(super) async fn use_key_operators(
+        tables: impl Iterator<Item = &Self>,
+        connection: &mut Connection,
+    ) -> Result<(), CdcError> {
+        let schemas = BTreeSet::from_iter(tables.flat_map(|table| &table.operator_schemas).map(String::as_str));
+        let schemas = escape_literal(&Vec::from_iter(schemas).join(","));
         let path = format!("concat_ws(',', 'pg_catalog', nullif(current_setting('search_path'), ''), {schemas})");
         connection.execute(&format!("SELECT set_config('search_path', {path}, false)")).await.map(drop)
     }

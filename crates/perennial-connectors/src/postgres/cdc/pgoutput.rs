@@ -20,16 +20,7 @@ pub(super) enum Message<'a> {
     },
     /// Precedes the first change of a table, and the first one after it was altered.
     Relation(Relation),
-    /// An insert, update or delete.
-    Change {
-        table: u32,
-        old: Option<Tuple<'a>>,
-        new: Option<Tuple<'a>>,
-    },
-    /// An update or delete without a complete old row.
-    PartialChange {
-        table: u32,
-    },
+    Change(Change<'a>),
     Truncate {
         tables: Vec<u32>,
     },
@@ -37,9 +28,23 @@ pub(super) enum Message<'a> {
     Other,
 }
 
+/// An insert, update or delete.
+#[derive(Debug, PartialEq)]
+pub(super) struct Change<'a> {
+    pub(super) table: u32,
+    pub(super) old: Option<Tuple<'a>>,
+    pub(super) new: Option<Tuple<'a>>,
+    /// Whether it is an update or delete without a complete old row. `old` then has only the key, and an update has it only if it changes.
+    pub(super) is_partial: bool,
+    /// The columns of `new` whose large (TOAST) values the server has omitted, because the update has not changed them.
+    pub(super) unchanged: Vec<usize>,
+}
+
 #[derive(Debug, PartialEq)]
 pub(super) struct Relation {
     pub(super) oid: u32,
+    /// Whether its replica identity includes its primary key.
+    pub(super) has_old_keys: bool,
     /// The number of columns in its old rows. `None` with `REPLICA IDENTITY FULL`.
     pub(super) identity_columns: Option<usize>,
     pub(super) columns: Vec<(String, ColumnType)>,
@@ -63,7 +68,7 @@ pub(super) fn parse(body: &[u8]) -> Option<Message<'_>> {
             Message::Commit { end: Lsn(fields.u64()?) }
         }
         [b'R'] => Message::Relation(relation(fields)?),
-        [operation @ (b'I' | b'U' | b'D')] => change(operation, fields)?,
+        [operation @ (b'I' | b'U' | b'D')] => Message::Change(change(operation, fields)?),
         [b'T'] => {
             let (count, [_options]) = (fields.u32()?, fields.take()?);
             Message::Truncate { tables: (0..count).map(|_| fields.u32()).collect::<Option<_>>()? }
@@ -82,33 +87,43 @@ fn relation(fields: &mut Fields<'_>) -> Option<Relation> {
         Some((fields.string()?, ColumnType { oid: fields.u32()?, modifier: fields.u32()?.cast_signed() }))
     });
     let columns = columns.collect::<Option<_>>()?;
-    Some(Relation { oid, identity_columns: (identity != b'f').then_some(flagged), columns })
+    Some(Relation {
+        oid,
+        has_old_keys: matches!(identity, b'd' | b'f'),
+        identity_columns: (identity != b'f').then_some(flagged),
+        columns,
+    })
 }
 
-fn change<'a>(operation: u8, fields: &mut Fields<'a>) -> Option<Message<'a>> {
-    let table = fields.u32()?;
-    let old = match operation {
-        b'I' => None,
-        _ if fields.take()? == [b'O'] => Some(tuple(fields, &[])?),
-        _ => return Some(Message::PartialChange { table }),
-    };
-    let new = match operation {
-        b'D' => None,
-        _ if fields.take()? == [b'N'] => Some(tuple(fields, old.as_deref().unwrap_or_default())?),
-        _ => return None,
-    };
-    Some(Message::Change { table, old, new })
+fn change<'a>(operation: u8, fields: &mut Fields<'a>) -> Option<Change<'a>> {
+    let (table, [first]) = (fields.u32()?, fields.take()?);
+    let (mut old, mut new, mut unchanged) = (None, None, Vec::new());
+    if operation != b'I' && matches!(first, b'O' | b'K') {
+        old = Some(tuple(fields, &[], &mut Vec::new())?);
+    }
+    if operation == b'D' {
+        old.as_ref()?;
+    } else if (if old.is_some() { fields.take()? } else { [first] }) == [b'N'] {
+        new = Some(tuple(fields, old.as_deref().unwrap_or_default(), &mut unchanged)?);
+    } else {
+        return None;
+    }
+    Some(Change { table, old, new, is_partial: operation != b'I' && first != b'O', unchanged })
 }
 
-/// The server omits large (TOAST) values that an update left unchanged, so they are taken from `old`.
-fn tuple<'a>(fields: &mut Fields<'a>, old: &[Option<&'a [u8]>]) -> Option<Tuple<'a>> {
+/// Takes omitted values from `old`. Those that it lacks are null, and their columns are added to `unchanged`.
+fn tuple<'a>(fields: &mut Fields<'a>, old: &[Option<&'a [u8]>], unchanged: &mut Vec<usize>) -> Option<Tuple<'a>> {
     let count = fields.u16()?.into();
     let mut values = Vec::with_capacity(count);
     for index in 0..count {
         values.push(match fields.take()? {
             [b't'] => fields.value()?,
             [b'n'] => None,
-            [b'u'] => *old.get(index)?,
+            [b'u'] => {
+                let value = old.get(index).copied().flatten();
+                unchanged.extend(value.is_none().then_some(index));
+                value
+            }
             _ => return None,
         });
     }
@@ -129,8 +144,17 @@ mod tests {
     fn an_update_is_completed_from_its_old_row_and_rejected_if_cut_short() {
         let update = [&b"w"[..], &[0; 24], b"U\0\0\0\x07O\0\x02t\0\0\0\x03bign", b"N\0\x02ut\0\0\0\x011"].concat();
         let big = Some(&b"big"[..]);
-        let expected = Message::Change { table: 7, old: Some(vec![big, None]), new: Some(vec![big, Some(b"1")]) };
-        assert_eq!(parse(&update), Some(expected));
+        let (old, new) = (Some(vec![big, None]), Some(vec![big, Some(&b"1"[..])]));
+        let expected = Change { table: 7, old, new, is_partial: false, unchanged: Vec::new() };
+        assert_eq!(parse(&update), Some(Message::Change(expected)));
         assert!((0..update.len()).all(|length| parse(&update[..length]).is_none()));
+    }
+
+    #[test]
+    fn an_update_without_its_old_row_names_the_omitted_values() {
+        let update = [&b"w"[..], &[0; 24], b"U\0\0\0\x07N\0\x02t\0\0\0\x011u"].concat();
+        let new = Some(vec![Some(&b"1"[..]), None]);
+        let expected = Change { table: 7, old: None, new, is_partial: true, unchanged: vec![1] };
+        assert_eq!(parse(&update), Some(Message::Change(expected)));
     }
 }

@@ -1,6 +1,7 @@
 //! Compares the state that each release stored with what its server reported. `tests/released/writers/postgres` records both.
 
 use std::fs;
+use std::sync::Arc;
 
 use perennial_types::layout::decoded;
 use serde::Deserialize;
@@ -9,7 +10,10 @@ use super::state::{LogIdentity, Lsn, Position, State, TableIdentity};
 use crate::cdc::Ranges;
 
 /// The fields of [`State`] in release 0.1.4. A restore adds the later ones.
-type FirstState = (TableIdentity, Option<LogIdentity>, Position, Ranges<Lsn>);
+type FirstState = (Arc<TableIdentity>, Option<Arc<LogIdentity>>, Position, Ranges<Lsn>);
+
+/// A later split, which is of no shard and not in upsert mode.
+type Split = (u32, u32, Option<State>, Option<u8>, Option<u8>);
 
 #[derive(Deserialize)]
 struct Fixture {
@@ -33,7 +37,7 @@ fn the_position_of_a_release_is_decoded() {
         let fixture: Fixture = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
         let fields = |State { table, log, position, ranges, .. }| (table, log, position, ranges);
         let (version, _startup_mode, state) = decoded::<(u32, u32, Option<FirstState>)>(&fixture.state)
-            .or_else(|_| decoded::<(u32, u32, Option<State>)>(&fixture.state).map(|it| (it.0, it.1, it.2.map(fields))))
+            .or_else(|_| decoded::<Split>(&fixture.state).map(|it| (it.0, it.1, it.2.map(fields))))
             .unwrap();
         assert_eq!(version, 1);
         let (table, log, position, ranges) = state.unwrap();
@@ -46,7 +50,7 @@ fn the_position_of_a_release_is_decoded() {
         assert_eq!(Vec::from_iter(table.partitions.iter().map(|partition| partition.oid)), [fixture.partition]);
 
         let log = log.unwrap();
-        assert_eq!((log.system, log.timeline), (fixture.system, 1));
+        assert_eq!((&log.system, log.timeline), (&fixture.system, 1));
         assert!(log.publication.starts_with(&fixture.publication), "{}", log.publication);
         assert!(fixture.lsn_before < position.lsn.0 && position.lsn.0 <= fixture.lsn_after, "{position:?}");
         assert_eq!(position.changes, 0);

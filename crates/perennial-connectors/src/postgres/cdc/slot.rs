@@ -38,6 +38,51 @@ pub(super) async fn create(replication: &mut Connection, name: &str, options: &s
     }
 }
 
+/// Drops a slot that the server has invalidated, so that it can be created again. Nobody can read such a slot.
+pub(super) async fn drop_if_invalid(connection: &mut Connection, name: &str) -> Result<(), CdcError> {
+    match Slot::find(connection, name).await {
+        Err(CdcError::Gap(_)) => connection.execute(&drop_statement(name)).await.map(drop),
+        found => found.map(drop),
+    }
+}
+
+/// Waits briefly for the server to notice that the reader's previous connection has closed.
+pub(super) async fn await_release(connection: &mut Connection, name: &str) -> Result<(), CdcError> {
+    await_absence(connection, &format!("SELECT FROM pg_replication_slots WHERE slot_name = '{name}' AND active"))
+        .await
+        .map(drop)
+}
+
+/// Returns whether a query has no rows within a second.
+async fn await_absence(connection: &mut Connection, query: &str) -> Result<bool, CdcError> {
+    const ATTEMPTS: usize = 50;
+    const PAUSE: Duration = Duration::from_millis(20);
+    for _ in 0..ATTEMPTS {
+        if connection.is_true(&format!("NOT EXISTS ({query})")).await? {
+            return Ok(true);
+        }
+        sleep(PAUSE).await;
+    }
+    Ok(false)
+}
+
+/// Drops the slot if it exists. Fails if any job has a [`Claim`] on it, and the server refuses while it is read.
+pub(super) async fn drop_if_unused(connection: &mut Connection, name: &str) -> Result<(), CdcError> {
+    let claims = format!("SELECT FROM pg_locks WHERE locktype = 'advisory' AND classid = {}", Claim::key(name));
+    if !await_absence(connection, &claims).await? {
+        return Err(CdcError::unavailable(format!("a job uses the replication slot `{name}`")));
+    }
+    let exists = format!("FROM pg_replication_slots WHERE slot_name = '{name}' AND database = current_database()");
+    connection.execute(&format!("{} {exists}", drop_statement(name))).await.map(drop)
+}
+
+/// `None` if the slot does not exist.
+pub(super) async fn retained_bytes(connection: &mut Connection, name: &str) -> Result<Option<u64>, CdcError> {
+    let sql = format!("SELECT pg_current_wal_lsn() - restart_lsn FROM pg_replication_slots WHERE slot_name = '{name}'");
+    // An invalidated slot has no position, and retains nothing.
+    Ok(connection.execute(&sql).await?.first().map(|bytes| bytes.parse().unwrap_or(0)))
+}
+
 /// Otherwise the permanent slot could retain the log for a snapshot that never begins.
 pub(super) async fn check_capacity(connection: &mut Connection, needed: u8) -> Result<(), CdcError> {
     let used = "(SELECT count(*) FROM pg_replication_slots WHERE NOT temporary)";
@@ -104,12 +149,16 @@ impl<'a> Claim<'a> {
     const ATTEMPTS: usize = 25;
     const PAUSE: Duration = Duration::from_millis(200);
 
+    fn key(text: &str) -> u64 {
+        xxh3_64(text.as_bytes()) >> 33
+    }
+
     pub(super) async fn take(
         connection: &mut Connection,
         name: &'a str,
         context: &RuntimeContext,
     ) -> Result<Self, CdcError> {
-        let keys @ [slot, job] = [name, &context.task().job.to_string()].map(|text| xxh3_64(text.as_bytes()) >> 33);
+        let keys @ [slot, job] = [name, &context.task().job.to_string()].map(Self::key);
         connection.execute(&format!("SELECT pg_try_advisory_lock_shared({slot}, {job})")).await?;
         Ok(Self { name, keys })
     }
@@ -223,7 +272,7 @@ impl Slot {
         let Some(pid) = self.active_pid else { return Ok(()) };
         let name = &self.slot_name;
         Err(CdcError::unavailable(format!(
-            "the replication slot `{name}` is in use by process {pid} of the PostgreSQL server; each source needs its \
+            "the replication slot `{name}` is in use by process {pid} of the PostgreSQL server; each job needs its \
              own slot"
         )))
     }

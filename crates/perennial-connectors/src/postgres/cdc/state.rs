@@ -1,13 +1,14 @@
 //! What checkpoints store, and whether a server can continue from it.
 
 use std::fmt;
+use std::sync::Arc;
 
 use perennial::Record;
 use serde::Deserialize;
 
 use super::column_type::ColumnType;
 use super::unlogged::Versions;
-use crate::cdc::{CdcError, Ranges};
+use crate::cdc::{CdcError, Ranges, ReaderState};
 
 /// A position in the write-ahead log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Record)]
@@ -36,18 +37,43 @@ pub(super) struct Position {
     pub(super) changes: u64,
 }
 
+/// The state of one table. Each batch has a copy, so its large parts are shared.
 #[derive(Clone, Record)]
 pub(super) struct State {
-    pub(super) table: TableIdentity,
+    pub(super) table: Arc<TableIdentity>,
     /// `None` if the source reads only a snapshot.
-    pub(super) log: Option<LogIdentity>,
+    pub(super) log: Option<Arc<LogIdentity>>,
     pub(super) position: Position,
     pub(super) ranges: Ranges<Lsn>,
     /// Empty in the state of release 0.1.4.
-    pub(super) versions: Versions,
+    pub(super) versions: Arc<Versions>,
+}
+
+impl ReaderState for State {
+    fn is_snapshot_complete(&self) -> bool {
+        self.ranges.is_complete()
+    }
+
+    fn is_past_snapshot(&self) -> bool {
+        self.ranges.is_passed()
+    }
+
+    fn is_in_transaction(&self) -> bool {
+        self.position.changes > 0
+    }
+
+    fn has_position_of(&self, other: &Self) -> bool {
+        self.position == other.position
+    }
 }
 
 impl State {
+    /// Records that all transactions before `lsn` have been read.
+    pub(super) fn reach(&mut self, lsn: Lsn) {
+        self.position = self.position.max(Position { lsn, changes: 0 });
+        self.ranges.forget_if(|snapshot| self.position.lsn >= *snapshot);
+    }
+
     /// The log before this position has contributed to the emitted rows.
     pub(super) fn horizon(&self) -> Lsn {
         let streamed = Lsn(self.position.lsn.0 + u64::from(self.position.changes > 0));

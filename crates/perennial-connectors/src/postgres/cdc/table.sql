@@ -48,6 +48,7 @@ SELECT
   ARRAY(SELECT attname FROM attributes WHERE attgenerated = 's') AS stored_generated,
   ARRAY(SELECT attname FROM attributes WHERE attgenerated = 'v') AS virtual_generated,
   ARRAY(SELECT oid::regclass FROM members WHERE relreplident <> 'f') AS without_full_identity,
+  ARRAY(SELECT oid::regclass FROM members WHERE relreplident NOT IN ('d', 'f')) AS without_key_identity,
   ARRAY(SELECT oid::regclass FROM members WHERE relpersistence <> 'p') AS unlogged,
   EXISTS (SELECT FROM members WHERE relfilenode <> pg_relation_filenode(oid)) AS is_rewritten,
   relkind = 'p' AS is_partitioned,

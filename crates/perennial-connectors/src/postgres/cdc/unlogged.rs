@@ -6,7 +6,7 @@ use serde::Deserialize;
 use super::Settings;
 use super::catalog::Table;
 use super::connection::Connection;
-use super::state::TableIdentity;
+use super::state::{Partition, TableIdentity};
 use crate::cdc::CdcError;
 
 /// So many pages of a new partition are searched. Rows from before its attachment were written first, and the search must stay short.
@@ -38,6 +38,15 @@ impl Versions {
         self.columns.retain(|version| table.columns.iter().any(|column| column.number == version.number));
     }
 
+    /// Whether the table or one of its `known` partitions has a new file.
+    fn has_new_file(&self, known: &TableIdentity, now: &Table) -> bool {
+        let is_changed = |old: &Partition| {
+            old.version.is_some()
+                && now.identity.partitions.iter().all(|it| (it.oid, &it.version) != (old.oid, &old.version))
+        };
+        self.file != now.versions.file || known.partitions.iter().any(is_changed)
+    }
+
     /// Describes a column whose values may differ `now`.
     fn changed_values(&self, now: &Self, table: &TableIdentity) -> Option<String> {
         table.columns.iter().find_map(|column| {
@@ -61,7 +70,7 @@ impl Versions {
     }
 }
 
-/// Compares the catalog with what the source has `known`.
+/// Compares the catalog with what the source has `known`. In upsert mode a false alarm costs only a repair, so any doubt is an error.
 pub(super) async fn check(
     connection: &mut Connection,
     settings: &Settings,
@@ -69,6 +78,9 @@ pub(super) async fn check(
     versions: &Versions,
     table: &Table,
 ) -> Result<(), CdcError> {
+    if settings.is_upsert && versions.has_new_file(known, table) {
+        return Err(CdcError::Unlogged("the table or a partition was truncated or rewritten".to_owned()));
+    }
     let mut problems = Vec::from_iter(versions.changed_values(&table.versions, &table.identity));
     for partition in table.identity.partitions.iter().filter(|partition| !known.knows(partition)) {
         if table.may_select {
@@ -122,9 +134,11 @@ async fn attached_with_rows(
     if let Some(Attachment { name, bounds, transaction, command, has_existed }) = connection.query(&attachment).await? {
         // The user may have rights only on the root, so the bounds select the partition. A deletion overwrites `cmin`. An older
         // transaction can also write to a partition after its creation, so its rows count only if the table has existed before.
+        let is_any_row_suspect = settings.is_upsert && has_existed;
+        let pages = if is_any_row_suspect { String::new() } else { format!("AND ctid < '({SEARCHED_PAGES},0)'") };
         let has_row = |condition: &str| {
             format!(
-                "EXISTS (SELECT FROM {} WHERE {} AND ctid < '({SEARCHED_PAGES},0)' \
+                "EXISTS (SELECT FROM {} WHERE {} {pages} \
                  AND tableoid = ANY (ARRAY(SELECT relid::oid FROM pg_partition_tree({partition}::oid))) AND ({condition}))",
                 settings.quoted_table(),
                 bounds.as_deref().unwrap_or("true")
@@ -132,8 +146,9 @@ async fn attached_with_rows(
         };
         let by_earlier_command = format!("xmin = '{transaction}' AND xmax = '0' AND cmin::text::int8 < {command}");
         let by_older_transaction = format!("{has_existed} AND age(xmin) > age('{transaction}'::xid)");
-        let is_unlogged =
-            format!("{by_earlier_command} OR {by_older_transaction} AND age(xmin) > age('{horizon}'::xid)");
+        let is_unlogged = format!(
+            "{is_any_row_suspect} OR {by_earlier_command} OR {by_older_transaction} AND age(xmin) > age('{horizon}'::xid)"
+        );
         if connection.is_true(&has_row(&is_unlogged)).await? {
             found = Some(name);
         } else if connection.is_true(&has_row(&by_older_transaction)).await? {

@@ -258,6 +258,7 @@ impl Reconciler {
             }
             Step::Remove => {
                 leader.delete_successor_records(deployment).await;
+                leader.idle_slots.remember_deleted(deployment);
                 leader.write(Command::RemoveDeployment { name: self.name.clone(), index: deployment.index }).await?;
             }
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use perennial_base::BoxFuture;
 use perennial_rpc::dispatcher::sql::{CatalogOutcome, Output, Statement};
 use perennial_rpc::dispatcher::{DispatcherGateway, RequestError};
-use perennial_types::{JobId, RequestId};
+use perennial_types::{JobId, PlanRequest, ReplicationSlot, RequestId};
 use serde::{Deserialize, Serialize};
 
 /// Plans and starts statements. After [`RequestError::Unavailable`] or a failover, a call is repeated.
@@ -23,6 +23,14 @@ pub trait StatementRunner: Send + Sync {
         dispatcher: &'a dyn DispatcherGateway,
         wait: &'a Wait,
     ) -> BoxFuture<'a, Result<Option<Output>, RequestError>>;
+
+    /// Connects to the databases of a SQL job, drops those of its slots that are among `dropped`, and returns all its slots. Their
+    /// `retained_bytes` are `None` if they do not exist.
+    fn replication_slots(
+        &self,
+        job: PlanRequest,
+        dropped: Vec<ReplicationSlot>,
+    ) -> BoxFuture<'_, Result<Vec<ReplicationSlot>, RequestError>>;
 }
 
 /// A statement to start.

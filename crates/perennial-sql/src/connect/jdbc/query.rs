@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 use super::{Database, Server, StoredColumn, values};
 use crate::connect::columns::set;
 use crate::connect::watermark::Emit;
-use crate::connect::{Scan, TableSource};
+use crate::connect::{Input, Scan, TableSource};
 use crate::operators::Context;
 use crate::operators::sorted::results;
 use crate::options::Options;
@@ -87,7 +87,13 @@ pub(super) fn scan(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
         database.query(&request, Vec::new(), Matcher::default())
     };
     let (is_serial, is_bounded) = (false, true);
-    Ok(TableSource { changes: Changes::InsertOnly, emit: Emit::Periodic, is_serial, is_bounded, add: Box::new(add) })
+    Ok(TableSource {
+        changes: Changes::InsertOnly,
+        emit: Emit::Periodic,
+        is_serial,
+        is_bounded,
+        input: Input::Own(Box::new(add)),
+    })
 }
 
 pub(super) fn async_settings() -> AsyncSettings {

@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 use super::{Topics, headers_type, split_list};
 use crate::connect::columns::{Layout, fatal, set};
 use crate::connect::watermark::Emit;
-use crate::connect::{Scan, TableSource};
+use crate::connect::{Input, Scan, TableSource};
 use crate::formats::{NulledFields, Reader};
 use crate::options::Options;
 
@@ -67,7 +67,7 @@ pub(super) fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
         emit: Emit::Periodic,
         is_serial: false,
         is_bounded,
-        add: Box::new(|env, _| env.read_kafka(source)),
+        input: Input::Own(Box::new(|env, _| env.read_kafka(source))),
     })
 }
 
