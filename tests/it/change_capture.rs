@@ -1,7 +1,9 @@
 //! Change capture on a cluster, under random transactions and faults. `PERENNIAL_CDC_FULL=1` runs the long form.
 
+mod migrations;
 mod mysql;
 mod postgres;
+mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -31,6 +33,90 @@ trait Database: Send {
     fn source_options(&self) -> String;
     /// The options that write `totals`.
     fn sink_options(&self) -> String;
+    /// Makes the log have the old rows of a table.
+    fn log_old_rows(&mut self, table: &str);
+    /// The number of replication slots, or of connections that read the binary log.
+    fn reader_count(&mut self) -> String;
+    /// Removes the log that a stopped job needs.
+    fn discard_log(&mut self);
+
+    /// The options that capture another table through the same reader.
+    fn source_options_for(&self, table: &str) -> String {
+        self.source_options().replace("'table-name' = 'items'", &format!("'table-name' = '{table}'"))
+    }
+}
+
+fn is_long_form() -> bool {
+    env::var_os("PERENNIAL_CDC_FULL").is_some()
+}
+
+/// Declares a table with the column `item`, which writes a changelog to the directory of its name.
+fn changelog_table(cluster: &Cluster, name: &str) -> String {
+    let path = cluster.dir().join(name);
+    format!(
+        "CREATE TABLE {name} (item STRING) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'debezium-json');",
+        path.display()
+    )
+}
+
+/// The changes in each committed file of a changelog: a row with 1 if it is added, or with -1.
+fn committed_changes(directory: &Path) -> Result<Vec<Vec<(String, i64)>>> {
+    let mut files = Vec::new();
+    for file in fs::read_dir(directory)? {
+        let file = file?;
+        if !file.file_name().to_string_lossy().starts_with("part-") {
+            continue;
+        }
+        let mut changes = Vec::new();
+        for line in fs::read_to_string(file.path())?.lines() {
+            let change: Value = serde_json::from_str(line)?;
+            let row = |(path, sign)| Some((change.pointer(path)?.as_str()?.to_owned(), sign));
+            changes.extend([("/before/item", -1), ("/after/item", 1)].into_iter().filter_map(row));
+        }
+        files.push(changes);
+    }
+    Ok(files)
+}
+
+/// Waits until a changelog adds up to exactly these lines.
+fn await_changelog(directory: &Path, lines: &str) -> Result<()> {
+    wait_for("the changelog to equal its tables", LIMIT, || {
+        let mut surplus = BTreeMap::from_iter(lines.lines().map(|line| (line.to_owned(), -1)));
+        committed_changes(directory)?
+            .into_iter()
+            .flatten()
+            .for_each(|(row, sign)| *surplus.entry(row).or_default() += sign);
+        surplus.retain(|_, count| *count != 0);
+        ensure!(surplus.is_empty(), "{} rows differ, such as {:?}", surplus.len(), surplus.first_key_value());
+        Ok(())
+    })
+}
+
+/// Calls `write` every 100 ms while `test` runs.
+fn under_load<T>(mut write: impl FnMut() + Send, test: impl FnOnce() -> T) -> T {
+    thread::scope(|scope| {
+        let (_running, stopped) = channel::<()>();
+        scope.spawn(move || {
+            while stopped.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
+                write();
+            }
+        });
+        test()
+    })
+}
+
+/// Kills a TaskManager that has tasks, preferably `first`, and starts it again.
+fn lose_taskmanager(cluster: &mut Cluster, first: usize) -> Result<()> {
+    let is_busy = |index: &usize| !cluster.executors_on(*index).is_empty();
+    let index = [first, 1 - first].into_iter().find(is_busy).context("no executor")?;
+    cluster.kill_whole_taskmanager(index)?;
+    cluster.start_taskmanager(index).map(drop)
+}
+
+fn kill_leader(cluster: &mut Cluster) -> Result<()> {
+    let (leader, _) = cluster.leader(LIMIT)?;
+    cluster.jobmanager(leader)?.kill()?;
+    cluster.start_jobmanager(leader).map(drop)
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -68,8 +154,12 @@ struct Writer {
 }
 
 impl Writer {
-    fn transaction(&mut self) -> String {
-        let statements = String::from_iter((0..self.random.usize(1..6)).map(|_| self.statement()));
+    /// Each statement changes one of these tables, which have the columns of `items`.
+    fn transaction(&mut self, tables: &[impl AsRef<str>]) -> String {
+        let statements = String::from_iter((0..self.random.usize(1..6)).map(|_| {
+            let table = self.random.choice(tables).map_or("items", AsRef::as_ref);
+            self.statement().replace("items", table)
+        }));
         format!("BEGIN; {statements} {};\n", if self.random.u8(..10) == 0 { "ROLLBACK" } else { "COMMIT" })
     }
 
@@ -107,17 +197,9 @@ fn script(database: &dyn Database, changes: &Path) -> String {
 /// The rows that the committed changelog leaves. Each row may be added once, and retracted once if it was added.
 fn remaining_rows(changes: &Path) -> Result<BTreeSet<String>> {
     let mut counts = BTreeMap::<String, (u32, u32)>::new();
-    for file in fs::read_dir(changes)? {
-        let file = file?;
-        if !file.file_name().to_string_lossy().starts_with("part-") {
-            continue;
-        }
-        for line in fs::read_to_string(file.path())?.lines() {
-            let change: Value = serde_json::from_str(line)?;
-            let row = |path| change.pointer(path).and_then(Value::as_str).map(str::to_owned);
-            row("/after/item").into_iter().for_each(|row| counts.entry(row).or_default().0 += 1);
-            row("/before/item").into_iter().for_each(|row| counts.entry(row).or_default().1 += 1);
-        }
+    for (row, sign) in committed_changes(changes)?.into_iter().flatten() {
+        let (added, retracted) = counts.entry(row).or_default();
+        *(if sign > 0 { added } else { retracted }) += 1;
     }
     let wrong = counts.iter().find(|(_, counts)| !matches!(counts, (1, 0 | 1)));
     ensure!(wrong.is_none(), "a row with its additions and retractions: {wrong:?}");
@@ -134,8 +216,7 @@ fn deploy(cluster: &Cluster, name: &str) -> Result<String> {
 }
 
 fn stays_exact_under_faults(mut database: impl Database) -> Result<()> {
-    let is_full = env::var_os("PERENNIAL_CDC_FULL").is_some();
-    let (rows, rounds) = if is_full { (500_000, 20) } else { (100_000, 1) };
+    let (rows, rounds) = if is_long_form() { (500_000, 20) } else { (100_000, 1) };
     for first in (0..rows).step_by(10_000) {
         let row = |number| format!("({}, {}, {})", key(number), number % 10, u8::from(number < CHANGED_KEYS));
         database
@@ -148,14 +229,9 @@ fn stays_exact_under_faults(mut database: impl Database) -> Result<()> {
     let database = || database.lock().unwrap_or_else(PoisonError::into_inner);
     let totals = || database().sql("SELECT grp, n, total FROM totals ORDER BY grp");
 
-    thread::scope(|scope| {
-        let (_running, stopped) = channel::<()>();
-        scope.spawn(move || {
-            let mut writer = Writer { random: Rng::with_seed(1), version: 1 };
-            while stopped.recv_timeout(Duration::from_millis(100)) == Err(RecvTimeoutError::Timeout) {
-                database().sql(&String::from_iter((0..20).map(|_| writer.transaction())));
-            }
-        });
+    let mut writer = Writer { random: Rng::with_seed(1), version: 1 };
+    let write = || _ = database().sql(&String::from_iter((0..20).map(|_| writer.transaction(&["items"]))));
+    under_load(write, || {
         let mut job = deploy(&cluster, "first")?;
         for round in 0..rounds {
             if round == FIRST_STREAM_ROUND {
@@ -171,18 +247,9 @@ fn stays_exact_under_faults(mut database: impl Database) -> Result<()> {
                 wait_for("progress", LIMIT, || (totals() != before).then_some(()).context("the sink is unchanged"))?;
                 println!("{fault:?} at {} of about {rows} rows", database().sql("SELECT SUM(n) FROM totals"));
                 match fault {
-                    Fault::LoseTaskManager => {
-                        let is_busy = |index: &usize| !cluster.executors_on(*index).is_empty();
-                        let index = [round % 2, 1 - round % 2].into_iter().find(is_busy).context("no executor")?;
-                        cluster.kill_whole_taskmanager(index)?;
-                        cluster.start_taskmanager(index)?;
-                    }
+                    Fault::LoseTaskManager => lose_taskmanager(&mut cluster, round % 2)?,
                     Fault::CrashDatabase => database().crash(),
-                    Fault::KillLeader => {
-                        let (leader, _) = cluster.leader(LIMIT)?;
-                        cluster.jobmanager(leader)?.kill()?;
-                        cluster.start_jobmanager(leader)?;
-                    }
+                    Fault::KillLeader => kill_leader(&mut cluster)?,
                     Fault::Rescale => {
                         _ = cluster.run_cli(&["rescale", &job, "-p", if round % 2 == 0 { "3" } else { "1" }])?
                     }

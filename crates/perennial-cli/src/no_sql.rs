@@ -1,10 +1,10 @@
 //! The statements of the SQL gateway in a binary without SQL.
 
 use perennial_base::{BoxFuture, boxed};
-use perennial_jobmanager::sql::{SessionState, Started, StatementRunner, Task, Wait};
+use perennial_jobmanager::sql::{SessionState, Started, StatementRunner, SubmittedJob, Task, Wait};
 use perennial_rpc::dispatcher::sql::Output;
 use perennial_rpc::dispatcher::{DispatcherGateway, ErrorCode, RequestError};
-use perennial_types::{PlanRequest, ReplicationSlot};
+use perennial_types::ReplicationSlot;
 
 pub(crate) struct Runner;
 
@@ -36,7 +36,7 @@ impl StatementRunner for Runner {
 
     fn replication_slots(
         &self,
-        _: PlanRequest,
+        _: SubmittedJob,
         _: Vec<ReplicationSlot>,
     ) -> BoxFuture<'_, Result<Vec<ReplicationSlot>, RequestError>> {
         refusal()

@@ -72,6 +72,12 @@ fn client(address: &str) -> Result<ArtifactClient, Unavailable> {
 }
 
 impl ArtifactHandle {
+    /// Where this member stores its replica of an artifact. It may have none.
+    #[doc(hidden)]
+    pub fn local_path(&self, digest: ArtifactDigest) -> std::path::PathBuf {
+        self.store.path(digest)
+    }
+
     /// The store for clients and REST.
     pub(crate) fn new(
         this: JobManagerId,

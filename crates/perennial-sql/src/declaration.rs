@@ -42,6 +42,7 @@ const HARMLESS: &[&str] = &[
     "properties.*",
     // The connector checks these against its stored position.
     "slot.name",
+    "scan.changed-server",
     "server-id",
     "server-time-zone",
     "debezium.publication.name",

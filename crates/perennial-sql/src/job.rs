@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::Path;
 
 use perennial::{Args, JobError, StreamExecutionEnvironment};
 use perennial_sql_planner::physical::{Operator, Plan, Source, Step};
@@ -10,7 +12,7 @@ use perennial_types::config::options::{
     AUTOSCALER_ENABLED, CHECKPOINTING_DIR, CHECKPOINTING_INTERVAL, PIPELINE_SQL_BOUNDED, PIPELINE_SQL_SCRIPT,
     PIPELINE_SQL_SECRETS, RESTART_STRATEGY, SAVEPOINT_DIR, STATE_RECOVERY_PATH,
 };
-use perennial_types::{PlanRequest, local_path};
+use perennial_types::{PlanRequest, attached_files, local_path};
 
 use crate::connect::{Offline, is_bounded};
 use crate::verify::ChaosTest;
@@ -110,11 +112,23 @@ fn usage(problem: &str, remedy: &str) -> Error {
 }
 
 /// The plan of a submitted `INSERT`, with its passwords.
-pub(crate) fn plan_of(request: &PlanRequest) -> Result<Plan, Error> {
+pub(crate) fn plan_of(request: &PlanRequest, artifact: &Path) -> Result<Plan, Error> {
     let (env, args) = (crate::local::environment(&request.config), Args::new(request.args.clone()));
-    let ((name, text), values, mut session) = (script(&env, &args)?, secret_values(&env)?, Session::new());
+    let (name, text) = match args.get("file") {
+        Some(name) => (name, read_script(name, open_attached(artifact, name))?),
+        None => script(&env, &args)?,
+    };
+    let (values, mut session) = (secret_values(&env)?, Session::new());
     let job = secrets::insert(&text, &values).and_then(|text| only_insert(&mut session, name, &text));
     job.map(|job| job.plan).map_err(|error| Error::rendered(&session, &error))
+}
+
+fn open_attached(artifact: &Path, name: &str) -> io::Result<impl Read + use<>> {
+    let mut artifact = File::open(artifact)?;
+    let file =
+        attached_files(&mut artifact)?.into_iter().find(|file| file.name == name).ok_or(io::ErrorKind::NotFound)?;
+    artifact.seek(SeekFrom::Start(file.at))?;
+    Ok(artifact.take(file.bytes))
 }
 
 fn secret_values(env: &StreamExecutionEnvironment) -> Result<Vec<String>, Error> {

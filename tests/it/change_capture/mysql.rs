@@ -5,7 +5,7 @@ use perennial_test_servers::mysql::{PASSWORD, Server, Session};
 use perennial_test_servers::needs;
 use perennial_tests::{ClusterBuilder, wait_for};
 
-use super::{Database, stays_exact_under_faults};
+use super::{Database, migrations, stays_exact_under_faults, tables};
 use crate::{LIMIT, binary};
 
 struct MySql {
@@ -47,6 +47,41 @@ impl Database for MySql {
             self.server.address()
         )
     }
+
+    fn log_old_rows(&mut self, _: &str) {}
+
+    fn reader_count(&mut self) -> String {
+        self.sql("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'")
+    }
+
+    fn discard_log(&mut self) {
+        // The server keeps a file while the connection of a killed job still reads it.
+        loop {
+            let status = self.sql("FLUSH BINARY LOGS; SHOW BINARY LOG STATUS");
+            let latest = status.split('|').next().unwrap_or_default();
+            if self.sql(&format!("PURGE BINARY LOGS TO '{latest}'; SHOW BINARY LOGS")).lines().count() == 1 {
+                return;
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL; tests/run runs it"]
+fn many_tables_stay_exact_through_one_connection() -> Result<()> {
+    tables::stay_exact_under_faults(MySql::on(Server::mysql_with_defaults()))
+}
+
+#[test]
+#[ignore = "needs MySQL; tests/run runs it"]
+fn each_commit_has_whole_transfers() -> Result<()> {
+    tables::commits_have_whole_transfers(MySql::on(Server::mysql()))
+}
+
+#[test]
+#[ignore = "needs MySQL; tests/run runs it"]
+fn upsert_mode_follows_migrations() -> Result<()> {
+    migrations::are_followed(MySql::on(Server::mysql_with_defaults()), &migrations::MYSQL)
 }
 
 #[test]
@@ -95,7 +130,7 @@ fn submission_checks_the_server_and_tls_trusts_the_machines_certificates() -> Re
     };
     submit(&script.replacen("'etl'", "'clerk'", 1), "REPLICATION CLIENT")?;
     submit(&script.replace("INTO totals", "INTO totals /*+ OPTIONS('username' = 'clerk') */"), "command denied")?;
-    submit(&script.replace("'items'", "'items_.*'"), "not a pattern")?;
+    submit(&script.replace("'items'", "'items_.*'"), "no table has this name or matches it")?;
     submit(&script.replace("total BIGINT", "amount BIGINT"), "no column `amount`")?;
     ensure!(cluster.rest("/jobs")?.pointer("/jobs/0").is_none(), "a refused job was submitted");
     submit(&script, "writes to MySQL are only at-least-once")?;

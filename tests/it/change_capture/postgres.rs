@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use perennial_test_servers::postgres::{Server, Session};
 use perennial_tests::{Cluster, ClusterBuilder, wait_for};
 
-use super::{Database, deploy, script, stays_exact_under_faults};
+use super::{Database, deploy, migrations, script, stays_exact_under_faults, tables};
 use crate::backup::RESTORE_FROM;
 use crate::bad_input::refused;
 use crate::{LIMIT, binary};
@@ -38,6 +38,44 @@ impl Database for Postgres {
     fn sink_options(&self) -> String {
         format!("'connector' = 'jdbc', 'url' = 'jdbc:{}', 'table-name' = 'totals'", self.server.address())
     }
+
+    fn log_old_rows(&mut self, table: &str) {
+        self.sql(&format!("ALTER TABLE {table} REPLICA IDENTITY FULL"));
+    }
+
+    fn reader_count(&mut self) -> String {
+        self.sql("SELECT count(*) FROM pg_replication_slots")
+    }
+
+    fn discard_log(&mut self) {
+        while self.reader_count() != "0" {
+            self.sql("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active");
+        }
+    }
+}
+
+impl Postgres {
+    fn start() -> Self {
+        Self { session: None, server: Server::start_logical() }
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn many_tables_stay_exact_through_one_slot() -> Result<()> {
+    tables::stay_exact_under_faults(Postgres::start())
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn each_commit_has_whole_transfers() -> Result<()> {
+    tables::commits_have_whole_transfers(Postgres::start())
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn upsert_mode_follows_migrations() -> Result<()> {
+    migrations::are_followed(Postgres::start(), &migrations::POSTGRES)
 }
 
 #[test]
@@ -193,12 +231,25 @@ fn a_slot_belongs_to_its_deployment_and_is_named_when_it_is_left_behind() -> Res
     write_deployment(cluster, server, "first", &["a"], "state: suspended")?;
     cluster.run_cli(&["deploy", "first.yaml"])?;
     prints(cluster, &["status"], "does not read its replication slot")?;
+    wait_for("the retained bytes", LIMIT, || prints(cluster, &["status"], "MB of the database's log"))?;
 
     write_deployment(cluster, server, "second", &["a"], "")?;
     refused(cluster, &["deploy", "second.yaml"], &["belongs to the deployment first"])?;
     refused(cluster, &["sql", "--file", "second.sql"], &["belongs to the deployment first"])?;
     prints(cluster, &["deployment", "delete", "first"], "pg_drop_replication_slot('a')")?;
     cluster.run_cli(&["deploy", "second.yaml"])?;
+    prints(cluster, &["deployment", "delete", "second", "--drop-slots"], "Dropped replication slot `a`")?;
+    ensure!(server.sql("SELECT slot_name FROM pg_replication_slots") == "b");
+
+    // The first row does not fit its declared type, so no checkpoint can have a position.
+    server.sql("INSERT INTO items VALUES ('k', 1000, 1)");
+    for (slot, left) in [("b", "b"), ("d", "b")] {
+        write_deployment(cluster, server, "misdeclared", &[slot], "")?;
+        cluster.cli(&["deploy", "misdeclared.yaml"]).output()?;
+        wait_for("the failure", LIMIT, || prints(cluster, &["deployment", "get", "misdeclared"], "FAILED"))?;
+        ensure!(server.sql("SELECT slot_name FROM pg_replication_slots") == left, "{slot}");
+        cluster.run_cli(&["deployment", "delete", "misdeclared"])?;
+    }
 
     // No server has this port, which only the task reports.
     write_deployment(cluster, server, "failing", &["c"], "")?;

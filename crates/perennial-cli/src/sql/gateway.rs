@@ -11,7 +11,7 @@ use perennial_commands::args::{Format, Restore};
 use perennial_commands::restore_settings;
 use perennial_commands::sql::JOB;
 use perennial_jobmanager::ArtifactHandle;
-use perennial_jobmanager::sql::{SessionState, Started, StatementRunner, Task, Wait};
+use perennial_jobmanager::sql::{SessionState, Started, StatementRunner, SubmittedJob, Task, Wait};
 use perennial_rpc::dispatcher::request::{self, SendRequest};
 use perennial_rpc::dispatcher::sql::{CatalogChange, CatalogOutcome, Output};
 use perennial_rpc::dispatcher::{
@@ -315,14 +315,14 @@ impl StatementRunner for Runner {
 
     fn replication_slots(
         &self,
-        job: PlanRequest,
+        (artifact, job): SubmittedJob,
         dropped: Vec<ReplicationSlot>,
     ) -> BoxFuture<'_, Result<Vec<ReplicationSlot>, RequestError>> {
         boxed(async move {
             if job.job.as_deref() != Some(JOB) {
                 return Err(refused("the cluster knows the database's password only for SQL jobs"));
             }
-            let input = serde_json::to_vec(&(job, dropped)).map_err(refused)?;
+            let input = serde_json::to_vec(&(job, self.artifacts.local_path(artifact), dropped)).map_err(refused)?;
             let ended = timeout(self.plan_timeout, run_child(Command::new(executable()).arg(slots::ROLE), input)).await;
             let ended = ended.map_err(|_| refused("the database has not answered in time"))?.map_err(refused)?;
             let slots: Result<_, String> = serde_json::from_slice(&ended.stdout).map_err(|_| {

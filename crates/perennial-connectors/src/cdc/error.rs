@@ -18,6 +18,10 @@ pub(crate) enum CdcError {
     /// No table has the name. The job fails permanently, unless the table may be about to return.
     #[error("{0}")]
     NoTable(String),
+    /// The server does not have the log that the job has read, and may be the wrong one. The job fails permanently, but its state stays
+    /// valid.
+    #[error("{0} (in upsert mode, 'scan.changed-server' = 'repair' accepts this server)")]
+    OtherServer(Box<CdcError>),
     /// Changes are missing or unreadable. The job fails permanently.
     #[error("{0}; to read the whole table again, empty the job's sinks and start it without state")]
     Gap(String),
@@ -61,6 +65,10 @@ impl CdcError {
 
     pub(crate) fn setup(problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self::Setup { problem: problem.into(), remedy: remedy.into() }
+    }
+
+    pub(crate) fn of_other_server(self) -> Self {
+        Self::OtherServer(Box::new(self))
     }
 
     /// The table that it concerns, or `None` for all tables, and the error itself.

@@ -153,7 +153,7 @@ pub(crate) fn block_on<O>(future: impl Future<Output = O>) -> io::Result<O> {
 #[derive(Debug, PartialEq)]
 enum Recovery {
     Retry,
-    /// Discards the state of the tables that the error concerns. Their new start repeats all checks, so a lasting cause fails there.
+    /// Discards the state of the tables that the error concerns. Their new start repeats all checks, so a lasting cause is reported there.
     Repair,
     RestartTask,
     FailJob,
@@ -172,6 +172,7 @@ fn recovery<S>(
 ) -> Recovery {
     let mut begun = sent.iter().filter(|it| concerns(table, it) && it.state.is_some()).peekable();
     let shard = selected.iter().find(|it| it.table.is_shard && table == Some(&it.table.id));
+    let is_being_repaired = sent.iter().any(|it| concerns(table, it) && it.table.is_being_repaired());
     // A migration may drop a table before it creates the replacement.
     let may_return = |it: &Progress<S>| {
         it.table.is_upsert && it.has_rows() && table.is_some_and(|id| id.output == it.table.id.output)
@@ -180,9 +181,13 @@ fn recovery<S>(
         CdcError::Unavailable(_) => Recovery::Retry,
         _ if !has_started => Recovery::FailJob,
         CdcError::Refused(_) => Recovery::RestartTask,
+        // A repair from a wrong address would overwrite the sinks.
+        CdcError::OtherServer(_) => Recovery::FailJob,
         CdcError::NoTable(_) if shard.is_some() || sent.iter().any(may_return) => Recovery::Retry,
-        // The statements that prepare a new shard may still be running.
-        _ if shard.is_some_and(|it| it.table.is_late) && begun.peek().is_none() => Recovery::Retry,
+        // The statements that prepare a new shard or a replaced table may still be running.
+        _ if begun.peek().is_none() && (shard.is_some_and(|it| it.table.is_late) || is_being_repaired) => {
+            Recovery::Retry
+        }
         // No row of these tables has been sent since the missing changes.
         _ if begun.peek().is_none() && error.gap().is_some() => Recovery::Retry,
         _ if begun.peek().is_some() && begun.all(|it| it.table.is_upsert) => Recovery::Repair,
@@ -206,6 +211,12 @@ async fn read_with_retries<R: Reader>(reader: &R, feed: &mut Feed<R::State>) -> 
             Ok(Attempt::Finished) => return Ok(()),
             Ok(Attempt::Reconnect) => continue,
             Err(error) => error.split(),
+        };
+        let error = match error {
+            CdcError::OtherServer(error) if reader.selections().iter().all(|it| it.options.accepts_other_server) => {
+                *error
+            }
+            error => error,
         };
         if mem::take(&mut feed.has_sent_rows) || start.elapsed() > STABLE_CONNECTION {
             pauses = PAUSES.iter();
@@ -293,5 +304,10 @@ mod tests {
         assert_eq!(outcomes(Some(3), &tables, false), [FailJob, FailJob, FailJob]);
         assert_eq!(outcomes(None, &tables, true)[0], FailJob);
         assert_eq!(outcomes(None, &tables[..1], true)[0], Repair);
+        let other_server = CdcError::Gap(String::new()).of_other_server();
+        assert_eq!(recovery(&other_server, None, [&tables[..1]; 2], true), FailJob);
+        let mut repaired = [tables[0].clone()];
+        repaired[0].start_repair();
+        assert_eq!(outcomes(Some(0), &repaired, true), [Retry, Retry, Retry]);
     }
 }

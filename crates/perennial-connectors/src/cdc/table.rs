@@ -15,6 +15,8 @@ pub struct OutputOptions {
     /// Updates then come without their old rows, and deletions may have only their keys. The job has to store the last row of each key
     /// with its generation.
     pub upsert_columns: Option<Vec<String>>,
+    /// Whether a repair may read from another server than the one that the state is from.
+    pub accepts_other_server: bool,
     /// Whether the job relies on a key that does not tell tables of different schemas apart.
     pub key_lacks_schema: bool,
     /// Whether it does not tell tables of different names apart.
@@ -107,7 +109,6 @@ impl CapturedTable {
         if self.is_late && configured == StartupMode::LatestOffset { StartupMode::Initial } else { configured }
     }
 
-    #[cfg(feature = "postgres-cdc")]
     pub(crate) fn is_being_repaired(&self) -> bool {
         !self.obsolete.is_empty()
     }

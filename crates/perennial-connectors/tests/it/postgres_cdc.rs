@@ -3,6 +3,7 @@
 mod exactness;
 mod failures;
 mod slots;
+mod tables;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -53,7 +53,7 @@ impl ArtifactStore {
         Ok(Self { files: Files::open(dir, gate)?, bytes_max, damage: Mutex::default() })
     }
 
-    fn path(&self, digest: ArtifactDigest) -> PathBuf {
+    pub(super) fn path(&self, digest: ArtifactDigest) -> PathBuf {
         self.files.dir.join(digest.to_string())
     }
 

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use perennial_rpc::dispatcher::{ErrorCode, RequestError};
+use perennial_types::ReplicationSlot;
 use perennial_types::deployment::DeploymentStatus;
 use perennial_types::deployment::record::Deployment;
-use perennial_types::{PlanRequest, ReplicationSlot};
 
 use super::Leader;
-use super::sql_gateway::runner::StatementRunner;
+use super::sql_gateway::runner::{StatementRunner, SubmittedJob};
 
 /// How often the leader looks for deployments whose job has ended.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ struct State {
     /// By deployment, with the time of the last attempt. Empty if that has failed.
     measured: BTreeMap<String, (Instant, Vec<ReplicationSlot>)>,
     /// The versions of deleted deployments, newest first. They have the passwords, which the log no longer has.
-    deleted: VecDeque<(String, Vec<PlanRequest>)>,
+    deleted: VecDeque<(String, Vec<SubmittedJob>)>,
 }
 
 impl IdleSlots {
@@ -43,7 +43,9 @@ impl IdleSlots {
     pub(super) fn remember_deleted(&self, deployment: &Deployment) {
         let latest = deployment.rollout.iter().map(|rollout| &rollout.target).chain(&deployment.current);
         let specs = latest.chain(deployment.previous.iter().rev()).map(|version| &version.spec);
-        let plans = specs.filter(|spec| !spec.graph.replication_slots().is_empty()).map(|spec| spec.plan.clone());
+        let plans = specs
+            .filter(|spec| !spec.graph.replication_slots().is_empty())
+            .map(|spec| (spec.artifact, spec.plan.clone()));
         let plans = Vec::from_iter(plans);
         if !plans.is_empty() {
             let deleted = &mut self.lock().deleted;
@@ -88,7 +90,7 @@ impl Leader {
     }
 
     /// The deployments that have slots but no job, by name.
-    fn idle_deployments(&self) -> BTreeMap<String, PlanRequest> {
+    fn idle_deployments(&self) -> BTreeMap<String, SubmittedJob> {
         let state = self.meta.state();
         let is_idle = |known: &Deployment| {
             let head = known.job.and_then(|job| state.job_head(job).ok()?);
@@ -98,7 +100,7 @@ impl Leader {
         let specs = idle.filter_map(|known| Some((known.name, known.current?.spec)));
         specs
             .filter(|(_, spec)| !spec.graph.replication_slots().is_empty())
-            .map(|(name, spec)| (name, spec.plan))
+            .map(|(name, spec)| (name, (spec.artifact, spec.plan)))
             .collect()
     }
 

@@ -27,7 +27,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("hostname", "", "Required: the host name of the database server"),
     OptionSpec::new("username", "", "Required: the database user"),
     OptionSpec::new("password", "", "The user's password"),
-    OptionSpec::new("database-name", "", "Required: the name of the database"),
+    OptionSpec::new("database-name", "", "Required: the name of the database; in MySQL, also a pattern"),
     OptionSpec::new(
         "table-name",
         "",
@@ -47,6 +47,11 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "debezium.skipped.operations",
         "none",
         "Set it to `t` to ignore `TRUNCATE` statements, which otherwise fail the job",
+    ),
+    OptionSpec::new(
+        "scan.changed-server",
+        "fail",
+        "In upsert mode, `repair` accepts another server than the one that the job's state is from, such as after `pg_upgrade`. Not in Flink",
     ),
     OptionSpec::new("scan.incremental.*", "", ONE_QUERY),
     OptionSpec::new("scan.snapshot.fetch.size", "", ONE_QUERY),
@@ -209,6 +214,9 @@ impl Decoder {
         };
         let mut options = OutputOptions::default();
         options.upsert_columns = copy.as_ref().map(|it| it.columns.iter().map(|(_, text)| text.clone()).collect());
+        let on_change =
+            Options::new(scan.table, "").choice("scan.changed-server", &[("fail", false), ("repair", true)])?;
+        options.accepts_other_server = table.is_upsert && on_change == Some(true);
         options.key_lacks_schema = key_lacks(|value| matches!(value, Metadata::Schema));
         options.key_lacks_table = key_lacks(|value| matches!(value, Metadata::Table));
         Ok(Self { width, columns, metadata: filled, copy, options, dialect, zone, row_count: AtomicU32::new(0) })

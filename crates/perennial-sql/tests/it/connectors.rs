@@ -10,6 +10,7 @@ mod options;
 mod postgres;
 mod postgres_cdc;
 mod pruning;
+mod upsert_mode;
 
 use std::time::{Duration, Instant};
 

@@ -49,8 +49,17 @@ impl MySqlReader {
         self.first.connect().await
     }
 
-    pub(super) async fn has_new_shard(&self, tables: &[Progress<State>]) -> Result<bool, CdcError> {
-        let shards = find_shards(&self.selections, async |filters| self.find_tables(filters).await).await?;
+    /// Opens `connection` if it has a pattern.
+    pub(super) async fn has_new_shard(
+        &self,
+        tables: &[Progress<State>],
+        connection: &mut Option<Connection>,
+    ) -> Result<bool, CdcError> {
+        let find = async |filters: [NameFilter<'_>; 2]| match connection {
+            Some(connection) => catalog::find_tables(connection, filters).await,
+            None => catalog::find_tables(connection.insert(self.connect().await?), filters).await,
+        };
+        let shards = find_shards(&self.selections, find).await?;
         Ok(shards.iter().any(|shard| tables.iter().all(|it| it.table.id != *shard)))
     }
 
@@ -136,8 +145,14 @@ impl Reader for MySqlReader {
             }
             states.push(state);
         }
-        if self.reads_log() && naming.is_some() && states.iter().any(|state| !state.ranges.is_complete()) {
-            stream::check_history(resumed(), &mut connection).await?;
+        // A snapshot may be slow to start, and should delay neither an upgrade nor the first position of a table without one.
+        if self.reads_log()
+            && feed.tables.iter().any(|it| it.state.is_some())
+            && states.iter().any(|state| !state.ranges.is_complete())
+        {
+            if naming.is_some() {
+                stream::check_history(resumed(), &mut connection).await?;
+            }
             feed.send().await;
         }
         for (capture, state) in captures.iter().zip(&mut states).filter(|(_, state)| !state.ranges.is_complete()) {

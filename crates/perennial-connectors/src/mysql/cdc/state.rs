@@ -198,7 +198,7 @@ impl State {
                 "the job's position is an offset in the binary log of another server, because the job began without GTIDs",
                 "connect to that server, or empty the job's sinks and start it without state; with gtid_mode=ON, a new job \
                  can follow a failover",
-            )),
+            ).of_other_server()),
             None if gtid_mode == "ON" => self.check_gtids(passed, connection).await.map(Request::Omitting),
             None => {
                 Err(CdcError::setup("the job's position is a set of GTIDs", "configure the server with gtid_mode=ON"))
@@ -245,7 +245,8 @@ impl State {
                 format!("the server lacks the transactions {lacking}, which the job has already read"),
                 "resume the job once this server has caught up; if the transactions are lost, empty the job's sinks \
                  and start it without state",
-            )),
+            )
+            .of_other_server()),
             [_, unread, _] if !unread.is_empty() => Err(purged(unread)),
             [_, _, omitted] => GtidSet::parse(&omitted),
         }

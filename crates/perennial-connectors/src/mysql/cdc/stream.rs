@@ -30,6 +30,9 @@ const SETUP: &str = "SET @master_heartbeat_period = 1000000000, @source_heartbea
 /// While the log has a backlog, the position and a batch that is not full are sent this often.
 const SEND_INTERVAL: Duration = Duration::from_millis(20);
 
+/// How often patterns are matched again. The log is no signal for that: it has a new table before the catalog shows it.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The rows of captured tables that one XA transaction may have.
 const XA_BYTES_MAX: usize = 256 << 20;
 
@@ -103,16 +106,18 @@ pub(super) async fn read(
     let request = check_history(tables.iter().map(|table| &table.state), &mut connection).await?;
     let mut log = Log::open(tables, connection, &request).await?;
     let (mut sent, mut pacer) = (Instant::now(), Pacer::new(Pacer::TCP_INTERVAL));
-    // A table may have been created between the expansion of the patterns and the first position.
-    log.has_read_ddl = true;
+    let (mut discovered, mut discovery) = (Instant::now(), None);
     loop {
-        if mem::take(&mut log.has_read_ddl) && Box::pin(reader.has_new_shard(&feed.tables)).await? {
-            return Ok(Attempt::Reconnect);
-        }
         let ready = log.events.try_next().now_or_never();
         if ready.is_none() || feed.is_due(log.open.is_some()) || sent.elapsed() > SEND_INTERVAL {
             log.send(feed).await;
             sent = Instant::now();
+            if sent.duration_since(discovered) > DISCOVERY_INTERVAL {
+                if Box::pin(reader.has_new_shard(&feed.tables, &mut discovery)).await? {
+                    return Ok(Attempt::Reconnect);
+                }
+                discovered = Instant::now();
+            }
         }
         let event = match ready {
             Some(event) => event.map_err(Failure::from),
@@ -215,8 +220,6 @@ pub(super) struct Log<'a> {
     open: Option<OpenTransaction>,
     /// The tables that the open transaction changes: the number by which its row events refer to each, and its index.
     mapped: Vec<(u64, usize)>,
-    /// Whether a statement may have created a table.
-    has_read_ddl: bool,
 }
 
 impl<'a> Log<'a> {
@@ -240,7 +243,6 @@ impl<'a> Log<'a> {
             known,
             open: None,
             mapped: Vec::new(),
-            has_read_ddl: false,
         })
     }
 
@@ -434,7 +436,6 @@ impl<'a> Log<'a> {
                 if is_xa_end {
                     out.note_two_phases();
                 }
-                self.has_read_ddl |= !is_xa_end && open.boundary == Boundary::Statement;
                 for table in self.tables.iter_mut().filter(|table| !table.state.has_passed(&open.id.gtid)) {
                     let applied = match is_xa_end {
                         true => table.state.end_prepared(xid(text), text.starts_with("XA COMMIT")),

@@ -5,6 +5,7 @@ mod exactness;
 mod failures;
 mod migrations;
 mod prepared;
+mod tables;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -55,15 +56,30 @@ struct Mirror {
 }
 
 impl Mirror {
-    /// Each row takes `delay` for each 256 rows before it, so the job is far from its end even if it is stopped late.
-    fn start_slowly(&self, source: CdcSource, from: Option<&Savepoint>, delay: Duration) -> TestJob {
-        let (env, mirror, width) = (StreamExecutionEnvironment::local(), self.clone(), source.table.columns.len());
+    /// Each group of sources shares a reader. After `fast` rows, each takes 2 ms for each 256 rows since, so the job is far from its end
+    /// even if it is stopped late.
+    fn start_groups(&self, groups: Vec<Vec<CdcSource>>, from: Option<&Savepoint>, fast: usize) -> TestJob {
+        let env = StreamExecutionEnvironment::local();
         env.set_parallelism(1).enable_checkpointing(Duration::from_secs(3600));
-        let before = self.changes();
-        let decode: CdcDecoder<u64> = Arc::new(move |row: CapturedRow<'_>| {
+        for sources in groups {
+            let uids = Vec::from_iter(sources.iter().map(|source| source.table.name.table.clone()));
+            let sources = sources.into_iter().map(|source| {
+                let decode = self.decoder(source.table.columns.len(), self.changes().saturating_add(fast));
+                (source, decode)
+            });
+            for (changes, uid) in CdcSource::read_together(&env, sources.collect()).iter().zip(uids) {
+                changes.uid(&uid).discard();
+            }
+        }
+        from.map_or_else(|| TestJob::start(&env), |savepoint| TestJob::start_from(savepoint, &env)).unwrap()
+    }
+
+    fn decoder(&self, width: usize, slow_from: usize) -> CdcDecoder<u64> {
+        let mirror = self.clone();
+        Arc::new(move |row: CapturedRow<'_>| {
             let values = (0..width).map(|column| String::from_utf8_lossy(row.bytes(column).unwrap_or(b"NULL")));
             let line = Vec::from_iter(values).join("|");
-            thread::sleep(delay * ((mirror.changes() - before) / 256) as u32);
+            thread::sleep(Duration::from_millis(2) * (mirror.changes().saturating_sub(slow_from) / 256) as u32);
             let mut rows = mirror.rows.lock().unwrap();
             if !(if row.kind().is_retraction() { rows.remove(&line) } else { rows.insert(line.clone()) }) {
                 return Err(
@@ -71,20 +87,23 @@ impl Mirror {
                 );
             }
             Ok(mirror.changes.fetch_add(1, Ordering::SeqCst) as u64)
-        });
-        CdcSource::read_together(&env, vec![(source, decode)])[0].uid("source").discard();
-        from.map_or_else(|| TestJob::start(&env), |savepoint| TestJob::start_from(savepoint, &env)).unwrap()
+        })
     }
 
     fn start(&self, source: CdcSource, from: Option<&Savepoint>) -> TestJob {
-        self.start_slowly(source, from, Duration::ZERO)
+        self.start_groups(vec![vec![source]], from, usize::MAX)
     }
 
     /// Stops the job soon after its first row.
     fn read_a_little(&self, source: CdcSource, from: Option<&Savepoint>) -> Savepoint {
+        self.read_beyond(0, source, from)
+    }
+
+    /// Stops the job soon after so many rows.
+    fn read_beyond(&self, rows: usize, source: CdcSource, from: Option<&Savepoint>) -> Savepoint {
         let before = self.changes();
-        let job = self.start_slowly(source, from, Duration::from_millis(2));
-        self.await_that(job, |_| self.changes() > before).stop().unwrap()
+        let job = self.start_groups(vec![vec![source]], from, rows);
+        self.await_that(job, |_| self.changes() > before + rows).stop().unwrap()
     }
 
     fn changes(&self) -> usize {

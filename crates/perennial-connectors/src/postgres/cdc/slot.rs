@@ -305,7 +305,8 @@ impl ServerLog {
                 "the server belongs to another database cluster than the one that the job's state was taken \
                  from"
                     .to_owned(),
-            ));
+            )
+            .of_other_server());
         }
         let shared = if self.timeline > known.timeline {
             let row = replication.execute(&format!("TIMELINE_HISTORY {}", self.timeline)).await?;

@@ -76,8 +76,19 @@ impl Start<'_> {
     async fn create(&mut self, new: &[&Capture], are_all_new: bool) -> Result<(), CdcError> {
         let Self { reader, control, replication, slot: name, has_created_slot } = self;
         let existing = Slot::find(control, name).await?;
-        let starts_at_slot = are_all_new && new.iter().all(|it| it.settings.mode == StartupMode::LatestOffset);
-        slot::check_capacity(control, u8::from(existing.is_none()) + u8::from(!starts_at_slot)).await?;
+        let takes_snapshot = !are_all_new || new.iter().any(|it| it.settings.mode == StartupMode::Initial);
+        // A temporary slot would not survive the reconnection that joins tables with different positions.
+        let is_at_slot = |capture: &&&Capture| {
+            capture.settings.mode == StartupMode::LatestOffset
+                && are_all_new
+                && (reader.slot.name.is_some() || !takes_snapshot)
+        };
+        let starts_at_slot = new.iter().any(|capture| is_at_slot(&capture));
+        match slot::check_capacity(control, u8::from(existing.is_none()) + u8::from(takes_snapshot)).await {
+            // A running job waits for a free slot.
+            Err(error @ CdcError::Setup { .. }) if !are_all_new => return Err(CdcError::unavailable(error)),
+            checked => checked?,
+        }
         for statement in publication::prepare(control, new).await? {
             if existing.is_some() && starts_at_slot {
                 let problem = format!(
@@ -101,7 +112,7 @@ impl Start<'_> {
                 slot::create(replication, name, options).await?
             }
         };
-        for capture in new.iter().filter(|_| starts_at_slot) {
+        for capture in new.iter().filter(is_at_slot) {
             let state = &mut *capture.state.borrow_mut();
             (state.position.lsn, state.ranges) = (lsn, Ranges::skipped());
         }

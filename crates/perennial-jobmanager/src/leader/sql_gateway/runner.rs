@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use perennial_base::BoxFuture;
 use perennial_rpc::dispatcher::sql::{CatalogOutcome, Output, Statement};
 use perennial_rpc::dispatcher::{DispatcherGateway, RequestError};
-use perennial_types::{JobId, PlanRequest, ReplicationSlot, RequestId};
+use perennial_types::{ArtifactDigest, JobId, PlanRequest, ReplicationSlot, RequestId};
 use serde::{Deserialize, Serialize};
 
 /// Plans and starts statements. After [`RequestError::Unavailable`] or a failover, a call is repeated.
@@ -28,10 +28,13 @@ pub trait StatementRunner: Send + Sync {
     /// `retained_bytes` are `None` if they do not exist.
     fn replication_slots(
         &self,
-        job: PlanRequest,
+        job: SubmittedJob,
         dropped: Vec<ReplicationSlot>,
     ) -> BoxFuture<'_, Result<Vec<ReplicationSlot>, RequestError>>;
 }
+
+/// The artifact of a job, which may have its script, and what it was planned with.
+pub type SubmittedJob = (ArtifactDigest, PlanRequest);
 
 /// A statement to start.
 pub struct Task<'a> {

@@ -1,6 +1,7 @@
 //! Reads all captured tables of a job that have the same connection through one source.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use perennial::{DataStream, StreamExecutionEnvironment, UserError};
 use perennial_connectors::PostgresCdcSource;
@@ -70,8 +71,12 @@ impl Readers {
 
 /// Connects to the databases of a submitted job, drops those of its slots that are among `dropped`, and returns all its slots. Their
 /// `retained_bytes` are `None` if they do not exist.
-pub fn replication_slots(job: &PlanRequest, dropped: &[ReplicationSlot]) -> Result<Vec<ReplicationSlot>, UserError> {
-    let (plan, mut slots) = (crate::job::plan_of(job)?, Vec::new());
+pub fn replication_slots(
+    job: &PlanRequest,
+    artifact: &Path,
+    dropped: &[ReplicationSlot],
+) -> Result<Vec<ReplicationSlot>, UserError> {
+    let (plan, mut slots) = (crate::job::plan_of(job, artifact)?, Vec::new());
     for group in groups(&plan, false)? {
         if let Some(Database::Postgres { source, slot: Some(name) }) = group.sources.into_iter().next() {
             slots.push(source.with_slot(&name).inspect_slot(dropped)?);

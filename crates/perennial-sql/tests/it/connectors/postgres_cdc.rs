@@ -8,7 +8,7 @@ use perennial_test_servers::postgres::Server;
 use super::postgres::with as jdbc;
 use super::{COLUMNS, ROWS, assert_fails, await_rows, start, table};
 
-fn with(host: &str, table: &str) -> String {
+pub(super) fn with(host: &str, table: &str) -> String {
     format!(
         "'connector' = 'postgres-cdc', 'hostname' = '{host}', 'username' = 'postgres', 'database-name' = 'postgres',
         'schema-name' = 'shop', 'table-name' = '{table}', 'slot.name' = 'named', 'scan.incremental.snapshot.enabled' = 'true'"
@@ -23,7 +23,11 @@ fn wrong_options_are_refused_without_a_connection() {
         with("/nonexistent", "b")
     );
     for (rest, expected) in [
-        ("UNION ALL SELECT * FROM b", "names the replication slot that the table `a` already uses"),
+        (
+            "UNION ALL SELECT * FROM b /*+ OPTIONS('username' = 'other') */",
+            "names the replication slot that the table `a` already uses",
+        ),
+        ("/*+ OPTIONS('changelog-mode' = 'upsert') */", "declare the database's PRIMARY KEY"),
         ("/*+ OPTIONS('decoding.plugin.name' = 'wal2json') */", "pgoutput"),
         ("/*+ OPTIONS('debezium.snapshot.mode' = 'never') */", "use 'scan.startup.mode'"),
         ("/*+ OPTIONS('slot.name' = 'My-Slot') */", "lower-case letters"),

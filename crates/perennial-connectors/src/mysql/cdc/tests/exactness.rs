@@ -251,18 +251,19 @@ fn overlapping_writers_do_not_starve_the_snapshot(server: &Server) {
     mirror.await_rows(job, &open.sql("COMMIT; SELECT k, v FROM t")).cancel().unwrap();
 }
 
+/// Only a transaction of more than 10,000 row images can be interrupted.
 fn a_restore_inside_a_statement_loses_nothing(server: &Server) {
     server.sql(&format!(
         "{} INSERT INTO t SELECT n, 0 FROM numbers; ALTER TABLE t ADD wide char(50) DEFAULT (REPEAT('x', 50))",
-        numbers(4998)
+        numbers(9998)
     ));
     let (mirror, source) = (Mirror::default(), || source(server, "k, v"));
-    let before = mirror.await_that(mirror.start(source(), None), |rows| rows.len() == 5000).stop().unwrap();
+    let before = mirror.await_that(mirror.start(source(), None), |rows| rows.len() == 10_000).stop().unwrap();
     server.sql("UPDATE t SET v = v + 1");
-    let inside = mirror.read_a_little(source(), Some(&before));
-    assert!(mirror.changes() < 15_000, "the statement was not interrupted");
+    let inside = mirror.read_beyond(10_000, source(), Some(&before));
+    assert!(mirror.changes() < 30_000, "the statement was not interrupted");
     mirror.await_rows(mirror.start(source(), Some(&inside)), &server.sql("SELECT k, v FROM t")).cancel().unwrap();
-    assert_eq!(mirror.changes(), 15_000);
+    assert_eq!(mirror.changes(), 30_000);
 }
 
 fn harmless_events_are_passed(server: &Server) {

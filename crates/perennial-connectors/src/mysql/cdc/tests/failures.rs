@@ -134,24 +134,57 @@ fn a_gap_is_a_named_failure() {
     mirror.await_rows(job, "1|2.0\n2|NULL").cancel().unwrap();
 }
 
-#[test]
-#[ignore = "needs MySQL; tests/run runs it"]
-fn a_promoted_replica_continues_only_if_it_has_all_that_was_read() {
+/// A primary, and a replica that is stopped.
+fn replicated_servers() -> (Server, Server) {
     let (primary, replica) = (Server::mysql(), Server::mysql());
-    let (executed, address) = (|| primary.sql("SELECT @@gtid_executed"), primary.address());
+    let address = primary.address();
     replica.sql(&format!(
         "RESET BINARY LOGS AND GTIDS; SET GLOBAL server_id = 2; SET GLOBAL gtid_purged = '{}';
         CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{}', SOURCE_PORT = {}, SOURCE_USER = 'etl', SOURCE_PASSWORD = '{PASSWORD}',
         SOURCE_SSL = 1, SOURCE_AUTO_POSITION = 1",
-        executed(), address.ip(), address.port()
+        primary.sql("SELECT @@gtid_executed"), address.ip(), address.port()
     ));
-    let catch_up = || {
-        assert_eq!(
-            replica
-                .sql(&format!("START REPLICA; SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', 60); STOP REPLICA", executed())),
-            "0"
-        )
-    };
+    (primary, replica)
+}
+
+fn replicate(primary: &Server, replica: &Server) {
+    let executed = primary.sql("SELECT @@gtid_executed");
+    assert_eq!(
+        replica.sql(&format!("START REPLICA; SELECT WAIT_FOR_EXECUTED_GTID_SET('{executed}', 60); STOP REPLICA")),
+        "0"
+    );
+}
+
+#[test]
+#[ignore = "needs MySQL; tests/run runs it"]
+fn a_running_job_follows_a_promoted_replica_or_says_what_it_lacks() {
+    let (mut primary, replica) = replicated_servers();
+    primary.sql(TABLE);
+    let mut either = source(&primary, "k, v");
+    either.table.address.hosts.push((replica.address().ip().to_string(), replica.address().port()));
+    let mirror = Mirror::default();
+    let job = mirror.start(either.clone(), None);
+    let job = mirror.await_rows(job, "1|1.0");
+    primary.sql("UPDATE t SET v = 2");
+    let job = mirror.await_rows(job, "1|2.0");
+    replicate(&primary, &replica);
+    primary.kill();
+    replica.sql("UPDATE t SET v = 3");
+    mirror.await_rows(job, "1|3.0").cancel().unwrap();
+
+    primary.restart();
+    primary.sql("UPDATE t SET v = 4");
+    let mirror = Mirror::default();
+    let job = mirror.await_rows(mirror.start(either, None), "1|4.0");
+    primary.kill();
+    assert_fails(job, "lacks the transactions");
+}
+
+#[test]
+#[ignore = "needs MySQL; tests/run runs it"]
+fn a_promoted_replica_continues_only_if_it_has_all_that_was_read() {
+    let (primary, replica) = replicated_servers();
+    let catch_up = || replicate(&primary, &replica);
     let (mirror, job) = running(&primary);
     catch_up();
     primary.sql("UPDATE t SET v = 3");
