@@ -30,7 +30,7 @@ pub(super) async fn run(
         true => with_state(client, name, timeout, &mut slots).await,
         false => keeping_state(client, name, timeout, &mut slots).await,
     };
-    if drops_slots && result.is_ok() && !slots.is_empty() {
+    if drops_slots && result.is_ok() {
         result = drop_slots(client, name, &mut slots).await;
     }
     slots.iter().for_each(|slot| eprintln!("warning: {}", slot.drop_advice()));
@@ -39,6 +39,10 @@ pub(super) async fn run(
 
 /// Leaves in `slots` those that still exist.
 async fn drop_slots(client: &Client, name: &str, slots: &mut Vec<ReplicationSlot>) -> Result<(), Failure> {
+    if slots.is_empty() {
+        eprintln!("warning: {name} owns no replication slot, so none was dropped; jobs built with 0.1.4 declare none");
+        return Ok(());
+    }
     let failed = |cause: String| Failure::new(Exit::Failed, anyhow!("replication slots of {name} are left: {cause}"));
     let gone = client.request(DropSlots(name.to_owned(), slots.clone())).await.map_err(|it| failed(it.to_string()))?;
     slots.retain(|slot| !slot.is_among(&gone));
