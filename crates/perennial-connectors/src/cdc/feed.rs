@@ -40,6 +40,8 @@ pub(crate) struct Feed<S> {
     pub(super) rows: Rows,
     /// Where the reader continues after a lost connection.
     pub(super) sent: Tables<S>,
+    /// Of any table, also of one whose state a repair has discarded since. It identifies the server.
+    pub(super) latest_state: Option<S>,
     /// Whether the source has restored state or sent a batch.
     pub(super) has_started: bool,
     pub(super) has_sent_rows: bool,
@@ -101,6 +103,7 @@ impl<S: ReaderState> Feed<S> {
         if let Some(resumed) = self.resumed.take() {
             _ = resumed.try_send(());
         }
+        self.latest_state = self.tables.iter().find_map(|it| it.state.clone()).or(self.latest_state.take());
         self.sent = Arc::clone(&self.tables);
         permit.send(Message::Batch(Batch { rows: self.rows.take(), tables: Arc::clone(&self.tables) }));
         self.context.waker().wake();

@@ -67,6 +67,9 @@ pub(crate) trait Reader: Send + Sync + 'static {
     /// Checks rights, settings and names at submission, and that the server can serve the whole job. Changes nothing in the database.
     async fn check(&self, tables: &[Progress<Self::State>], graph: &JobGraph) -> Result<(), CdcError>;
 
+    /// Fails with [`CdcError::OtherServer`] if the state may be from another server.
+    async fn check_server(&self, state: &Self::State) -> Result<(), CdcError>;
+
     /// Connects and reads the feed's tables, each from its state or from the start. Called again with the last states sent.
     /// A reader sends a batch, even an empty one, as soon as it knows that it can continue from those states.
     async fn read(&self, feed: &mut Feed<Self::State>) -> Result<Attempt, CdcError>;
@@ -195,8 +198,23 @@ fn recovery<S>(
     }
 }
 
+fn accepts_other_server(reader: &impl Reader) -> bool {
+    reader.selections().iter().all(|selection| selection.options.accepts_other_server)
+}
+
+/// A repair discards the states that would reveal a wrong server, so this check precedes all others.
+async fn check_server<R: Reader>(reader: &R, state: Option<&R::State>) -> Result<(), CdcError> {
+    let may_repair = reader.selections().iter().any(Selection::is_upsert) && !accepts_other_server(reader);
+    let Some(state) = state.filter(|_| may_repair) else { return Ok(()) };
+    match reader.check_server(state).await {
+        Err(error @ (CdcError::OtherServer(_) | CdcError::Unavailable(_) | CdcError::Refused(_))) => Err(error),
+        _ => Ok(()),
+    }
+}
+
 async fn attempt<R: Reader>(reader: &R, feed: &mut Feed<R::State>) -> Result<Attempt, CdcError> {
     (feed.rows, feed.tables) = (Rows::default(), Arc::clone(&feed.sent));
+    check_server(reader, feed.latest_state.as_ref()).await?;
     let shards = expand(reader.selections(), async |filters| reader.find_tables(filters).await).await?;
     feed.tables = Arc::new(table::select(reader.selections(), &shards, &feed.sent, &mut feed.rows.ended)?);
     reader.read(feed).await
@@ -213,9 +231,7 @@ async fn read_with_retries<R: Reader>(reader: &R, feed: &mut Feed<R::State>) -> 
             Err(error) => error.split(),
         };
         let error = match error {
-            CdcError::OtherServer(error) if reader.selections().iter().all(|it| it.options.accepts_other_server) => {
-                *error
-            }
+            CdcError::OtherServer(error) if accepts_other_server(reader) => *error,
             error => error,
         };
         if mem::take(&mut feed.has_sent_rows) || start.elapsed() > STABLE_CONNECTION {

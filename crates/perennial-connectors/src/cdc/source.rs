@@ -208,6 +208,7 @@ impl<T, R: Reader, M: Record + Copy> Source<(u32, T)> for CdcSource<T, R, M> {
         if restored.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());
         }
+        let latest_state = restored.iter().flatten().find_map(|(_, split)| split.state.clone());
         let mut tables = Vec::new();
         for (output, split) in restored.into_iter().flatten() {
             let output = output as usize;
@@ -231,6 +232,7 @@ impl<T, R: Reader, M: Record + Copy> Source<(u32, T)> for CdcSource<T, R, M> {
             queue: sender,
             rows: Rows::default(),
             sent: Arc::clone(&self.tables),
+            latest_state,
             has_started: has_state,
             has_sent_rows: false,
             has_split_transaction: false,

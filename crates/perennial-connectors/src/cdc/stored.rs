@@ -25,7 +25,7 @@ pub(super) struct Stored<S, M> {
     /// a job that expects changes from restoring it and reading nothing.
     startup_mode: M,
     /// `None` before the first batch.
-    state: Option<S>,
+    pub(super) state: Option<S>,
     /// The schema and name of a table that a pattern has selected.
     shard: Option<(String, String)>,
     upserts: Option<Upserts>,

@@ -166,8 +166,14 @@ impl KeyedProcessFunction<StateKey, Row, Option<CopiedRow>, Row> for Copier {
                 return Ok(());
             }
             Some(mut old) => {
-                // As without upsert mode, a retraction has the time of its own transaction.
-                self.copy.commit_times.iter().for_each(|column| copy_value(&row.values, &mut old, *column));
+                for &column in &self.copy.commit_times {
+                    // A row of a snapshot has no time, and a temporal join would take it for older than the row that it replaces.
+                    if row.kind == RowKind::Insert && row.get(column) < Value::at(&old, column) {
+                        copy_value(&old, &mut row.values, column);
+                    }
+                    // As without upsert mode, a retraction has the time of its own transaction.
+                    copy_value(&row.values, &mut old, column);
+                }
                 out.collect(Row::new(if is_deleted { RowKind::Delete } else { RowKind::UpdateBefore }, old));
                 row.kind = RowKind::UpdateAfter;
             }

@@ -126,6 +126,10 @@ impl Reader for MySqlReader {
         self.load(tables, &mut self.connect().await?).await.map(drop)
     }
 
+    async fn check_server(&self, state: &State) -> Result<(), CdcError> {
+        state.check_history(&mut self.connect().await?).await.map(drop)
+    }
+
     async fn read(&self, feed: &mut Feed<State>) -> Result<Attempt, CdcError> {
         let (tables, mut connection) = (feed.tables.clone(), self.connect().await?);
         let mut captures = self.load(&tables, &mut connection).await?;

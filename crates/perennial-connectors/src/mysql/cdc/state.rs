@@ -201,7 +201,7 @@ impl State {
             ).of_other_server()),
             None if gtid_mode == "ON" => self.check_gtids(passed, connection).await.map(Request::Omitting),
             None => {
-                Err(CdcError::setup("the job's position is a set of GTIDs", "configure the server with gtid_mode=ON"))
+                Err(CdcError::setup("the job's position is a set of GTIDs", "configure the server with gtid_mode=ON").of_other_server())
             }
         }
     }

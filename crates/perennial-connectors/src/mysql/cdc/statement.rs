@@ -168,14 +168,14 @@ impl Watched {
         }
     }
 
-    /// Whether an `ALTER TABLE` gives a captured column a new definition, which can change its values without changing its type.
+    /// Whether an `ALTER TABLE` gives a captured column or the key a new definition, which can change rows without changing a type.
     pub(super) fn redefines_column(&self, statement: &str) -> bool {
         let tokens = tokenize(statement);
         tokens.iter().enumerate().any(|(index, token)| match token.keyword.as_str() {
             "MODIFY" | "CHANGE" => skip(tokens.get(index + 1..).unwrap_or_default(), &["COLUMN"])
                 .first()
                 .is_some_and(|name| self.columns.iter().any(|column| is_same_name(column, &name.text))),
-            keyword => keyword == "CONVERT",
+            keyword => keyword == "CONVERT" || token.text.eq_ignore_ascii_case("PRIMARY"),
         })
     }
 
@@ -262,11 +262,16 @@ mod tests {
             let effect = format!("{:?}", watched.effect(database, statement));
             assert!(effect.contains(expected), "{statement}: {effect}");
         }
-        let clauses =
-            ["ADD w int, MODIFY COLUMN `v` char(9)", "CHANGE V v int", "CONVERT TO CHARSET ascii", "MODIFY w int"];
+        let clauses = [
+            "ADD w int, MODIFY COLUMN `v` char(9)",
+            "CHANGE V v int",
+            "CONVERT TO CHARSET ascii",
+            "MODIFY w int",
+            "DROP INDEX `PRIMARY`",
+        ];
         assert_eq!(
             clauses.map(|it| watched.redefines_column(&format!("ALTER TABLE t {it}"))),
-            [true, true, true, false]
+            [true, true, true, false, true]
         );
     }
 }

@@ -8,7 +8,7 @@ use super::capture::{self, Capture};
 use super::catalog::{self, Table};
 use super::connection::Connection;
 use super::login::{Purpose, connect};
-use super::slot::{self, Retention, Slot};
+use super::slot::{self, Retention, ServerLog, Slot};
 use super::start::{self, Start};
 use super::state::State;
 use super::{Settings, SlotSettings, monitor, publication, snapshot, stream};
@@ -100,7 +100,7 @@ impl PostgresReader {
     fn advise_dropping_slot(&self, error: CdcError, slot: &str) -> CdcError {
         let (table, mut error) = error.split();
         if let CdcError::Gap(problem) | CdcError::Truncated(problem) = &mut error
-            && self.outputs.iter().all(|settings| settings.mode == StartupMode::LatestOffset)
+            && self.outputs.iter().any(|settings| settings.mode == StartupMode::LatestOffset)
         {
             *problem += &format!(" (before you start the job without state, run {})", slot::drop_statement(slot));
         }
@@ -155,6 +155,12 @@ impl Reader for PostgresReader {
         let names = Vec::from_iter(slots.map(|slot| slot.name));
         let takes_snapshot = self.outputs.iter().any(|settings| settings.mode == StartupMode::Initial);
         slot::check_job_capacity(&mut control, &names, takes_snapshot).await
+    }
+
+    async fn check_server(&self, state: &State) -> Result<(), CdcError> {
+        let Some(log) = &state.log else { return Ok(()) };
+        let mut replication = connect(&self.find_server().await?.0, Purpose::Replication).await?;
+        ServerLog::identify(&mut replication).await?.check(&mut replication, log, state.horizon()).await
     }
 
     async fn read(&self, feed: &mut Feed<State>) -> Result<Attempt, CdcError> {

@@ -78,25 +78,25 @@ impl Start<'_> {
         let existing = Slot::find(control, name).await?;
         let takes_snapshot = !are_all_new || new.iter().any(|it| it.settings.mode == StartupMode::Initial);
         // A temporary slot would not survive the reconnection that joins tables with different positions.
-        let is_at_slot = |capture: &&&Capture| {
+        let is_at_slot = |capture: &&Capture| {
             capture.settings.mode == StartupMode::LatestOffset
                 && are_all_new
                 && (reader.slot.name.is_some() || !takes_snapshot)
         };
-        let starts_at_slot = new.iter().any(|capture| is_at_slot(&capture));
+        let at_slot = Vec::from_iter(new.iter().copied().filter(is_at_slot));
         match slot::check_capacity(control, u8::from(existing.is_none()) + u8::from(takes_snapshot)).await {
             // A running job waits for a free slot.
             Err(error @ CdcError::Setup { .. }) if !are_all_new => return Err(CdcError::unavailable(error)),
             checked => checked?,
         }
+        if existing.is_some() && !publication::prepare(control, &at_slot).await?.is_empty() {
+            let problem = format!(
+                "the replication slot `{name}` would be older than its publication, which does not exist yet; \
+                 PostgreSQL needs the publication to be created first"
+            );
+            return Err(CdcError::setup(problem, format!("run {}", slot::drop_statement(name))));
+        }
         for statement in publication::prepare(control, new).await? {
-            if existing.is_some() && starts_at_slot {
-                let problem = format!(
-                    "the replication slot `{name}` would be older than its publication, which does not exist yet; \
-                     PostgreSQL needs the publication to be created first"
-                );
-                return Err(CdcError::setup(problem, format!("run {}", slot::drop_statement(name))));
-            }
             control.execute(&statement).await?;
         }
         let options = match reader.slot.name {
@@ -108,11 +108,11 @@ impl Start<'_> {
             Some(slot) => slot.check_free().and_then(|()| slot.confirmed())?,
             None => {
                 // Without a snapshot, a restart before the first checkpoint needs the slot's position.
-                **has_created_slot = !starts_at_slot;
+                **has_created_slot = at_slot.is_empty();
                 slot::create(replication, name, options).await?
             }
         };
-        for capture in new.iter().filter(is_at_slot) {
+        for capture in at_slot {
             let state = &mut *capture.state.borrow_mut();
             (state.position.lsn, state.ranges) = (lsn, Ranges::skipped());
         }

@@ -27,6 +27,7 @@ SELECT
   ) AS identity,
   json_build_object(
     'file', relfilenode::int8,
+    'key_index', coalesce((SELECT indexrelid::int8 FROM pg_index WHERE indrelid = root.oid AND indisprimary), 0),
     'horizon', txid_snapshot_xmin(txid_current_snapshot()) % 4294967296,
     'columns', ARRAY(
       SELECT json_build_object(

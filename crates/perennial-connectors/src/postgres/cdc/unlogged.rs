@@ -17,6 +17,8 @@ const SEARCHED_PAGES: u32 = 1024;
 pub(super) struct Versions {
     /// 0 for a partitioned table, whose partitions have versions of their own.
     file: u32,
+    /// The OID of the primary key's index. Between two such indexes, rows may have shared a key.
+    key_index: u32,
     columns: Vec<ColumnVersion>,
     /// All older transactions had ended when the catalog was read.
     horizon: u32,
@@ -38,13 +40,14 @@ impl Versions {
         self.columns.retain(|version| table.columns.iter().any(|column| column.number == version.number));
     }
 
-    /// Whether the table or one of its `known` partitions has a new file.
+    /// Whether the table or one of its `known` partitions has a new file, or the key a new index.
     fn has_new_file(&self, known: &TableIdentity, now: &Table) -> bool {
         let is_changed = |old: &Partition| {
             old.version.is_some()
                 && now.identity.partitions.iter().all(|it| (it.oid, &it.version) != (old.oid, &old.version))
         };
-        self.file != now.versions.file || known.partitions.iter().any(is_changed)
+        (self.file, self.key_index) != (now.versions.file, now.versions.key_index)
+            || known.partitions.iter().any(is_changed)
     }
 
     /// Describes a column whose values may differ `now`.
@@ -79,13 +82,15 @@ pub(super) async fn check(
     table: &Table,
 ) -> Result<(), CdcError> {
     if settings.is_upsert && versions.has_new_file(known, table) {
-        return Err(CdcError::Unlogged("the table or a partition was truncated or rewritten".to_owned()));
+        return Err(CdcError::Unlogged("the table, its key or a partition was truncated or rebuilt".to_owned()));
     }
     let mut problems = Vec::from_iter(versions.changed_values(&table.versions, &table.identity));
     for partition in table.identity.partitions.iter().filter(|partition| !known.knows(partition)) {
         if table.may_select {
             let name = attached_with_rows(connection, settings, partition.oid, versions.horizon).await?;
             problems.extend(name.map(|name| format!("the partition {name} was attached with rows")));
+        } else if settings.is_upsert {
+            problems.push("the table has a new partition, which may have been attached with rows".to_owned());
         } else {
             tracing::warn!(
                 "{} has a new partition, and the database user may not read it; if it was attached with rows, they are \
@@ -112,6 +117,8 @@ struct Attachment {
     command: u32,
     /// Whether the table is older than the transaction that attached it.
     has_existed: bool,
+    /// False only if it was created as a partition: `ATTACH PARTITION` updates the catalog rows of all its columns.
+    was_standalone: bool,
 }
 
 /// The name of a partition, if it has a row from before its entry in `pg_inherits`. A transaction that began earlier may still have
@@ -127,14 +134,18 @@ async fn attached_with_rows(
     // The catalog rows of system columns stay as the table's creation wrote them.
     let attachment = format!(
         "SELECT inhrelid::regclass AS name, pg_get_partition_constraintdef(inhrelid) AS bounds, \
-         i.xmin::text::int8 AS transaction, i.cmin::text::int8 AS command, NOT a.xmin = i.xmin AS has_existed \
+         i.xmin::text::int8 AS transaction, i.cmin::text::int8 AS command, NOT a.xmin = i.xmin AS has_existed, \
+         NOT EXISTS (SELECT FROM pg_attribute u WHERE u.attrelid = inhrelid AND u.attinhcount > 0 AND u.xmin = a.xmin \
+           AND u.cmin = a.cmin) AS was_standalone \
          FROM pg_inherits i JOIN pg_attribute a ON attrelid = inhrelid AND attname = 'ctid' WHERE inhrelid = {partition}"
     );
     let mut found = None;
-    if let Some(Attachment { name, bounds, transaction, command, has_existed }) = connection.query(&attachment).await? {
+    if let Some(Attachment { name, bounds, transaction, command, has_existed, was_standalone }) =
+        connection.query(&attachment).await?
+    {
         // The user may have rights only on the root, so the bounds select the partition. A deletion overwrites `cmin`. An older
         // transaction can also write to a partition after its creation, so its rows count only if the table has existed before.
-        let is_any_row_suspect = settings.is_upsert && has_existed;
+        let is_any_row_suspect = settings.is_upsert && was_standalone;
         let pages = if is_any_row_suspect { String::new() } else { format!("AND ctid < '({SEARCHED_PAGES},0)'") };
         let has_row = |condition: &str| {
             format!(

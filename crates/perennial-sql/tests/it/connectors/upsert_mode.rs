@@ -86,8 +86,14 @@ fn a_repair_emits_only_the_differences() {
     let reload = "BEGIN; TRUNCATE t; INSERT INTO t VALUES (3, 'c', ''), (5, 'e', ''); COMMIT";
     log.expect(&job, reload, "-d9000 +e0");
 
+    // For a moment, two rows have the key 5.
+    let shift = "ALTER TABLE t REPLICA IDENTITY FULL; BEGIN; ALTER TABLE t DROP CONSTRAINT t_pkey;
+        UPDATE t SET k = 5, v = 'e' WHERE k = 3; DELETE FROM t WHERE ctid = (SELECT max(ctid) FROM t);
+        ALTER TABLE t ADD PRIMARY KEY (k); COMMIT";
+    log.expect(&job, shift, "-c0 -e0 +e0");
+    log.expect(&job, "INSERT INTO t VALUES (3, 'c', '')", "+c0");
+
     let savepoint = job.stop().unwrap();
-    server.sql("ALTER TABLE shop.t REPLICA IDENTITY FULL");
     assert!(failure(log.start("t", columns, item, "all", Some(&savepoint))).contains("another 'changelog-mode'"));
     server.sql("SELECT pg_drop_replication_slot('named'); UPDATE shop.t SET v = 'f' WHERE k = 5");
     let job = log.start("t", &columns.replace("k INT", "k BIGINT"), item, "upsert", Some(&savepoint));
@@ -101,9 +107,35 @@ fn a_repair_emits_only_the_differences() {
     let (savepoint, other) = (job.stop().unwrap(), Server::start_logical());
     other.sql("CREATE SCHEMA shop; CREATE TABLE shop.t AS SELECT 3 k, 'c' v, '' big, 'x' later; ALTER TABLE shop.t ADD PRIMARY KEY (k)");
     log.server = &other;
-    assert!(failure(log.start("t", &columns, &item, "upsert", Some(&savepoint))).contains("another database cluster"));
+    other.sql("ALTER TABLE shop.t ADD further text");
+    // A further column starts a repair before the source connects.
+    for (columns, item) in [(&columns, &item), (&format!("further STRING, {columns}"), &format!("{item} || further"))] {
+        assert!(
+            failure(log.start("t", columns, item, "upsert", Some(&savepoint))).contains("another database cluster")
+        );
+    }
     let job = log.start("t", &columns, &item, "upsert', 'scan.changed-server' = 'repair", Some(&savepoint));
     log.expect(&job, "", "-f0x");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn a_repaired_row_is_no_older_than_the_row_that_it_replaces() {
+    let (server, directory) = (&Server::start_logical(), tempfile::tempdir().unwrap());
+    let mut log = Changelog { server, directory: directory.path(), seen: Vec::new() };
+    server.sql(
+        "CREATE SCHEMA shop; CREATE TABLE shop.t (k int PRIMARY KEY, v text) PARTITION BY LIST (k);
+        CREATE TABLE shop.t1 PARTITION OF shop.t FOR VALUES IN (1); INSERT INTO shop.t VALUES (1, 'a')",
+    );
+    let columns = "k INT PRIMARY KEY NOT ENFORCED, v STRING, op_ts TIMESTAMP_LTZ(3) METADATA VIRTUAL, WATERMARK FOR op_ts AS op_ts";
+    let job =
+        log.start("t", columns, "v || IF(op_ts > TO_TIMESTAMP_LTZ(1700000000000, 3), ':new', ':old')", "upsert", None);
+    let attach = "BEGIN; CREATE TABLE t2 (LIKE t); SAVEPOINT s; INSERT INTO t2 VALUES (2, 'z'); RELEASE s;
+        ALTER TABLE t ATTACH PARTITION t2 DEFAULT; COMMIT";
+    log.expect(&job, "", "+a:old");
+    log.expect(&job, attach, "+z:old");
+    log.expect(&job, "UPDATE t SET v = 'b' WHERE k = 1", "-a:new +b:new");
+    log.expect(&job, "ALTER TABLE t ALTER v TYPE text USING upper(v)", "-b:new +B:new -z:old +Z:old");
 }
 
 #[test]
