@@ -17,7 +17,8 @@ fn plan(
     let env = env();
     let streams = PostgresCdcSource::read_together(&env, tables.iter().map(source).collect());
     let streams = Vec::from_iter(streams.iter().zip(tables).map(|(stream, table)| stream.uid(table)));
-    let changes = streams[0].union(&streams[1..]).map(|change| change).uid("all").collect();
+    let (first, others) = streams.split_first().unwrap();
+    let changes = first.union(others).map(|change| change).uid("all").collect();
     (env, changes)
 }
 

@@ -39,9 +39,9 @@ impl Changelog<'_> {
         let parts = files.filter(|file| file.file_name().to_string_lossy().starts_with("part-"));
         let text = String::from_iter(parts.map(|part| std::fs::read_to_string(part.path()).unwrap()));
         let changes = text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
-        let describe = |change: serde_json::Value| match change["after"]["item"].as_str() {
-            Some(item) => format!("+{item}"),
-            None => format!("-{}", change["before"]["item"].as_str().unwrap()),
+        let describe = |change: serde_json::Value| {
+            let item = |(path, sign)| Some(format!("{sign}{}", change.pointer(path)?.as_str()?));
+            [("/after/item", '+'), ("/before/item", '-')].into_iter().find_map(item).unwrap()
         };
         let mut changes = Vec::from_iter(changes.map(describe));
         changes.sort();
