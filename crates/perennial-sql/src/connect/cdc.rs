@@ -233,7 +233,10 @@ impl Decoder {
         }
         let mut values = Vec::with_capacity(self.width + usize::from(self.copy.is_some()));
         values.extend((0..self.width).map(|_| Value::Null));
-        let is_sample = self.row_count.fetch_add(1, Ordering::Relaxed).is_multiple_of(SAMPLE_INTERVAL);
+        // Only the source's thread decodes, so the count needs no atomic increment.
+        let count = self.row_count.load(Ordering::Relaxed);
+        self.row_count.store(count.wrapping_add(1), Ordering::Relaxed);
+        let is_sample = count.is_multiple_of(SAMPLE_INTERVAL);
         for (position, column @ DecodedColumn { index, name, ty, .. }) in self.columns.iter().enumerate() {
             let Some(bytes) = row.bytes(position) else { continue };
             let value = (self.dialect.parse)(bytes, ty, &self.zone).ok_or_else(|| {
@@ -243,7 +246,7 @@ impl Decoder {
                      wider type, or STRING"
                 )
             })?;
-            if (column.is_key || is_sample) && !matches!(ty, DataType::String | DataType::Bytes) {
+            if (column.is_key || is_sample) && !exact::is_plainly_exact(bytes, ty) {
                 self.check_exact(column, str::from_utf8(bytes)?, &value)?;
             }
             set(&mut values, *index, value);

@@ -6,6 +6,16 @@ use perennial_sql_expr::{DataType, Value, Zone, text};
 
 use crate::connect::jdbc::values::read_text;
 
+/// A quick test for the most common keys. If it fails, [`is_exact`] decides.
+#[inline]
+pub(super) fn is_plainly_exact(text: &[u8], ty: &DataType) -> bool {
+    match ty {
+        DataType::String | DataType::Bytes => true,
+        DataType::Int | DataType::BigInt => text.first() != Some(&b'0') && text.iter().all(u8::is_ascii_digit),
+        _ => false,
+    }
+}
+
 /// `value` is what the database's `text` was converted to.
 pub(super) fn is_exact(text: &str, value: &Value, ty: &DataType, zone: &Zone) -> bool {
     match (ty, value) {
