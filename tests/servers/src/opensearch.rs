@@ -56,6 +56,11 @@ pub struct Server {
 impl Server {
     /// Starts a server without indices on a free port.
     pub fn start() -> Self {
+        Self::start_with_modules(&[])
+    }
+
+    /// The same with further modules of the distribution, such as `ingest-common`.
+    pub fn start_with_modules(modules: &[&str]) -> Self {
         // The server's user may be unable to reach the link to the installation.
         let installed = needs::installed("OpenSearch", "opensearch", "bin/opensearch").canonicalize().unwrap();
         let mut server = Self { installed, home: TempDir::new().unwrap(), port: 0, keeper: None };
@@ -64,8 +69,9 @@ impl Server {
             chown(server.path(directory), other_than_root(), other_than_root()).unwrap();
         }
         // Each further module would slow down the start.
-        for part in ["agent", "bin", "lib", "modules/transport-netty4"] {
-            symlink(server.installed.join("libexec/opensearch").join(part), server.path(part)).unwrap();
+        let modules = modules.iter().chain(&["transport-netty4"]).map(|name| format!("modules/{name}"));
+        for part in ["agent", "bin", "lib"].map(String::from).into_iter().chain(modules) {
+            symlink(server.installed.join("libexec/opensearch").join(&part), server.path(&part)).unwrap();
         }
         fs::write(server.path("config/opensearch.yml"), SETTINGS).unwrap();
         fs::write(server.path("config/log4j2.properties"), LOGGING).unwrap();

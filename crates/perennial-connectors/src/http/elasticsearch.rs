@@ -1,6 +1,7 @@
 //! Writes to Elasticsearch and OpenSearch through the bulk API, at least once.
 
 mod batch;
+mod cause;
 mod response;
 mod writer;
 
@@ -107,6 +108,8 @@ impl<T> ElasticsearchSink<T> {
     }
 
     /// Logs invalid documents and counts them in the metric `numRecordsSendErrors`, instead of failing the job.
+    ///
+    /// An error that is not known to blame the document is never skipped.
     pub fn skipping_rejected_documents(mut self) -> Self {
         self.settings.skips_rejected = true;
         self

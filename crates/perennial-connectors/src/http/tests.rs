@@ -164,3 +164,56 @@ fn a_bulk_request_retries_only_its_failed_actions_and_before_later_changes() {
     assert_eq!(documents, ["{2}{3}", "{2}", "{2}", "{2}", "{2}", "{4}"]);
     assert_eq!(seen[0].header("authorization"), "Basic dXNlcjpwYXNzd29yZA==".to_lowercase());
 }
+
+/// Appends `{0}` to `{7}` in one batch, with one retry and skipping rejected documents. Returns the documents of each request.
+#[cfg(feature = "elasticsearch")]
+fn bulk(answers: &'static [&'static str]) -> (Result<(), String>, Vec<String>) {
+    use crate::{BulkAction, ElasticsearchSink, ElasticsearchSinks};
+
+    let (address, seen) = server(answers);
+    let sink = ElasticsearchSink::new([address], |n: &u64| Ok(BulkAction::append("i", format!("{{{n}}}").into())));
+    let sink = sink.skipping_rejected_documents().with_backoff([Duration::ZERO]);
+    let env = StreamExecutionEnvironment::local();
+    env.set_parallelism(1);
+    env.from_sequence(0..8).sink_to_elasticsearch(sink.with_batch_interval(Duration::from_secs(3600)));
+    let result = env.execute("bulk").map(drop).map_err(|error| perennial_types::error_chain(&error));
+    (result, seen.try_iter().map(|request| String::from_iter(request.body.lines().skip(1).step_by(2))).collect())
+}
+
+/// A bulk response with these statuses.
+#[cfg(feature = "elasticsearch")]
+macro_rules! items {
+    ($first:literal $(, $status:literal)*) => {
+        concat!(
+            "200 OK\r\n\r\n{\"items\": [{\"create\": {\"status\": ", $first, "}}",
+            $(", {\"create\": {\"status\": ", $status, "}}",)*
+            "]}"
+        )
+    };
+}
+
+#[test]
+#[cfg(feature = "elasticsearch")]
+fn an_unparsable_bulk_request_is_bisected() {
+    const UNPARSABLE: &str = "400 Bad\r\n\r\n{\"error\": {\"type\": \"x_content_parse_exception\"}}";
+    let (result, requests) = bulk(&[
+        UNPARSABLE,
+        UNPARSABLE,
+        UNPARSABLE,
+        UNPARSABLE,
+        items!(201),
+        items!(201, 201),
+        items!(201, 201, 201, 201),
+    ]);
+    assert_eq!(result, Ok(()));
+    assert_eq!(requests[1..], ["{0}{1}{2}{3}", "{0}{1}", "{0}", "{1}", "{2}{3}", "{4}{5}{6}{7}"]);
+}
+
+#[test]
+#[cfg(feature = "elasticsearch")]
+fn a_document_is_named_when_its_retries_end() {
+    let (result, requests) = bulk(&[items!(201, 201, 503, 201, 201, 201, 201, 201), items!(503)]);
+    let error = result.unwrap_err();
+    assert!(error.contains("the document {2} for the index `i` failed at each attempt: status 503"), "{error}");
+    assert_eq!(requests[1..], ["{2}"]);
+}

@@ -7,7 +7,7 @@ use perennial::{Counter, RuntimeContext, Sink, SuppressRestarts, UserError, Writ
 
 use super::Settings;
 use super::batch::{Batch, BulkAction};
-use super::response::{Outcome, outcomes};
+use super::response::{Outcome, invalid_json, outcomes};
 use crate::http::HttpError;
 use crate::http::answer::Next;
 use crate::http::client::{Client, RETRY_AFTER_MAX, shown};
@@ -17,6 +17,8 @@ use crate::pauses::wait;
 const REQUEST_ACTIONS_MAX: usize = 10_000;
 
 const NOT_OPEN: &str = "internal error: the sink is not open";
+
+const CANCELLED: &str = "the task was cancelled";
 
 pub(super) type Emit<T> = Arc<dyn Fn(&T) -> Result<BulkAction, UserError> + Send + Sync>;
 
@@ -75,8 +77,35 @@ fn with_lease(clients: &[Client], task: &RuntimeContext, mode: WriteMode) -> Arc
 enum Reply {
     Items(Vec<Outcome>),
     TooLarge,
+    /// One of several documents is not valid JSON, and the server does not say which.
+    Unparsable,
     /// With the pause that the server asks for.
     Failed(Duration, String),
+}
+
+/// Why actions are sent again.
+enum Failure {
+    /// With the pause that the server asks for.
+    Request(Duration, String),
+    /// The reason of the first pending action.
+    Item(String),
+    /// The same for [`Outcome::Crashed`].
+    Crash(String),
+}
+
+impl Failure {
+    /// The error of the task when the retries have ended.
+    fn into_error(self, server: String, pending: &[BulkAction]) -> UserError {
+        let named = |reason: String| match pending.first() {
+            Some(action) => format!("{action} failed at each attempt: {reason}"),
+            None => reason,
+        };
+        match self {
+            Self::Request(_, reason) => HttpError::Unavailable { server, source: reason.into() }.into(),
+            Self::Item(reason) => HttpError::Unavailable { server, source: named(reason).into() }.into(),
+            Self::Crash(reason) => SuppressRestarts::new(named(reason)).into(),
+        }
+    }
 }
 
 struct Sender {
@@ -111,15 +140,25 @@ impl Sender {
     }
 
     fn flush(&mut self) -> Result<(), UserError> {
-        let mut pending = std::mem::take(&mut self.batch).actions;
+        let actions = std::mem::take(&mut self.batch).actions;
+        self.deliver(actions)
+    }
+
+    fn deliver(&mut self, mut pending: Vec<BulkAction>) -> Result<(), UserError> {
         let (mut limit, mut failures) = (pending.len(), 0);
         while !pending.is_empty() {
             let client = self.clients.get(self.host % self.clients.len()).ok_or(NOT_OPEN)?;
+            let server = client.server();
             let rest = pending.split_off(limit.min(pending.len()));
             let count = pending.len();
             let failure = match self.send(client, &pending)? {
-                Reply::Items(outcomes) => {
-                    self.retain_failed(&mut pending, outcomes)?.map(|reason| (Duration::ZERO, reason))
+                Reply::Items(outcomes) => self.retain_failed(&mut pending, outcomes)?,
+                Reply::Unparsable => {
+                    // A lower limit would also cut the valid half into many small requests.
+                    let second = pending.split_off(count / 2);
+                    self.deliver(std::mem::take(&mut pending))?;
+                    self.deliver(second)?;
+                    None
                 }
                 Reply::TooLarge => {
                     limit = count.div_ceil(2);
@@ -129,15 +168,17 @@ impl Sender {
                     // A request that is too large can also end in a reset, or trip the server's circuit breaker.
                     limit = count.div_ceil(2);
                     self.host += 1;
-                    Some((wanted, reason))
+                    Some(Failure::Request(wanted, reason))
                 }
             };
             if pending.len() < count {
                 failures = 0;
             }
             pending.extend(rest);
-            if let Some((wanted, reason)) = failure {
-                self.back_off(client.server(), failures, wanted, reason.into())?;
+            if let Some(failure) = failure {
+                if !self.back_off(&server, failures, &failure)? {
+                    return Err(failure.into_error(server, &pending));
+                }
                 failures += 1;
             }
         }
@@ -147,7 +188,7 @@ impl Sender {
     fn send(&self, client: &Client, actions: &[BulkAction]) -> Result<Reply, UserError> {
         // The next attempt may have written newer changes.
         if self.task.has_ended() {
-            return Err("the task was cancelled".into());
+            return Err(CANCELLED.into());
         }
         let mut body = Vec::new();
         actions.iter().for_each(|action| action.encode(&mut body));
@@ -174,30 +215,42 @@ impl Sender {
                 body.len()
             ))]),
             Ok((Next::Fail, status, response)) => {
-                return Err(HttpError::Refused { server: client.server(), status, answer: shown(response) }.for_task());
+                match response.as_deref().ok().and_then(|body| invalid_json(status, body)) {
+                    Some(_) if actions.len() > 1 => Reply::Unparsable,
+                    Some(reason) => Reply::Items(vec![Outcome::Rejected(reason)]),
+                    None => {
+                        let answer = shown(response);
+                        return Err(HttpError::Refused { server: client.server(), status, answer }.for_task());
+                    }
+                }
             }
         })
     }
 
-    /// Keeps the actions to retry, and returns the reason of the first.
+    /// Keeps the actions to retry, and returns the failure of the first.
     fn retain_failed(
         &self,
         actions: &mut Vec<BulkAction>,
         outcomes: Vec<Outcome>,
-    ) -> Result<Option<String>, UserError> {
-        let mut first_reason = None;
+    ) -> Result<Option<Failure>, UserError> {
+        let mut first = None;
         for (action, outcome) in std::mem::take(actions).into_iter().zip(outcomes) {
-            match outcome {
-                Outcome::Applied => {}
-                Outcome::Retry(reason) => {
-                    first_reason.get_or_insert(reason);
-                    actions.push(action);
+            let refusal = |reason: String| format!("the server refused {action}: {reason}");
+            let failure = match outcome {
+                Outcome::Applied => continue,
+                Outcome::Rejected(reason) => {
+                    self.reject(&action, &reason)?;
+                    continue;
                 }
-                Outcome::Rejected(reason) => self.reject(&action, &reason)?,
-                Outcome::Denied(reason) => return Err(format!("the server refused {action}: {reason}").into()),
-            }
+                Outcome::Retry(reason) => Failure::Item(reason),
+                Outcome::Crashed(reason) => Failure::Crash(reason),
+                Outcome::Denied(reason) => return Err(refusal(reason).into()),
+                Outcome::Unsupported(reason) => return Err(SuppressRestarts::new(refusal(reason)).into()),
+            };
+            first.get_or_insert(failure);
+            actions.push(action);
         }
-        Ok(first_reason)
+        Ok(first)
     }
 
     fn reject(&self, action: &BulkAction, reason: &str) -> Result<(), UserError> {
@@ -209,16 +262,20 @@ impl Sender {
         Ok(())
     }
 
-    fn back_off(&self, server: String, failures: usize, wanted: Duration, source: UserError) -> Result<(), HttpError> {
+    /// Waits before a retry. False if no retry is left.
+    fn back_off(&self, server: &str, failures: usize, failure: &Failure) -> Result<bool, UserError> {
         // Without this, a sink that has no back-off would never reach its other hosts.
         let untried_host = (failures + 1 < self.clients.len()).then_some(&Duration::ZERO);
-        let pause = self.settings.backoff.get(failures).or(untried_host);
-        if !pause
-            .is_some_and(|pause| wait(wanted.min(RETRY_AFTER_MAX).max(*pause), &server, &*source, Some(&self.task)))
-        {
-            return Err(HttpError::Unavailable { server, source });
+        let Some(&pause) = self.settings.backoff.get(failures).or(untried_host) else { return Ok(false) };
+        let (wanted, reason) = match failure {
+            Failure::Request(wanted, reason) => (*wanted, reason),
+            Failure::Item(reason) | Failure::Crash(reason) => (Duration::ZERO, reason),
+        };
+        let problem = UserError::from(reason.as_str());
+        if !wait(wanted.min(RETRY_AFTER_MAX).max(pause), server, &*problem, Some(&self.task)) {
+            return Err(CANCELLED.into());
         }
         self.retries.inc();
-        Ok(())
+        Ok(true)
     }
 }

@@ -27,17 +27,21 @@ fn documents(server: &Server, indices: &str) -> Vec<String> {
 }
 
 const KEYED: &str = "k INT PRIMARY KEY NOT ENFORCED";
+const IGNORE: &str = "'failure-handler' = 'ignore', 'sink.bulk-flush.backoff.max-retries' = '1'";
 const ONE_BY_ONE: &str = "'sink.bulk-flush.max-actions' = '1'";
 
 #[test]
 #[ignore = "needs OpenSearch; tests/run runs it"]
 fn opensearch_has_the_result_or_the_job_fails() {
-    let server = Server::start();
+    let server = Server::start_with_modules(&["ingest-common", "lang-painless"]);
     changes_are_applied_by_key(&server);
     values_stay_data(&server);
     large_requests_are_split(&server);
     failures_name_the_document(&server);
     existing_documents_are_found(&server);
+    documents_that_a_pipeline_rejects_are_skipped(&server);
+    valid_documents_are_never_skipped(&server);
+    a_duplicate_key_costs_only_its_document(&server);
 }
 
 fn existing_documents_are_found(server: &Server) {
@@ -131,4 +135,72 @@ fn failures_name_the_document(server: &Server) {
     assert_fails(&ignoring, "for the index `typed`: status 403");
     server.request("POST", "typed/_close", "");
     assert_fails(&ignoring, "the server refused the document");
+}
+
+fn create_with_pipeline(server: &Server, index: &str, processor: &str) {
+    for (path, body) in [
+        (format!("_ingest/pipeline/{index}"), format!(r#"{{"processors": [{processor}]}}"#)),
+        (index.to_owned(), format!(r#"{{"settings": {{"default_pipeline": "{index}"}}}}"#)),
+    ] {
+        let response = server.request("PUT", &path, &body);
+        assert!(response.contains(r#""acknowledged":true"#), "{response}");
+    }
+}
+
+fn documents_that_a_pipeline_rejects_are_skipped(server: &Server) {
+    for (name, settings, valid) in [
+        ("fail", r#""if": "ctx.s == 'x'", "message": "not allowed""#, "a"),
+        ("script", r#""source": "Integer.parseInt(ctx.s)""#, "1"),
+        ("dissect", r#""field": "s", "pattern": "%{a} %{b}""#, "a b"),
+        ("grok", r#""field": "s", "patterns": ["%{INT:a}"]"#, "1"),
+        ("convert", r#""field": "s", "type": "boolean""#, "true"),
+        ("date", r#""field": "s", "formats": ["UNIX"]"#, "1"),
+        ("json", r#""field": "s""#, "1"),
+        ("bytes", r#""field": "s""#, "1kb"),
+        ("kv", r#""field": "s", "field_split": " ", "value_split": "=""#, "a=b"),
+    ] {
+        create_with_pipeline(server, name, &format!(r#"{{"{name}": {{{settings}}}}}"#));
+        let insert = |options: &str| {
+            let sink = declare(server, "s STRING", &format!("'index' = '{name}', {options}"));
+            format!("{sink} INSERT INTO t SELECT CASE n WHEN 50 THEN 'x' ELSE '{valid}' END FROM numbers")
+        };
+        table(&insert(IGNORE));
+        assert_eq!(documents(server, name).len(), 99, "{name}");
+        assert_fails(
+            &insert("'failure-handler' = 'fail'"),
+            &format!(r#"{{"s":"x"}} for the index `{name}` was rejected"#),
+        );
+    }
+}
+
+fn valid_documents_are_never_skipped(server: &Server) {
+    server.request("PUT", "routed", r#"{"mappings": {"_routing": {"required": true}}}"#);
+    server.request("PUT", "unpiped", r#"{"settings": {"default_pipeline": "missing"}}"#);
+    create_with_pipeline(server, "nested", r#"{"pipeline": {"name": "missing"}}"#);
+    create_with_pipeline(server, "crashing", r#"{"join": {"field": "a", "separator": ","}}"#);
+    for (index, expected) in [
+        ("routed", "routing_missing_exception"),
+        ("unpiped", "pipeline with id [missing] does not exist"),
+        ("nested", "non-existent pipeline [missing]"),
+        ("crashing", "null_pointer_exception"),
+    ] {
+        let sink = declare(server, &format!("{KEYED}, a ARRAY<INT>"), &format!("'index' = '{index}', {IGNORE}"));
+        let error = assert_fails(&format!("{sink} INSERT INTO t SELECT 7, ARRAY[1, CAST(NULL AS INT)]"), expected);
+        assert!(error.contains(&format!("id `7` for the index `{index}`")), "{error}");
+    }
+}
+
+/// The server parses an update with the request, so it refuses the whole request.
+fn a_duplicate_key_costs_only_its_document(server: &Server) {
+    let insert = |options: &str| {
+        let options = format!(
+            "'index' = 'keys', 'json.encode.ignore-null-fields' = 'true', 'json.map-null-key.mode' = 'LITERAL',
+            'json.map-null-key.literal' = 'a', {options}"
+        );
+        let sink = declare(server, &format!("{KEYED}, m MAP<STRING, INT>"), &options);
+        format!("{sink} INSERT INTO t SELECT n, MAP['a', 1, CASE WHEN n <> 50 THEN 'b' END, 2] FROM numbers")
+    };
+    table(&insert(IGNORE));
+    assert_eq!(documents(server, "keys").len(), 99);
+    assert!(assert_fails(&insert("'failure-handler' = 'fail'"), "id `50`").contains("Duplicate field 'a'"));
 }
