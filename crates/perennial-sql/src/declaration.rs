@@ -66,6 +66,7 @@ const HARMLESS: &[&str] = &[
     "heartbeat.interval.ms",
     "rows-per-second",
     "failure-handler",
+    "document-type",
     "cache-enabled",
     "decode.json-parser.enabled",
     // The rows so far had no such error, or they were read under the old setting on purpose.

@@ -1,4 +1,4 @@
-//! The connectors `elasticsearch-7`, `elasticsearch-8` and `opensearch`, whose bulk APIs are the same.
+//! The connectors for Elasticsearch and OpenSearch, whose bulk APIs are the same.
 
 mod id;
 mod index;
@@ -14,6 +14,7 @@ use perennial_types::ByteSize;
 
 use super::columns::physical;
 use super::registry::delivery_guarantee;
+use super::warnings::no_effect;
 use super::{ConnectorSpec, SINK_PARALLELISM, TableSink, Target};
 use crate::formats::{Documents, Format, Transport};
 use crate::options::{OptionSpec, Options};
@@ -24,9 +25,9 @@ pub(super) const ELASTICSEARCH_7: ConnectorSpec = ConnectorSpec {
     name: "elasticsearch-7",
     description: "A sink that appends [documents](elasticsearch.md), or upserts and deletes them by the primary key, at least once.",
     metadata: "",
-    options: &[OPTIONS],
+    options: &[OPTIONS, IGNORED],
     unsupported: &[
-        ("document-type", "remove the option: Elasticsearch 7 has no mapping types"),
+        ("index.suffix.field.", "name the column in 'index', as in 'orders-{region}' or 'orders-{ts|yyyy-MM}'"),
         ("ssl.", "add the certificate to those that the TaskManagers trust, for example with SSL_CERT_FILE"),
     ],
     table_keys: |table| with_format(table, |format| Ok(format.option_keys())),
@@ -39,6 +40,11 @@ pub(super) const ELASTICSEARCH_8: ConnectorSpec = ConnectorSpec { name: "elastic
 pub(super) const OPENSEARCH: ConnectorSpec = ConnectorSpec { name: "opensearch", ..ELASTICSEARCH_7 };
 
 pub(super) const OPENSEARCH_2: ConnectorSpec = ConnectorSpec { name: "opensearch-2", ..ELASTICSEARCH_7 };
+
+pub(super) const OPENSEARCH_3: ConnectorSpec = ConnectorSpec { name: "opensearch-3", ..ELASTICSEARCH_7 };
+
+/// For scripts that were written for Elasticsearch 6. The server has to be newer, because the sink sends no mapping type.
+pub(super) const ELASTICSEARCH_6: ConnectorSpec = ConnectorSpec { name: "elasticsearch-6", ..ELASTICSEARCH_7 };
 
 const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("hosts", "", "Required: the servers, such as `http://host:9200;http://other:9200`"),
@@ -109,9 +115,29 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new("sink.flush-on-checkpoint", "", "No effect: the sink always flushes at each checkpoint"),
 ];
 
+/// The options that get a warning.
+const IGNORED: &[OptionSpec] = &[
+    OptionSpec::new("document-type", "", "No effect: Elasticsearch 7 and OpenSearch have no mapping types"),
+    OptionSpec::new("sink.retry-on-conflicts", "", "No effect: a version conflict is retried with the backoff"),
+    OptionSpec::new("lookup.*", "", "No effect: the connector is only a sink"),
+];
+
 pub(crate) fn is_index(table: &Table) -> bool {
-    let names = [ELASTICSEARCH_7.name, ELASTICSEARCH_8.name, OPENSEARCH.name, OPENSEARCH_2.name];
-    table.option("connector").is_some_and(|option| names.contains(&option.value.as_str()))
+    let connectors = [ELASTICSEARCH_6, ELASTICSEARCH_7, ELASTICSEARCH_8, OPENSEARCH, OPENSEARCH_2, OPENSEARCH_3];
+    connectors.iter().any(|connector| table.value("connector") == Some(connector.name))
+}
+
+pub(super) fn warnings(table: &Table) -> Vec<String> {
+    let is_ignored = |option: &&TableOption| is_index(table) && IGNORED.iter().any(|spec| spec.matches(&option.key));
+    let mut warnings = Vec::from_iter(table.options.iter().filter(is_ignored).map(|it| no_effect(table, &it.key)));
+    if table.value("connector") == Some(ELASTICSEARCH_6.name) {
+        warnings.push(format!(
+            "`{}` needs Elasticsearch 7 or later, or OpenSearch; to silence this warning, set its 'connector' to \
+             'elasticsearch-7'",
+            table.name
+        ));
+    }
+    warnings
 }
 
 /// Unlike other connectors, these have a default format.
@@ -202,14 +228,15 @@ fn hosts(options: &Options<'_>) -> Result<Vec<String>, SqlError> {
 fn configure(mut sink: ElasticsearchSink<Row>, options: &Options<'_>) -> Result<ElasticsearchSink<Row>, SqlError> {
     let limit = |count: u64| if count == 0 { usize::MAX } else { count as usize };
     let duration = |key| Ok::<_, SqlError>(options.get::<Duration>(key)?.filter(|duration| !duration.is_zero()));
-    if options.text("username").or(options.text("password")).is_some() {
+    // Templates leave both empty for a server without authentication.
+    if ["username", "password"].iter().any(|key| options.text(key).is_some_and(|text| !text.is_empty())) {
         sink = sink.with_credentials(options.require("username")?, options.require("password")?);
     }
     if options.flag("allow-insecure")? {
         sink = sink.without_certificate_verification();
     }
-    if options.choice("failure-handler", &[("fail", false), ("retry-rejected", false), ("ignore", true)])? == Some(true)
-    {
+    let handlers = [("fail", false), ("retry-rejected", false), ("retry_rejected", false), ("ignore", true)];
+    if options.choice("failure-handler", &handlers)? == Some(true) {
         sink = sink.skipping_rejected_documents();
     }
     if let Some(actions) =

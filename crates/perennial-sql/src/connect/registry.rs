@@ -48,6 +48,8 @@ pub const CONNECTORS: &[ConnectorSpec] = &[
     elasticsearch::ELASTICSEARCH_8,
     elasticsearch::OPENSEARCH,
     elasticsearch::OPENSEARCH_2,
+    elasticsearch::OPENSEARCH_3,
+    elasticsearch::ELASTICSEARCH_6,
     datagen::DATAGEN,
     print::PRINT,
     BLACKHOLE,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use perennial_sql_planner::physical::{Join, JoinStrategy, Operator, Plan, Source, Step};
-use perennial_sql_planner::table::ColumnKind;
+use perennial_sql_planner::table::{ColumnKind, Table};
 use perennial_sql_planner::updates::needs_transactions;
 use perennial_types::format_duration;
 
@@ -20,6 +20,7 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
     for step in &plan.steps {
         let (Operator::Source(Source { table, .. }) | Operator::Sink(table)) = &step.operator else { continue };
         let mut own = kafka::unknown_properties(table);
+        own.extend(elasticsearch::warnings(table));
         // Kafka's transactions need rights on their ids, and consumers that ask for committed records.
         if is_upsert_table(table)
             && needs_transactions(&plan.steps, step)
@@ -46,6 +47,11 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
     }
     warnings.extend(plan.steps.iter().filter_map(|step| tombstone_warning(plan, step)));
     warnings
+}
+
+/// The warning about an option of Flink that is accepted and ignored.
+pub(super) fn no_effect(table: &Table, key: &str) -> String {
+    format!("the option `{key}` of `{}` has no effect, and can be removed", table.name)
 }
 
 /// The warnings that depend on a job's checkpoint interval: about PostgreSQL sinks that are exactly-once without being declared so.

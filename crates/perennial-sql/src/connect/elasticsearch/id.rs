@@ -18,8 +18,10 @@ pub(super) struct DocumentId {
 impl DocumentId {
     /// `None` without a primary key.
     pub(super) fn of(table: &Table) -> Result<Option<Self>, SqlError> {
-        let separates = |text: &&str| text.starts_with(|c: char| c != ESCAPE && !c.is_ascii_digit());
-        let expected = "a string that begins with neither a digit nor a backslash";
+        // A key of one column has no delimiter in its id.
+        let separates =
+            |text: &&str| table.primary_key.len() < 2 || text.starts_with(|c: char| c != ESCAPE && !c.is_ascii_digit());
+        let expected = "a string such as `_` that is not empty and begins with neither a digit nor a backslash";
         let delimiter = Options::new(table, "")
             .parse("document-id.key-delimiter", expected, |text| Some(text).filter(separates))?;
         let mut columns = Vec::new();

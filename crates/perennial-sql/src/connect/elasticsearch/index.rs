@@ -37,6 +37,9 @@ impl IndexPattern {
         if parts.iter().any(|part| matches!(part, Part::Text(text) if text.contains(is_invalid))) {
             return Err(options.error("index", r#"must be in lower case, without spaces and \/*?"<>|,#:"#));
         }
+        if matches!(parts.first(), Some(Part::Text(text)) if text.starts_with(['_', '-', '+'])) {
+            return Err(options.error("index", "must not begin with `_`, `-` or `+`"));
+        }
         Ok(Self(parts))
     }
 

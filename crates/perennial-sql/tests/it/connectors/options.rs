@@ -74,6 +74,10 @@ fn a_wrong_option_is_reported_at_its_line() {
         (INDEX, "'index' = 'i-{n|yyyy}'", WRITE, "cannot format"),
         (INDEX, "'index' = 'i-{now()|bb}'", WRITE, "invalid date pattern"),
         (INDEX, "'index' = 'Orders'", WRITE, "lower case"),
+        (INDEX, "'index' = '_orders'", WRITE, "must not begin with `_`"),
+        (INDEX, "'index.suffix.field.name' = 'n'", WRITE, "name the column in 'index'"),
+        (INDEX, "'ssl.certificate-fingerprint' = 'ab'", WRITE, "SSL_CERT_FILE"),
+        (INDEX, "'failure-handler' = 'org.example.Handler'", WRITE, "ignore"),
         (INDEX, "'format' = 'csv'", WRITE, "json"),
         (INDEX, "'sink.delivery-guarantee' = 'exactly-once'", WRITE, "PRIMARY KEY"),
         (DATAGEN, "'fields.m.max' = '1'", READ, "`fields.n.max`"),
@@ -124,6 +128,32 @@ fn a_sink_that_becomes_exactly_once_warns_of_a_long_interval() {
         let warnings = interval_warnings(&job.plan, Duration::from_secs(seconds));
         assert_eq!(warnings.len(), count, "{option} {query} {seconds}: {warnings:?}");
     }
+}
+
+#[test]
+fn options_of_flinks_search_connectors_are_accepted() {
+    let script = |key: &str, options: &str| {
+        format!(
+            "CREATE TABLE t (n INT, s STRING, PRIMARY KEY ({key}) NOT ENFORCED) WITH ({INDEX}, {options}); EXPLAIN INSERT INTO t VALUES (1, 'a')"
+        )
+    };
+    let no_delimiter = "'document-id.key-delimiter' = ''";
+    let table: &[(&str, &[&str])] = &[
+        (no_delimiter, &[]),
+        ("'connector' = 'opensearch-3', 'username' = '', 'failure-handler' = 'retry_rejected'", &[]),
+        ("'sink.bulk-flush.max-size' = '42mb', 'sink.bulk-flush.interval' = '1000', 'socket.timeout' = '1min'", &[]),
+        ("'connector' = 'elasticsearch-6', 'document-type' = '_doc'", &["`document-type`", "Elasticsearch 7 or later"]),
+        ("'sink.retry-on-conflicts' = '3', 'lookup.cache' = 'NONE'", &["`sink.retry-on-conflicts`", "`lookup.cache`"]),
+    ];
+    for (options, expected) in table {
+        let warnings = warnings(&explained(&script("s", options)).plan);
+        let fits = |(warning, part): (&String, &&str)| warning.contains(part);
+        assert!(
+            warnings.len() == expected.len() && warnings.iter().zip(*expected).all(fits),
+            "{options}: {warnings:?}"
+        );
+    }
+    assert_fails(&script("n, s", no_delimiter), "such as `_` that is not empty");
 }
 
 #[test]
