@@ -38,17 +38,15 @@ const HARMLESS: &[&str] = &[
     "header.*",
     "basic-auth.*",
     "jdbc.properties.*",
-    "debezium.database.sslmode",
     "properties.*",
     // The connector checks these against its stored position.
     "slot.name",
     "scan.changed-server",
     "server-id",
     "server-time-zone",
-    "debezium.publication.name",
-    "debezium.slot.failover",
-    "debezium.snapshot.locking.mode",
     "decoding.plugin.name",
+    // TLS, publications, slots and locks, and options without effect.
+    "debezium.*",
     // Parallelism, batching, retries, caching and pace.
     "sink.*",
     "lookup.*",
@@ -97,7 +95,8 @@ const HARMLESS: &[&str] = &[
 ];
 
 /// The options that count although a harmless pattern matches them.
-const EXCEPTIONS: &[&str] = &["properties.isolation.level", "fields.*.kind", "fields.*.start"];
+const EXCEPTIONS: &[&str] =
+    &["properties.isolation.level", "debezium.skipped.operations", "fields.*.kind", "fields.*.start"];
 
 /// The declaration of the table that an operator reads or writes.
 pub(crate) fn of(operator: &Operator) -> Option<TableDeclaration> {

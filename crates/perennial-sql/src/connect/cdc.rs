@@ -1,5 +1,6 @@
 //! What the connectors for change capture share: options, metadata, and the conversion of captured rows.
 
+pub(super) mod debezium;
 mod exact;
 mod readers;
 

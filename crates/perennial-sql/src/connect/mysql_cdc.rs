@@ -20,12 +20,14 @@ pub(super) const MYSQL_CDC: ConnectorSpec = ConnectorSpec {
     options: &[cdc::OPTIONS, OPTIONS, watermark::OPTIONS],
     unsupported: &[
         ("debezium.snapshot.mode", "use 'scan.startup.mode'"),
+        ("debezium.database.serverTimezone", "use 'server-time-zone'"),
+        ("debezium.database.connectionTimeZone", "use 'server-time-zone'"),
         ("debezium.database.ssl", "use 'jdbc.properties.sslMode'"),
         ("debezium.", "remove the option; this connector does not use Debezium"),
         ("scan.startup.specific-offset", "remove the option, and start from a savepoint or with a table snapshot"),
         ("scan.startup.timestamp", "remove the option, and start from a savepoint or with a table snapshot"),
     ],
-    table_keys: |_| Ok(Vec::new()),
+    table_keys: |table| Ok(cdc::debezium::harmless_keys(table)),
     source: Some(source),
     sink: None,
 };

@@ -26,7 +26,7 @@ pub(super) const POSTGRES_CDC: ConnectorSpec = ConnectorSpec {
         ),
         ("debezium.", "remove the option; this connector does not use Debezium"),
     ],
-    table_keys: |_| Ok(Vec::new()),
+    table_keys: |table| Ok(cdc::debezium::harmless_keys(table)),
     source: Some(source),
     sink: None,
 };

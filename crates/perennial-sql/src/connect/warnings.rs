@@ -8,7 +8,7 @@ use perennial_sql_planner::updates::needs_transactions;
 use perennial_types::format_duration;
 
 use super::registry::delivery_guarantee;
-use super::{elasticsearch, is_upsert_table, jdbc, kafka};
+use super::{cdc, elasticsearch, is_upsert_table, jdbc, kafka};
 use crate::options::Options;
 
 /// From this checkpoint interval on, a table that waits for checkpoints looks stalled.
@@ -21,6 +21,7 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
         let (Operator::Source(Source { table, .. }) | Operator::Sink(table)) = &step.operator else { continue };
         let mut own = kafka::unknown_properties(table);
         own.extend(elasticsearch::warnings(table));
+        own.extend(cdc::debezium::harmless_keys(table).iter().map(|key| no_effect(table, key)));
         // Kafka's transactions need rights on their ids, and consumers that ask for committed records.
         if is_upsert_table(table)
             && needs_transactions(&plan.steps, step)

@@ -157,6 +157,34 @@ fn options_of_flinks_search_connectors_are_accepted() {
 }
 
 #[test]
+fn a_debezium_option_gets_a_warning_if_its_value_changes_nothing() {
+    let postgres = "'connector' = 'postgres-cdc', 'slot.name' = 's'";
+    let mysql = "'connector' = 'mysql-cdc', 'server-time-zone' = 'UTC'";
+    let latest = "'connector' = 'mysql-cdc', 'scan.startup.mode' = 'latest-offset'";
+    for (connector, key, harmless, refused) in [
+        (postgres, "snapshot.mode", "initial", Some(("never", "use 'scan.startup.mode'"))),
+        (latest, "snapshot.mode", "schema_only", Some(("initial", "use 'scan.startup.mode'"))),
+        (postgres, "slot.name", "s", Some(("other", "use 'slot.name'"))),
+        (postgres, "slot.drop.on.stop", "false", Some(("true", "remove the option"))),
+        (postgres, "publication.autocreate.mode", "filtered", Some(("disabled", "remove the option"))),
+        (mysql, "database.serverTimezone", "UTC", Some(("Asia/Tokyo", "use 'server-time-zone'"))),
+        (mysql, "decimal.handling.mode", "string", None),
+    ] {
+        let script = |value: &str| {
+            format!(
+                "CREATE TABLE t (n INT) WITH ({connector}, 'hostname' = '127.0.0.1', 'port' = '1', 'username' = 'u',
+                   'database-name' = 'd', 'table-name' = 't', 'debezium.{key}' = '{value}'); EXPLAIN {READ}"
+            )
+        };
+        let warnings = warnings(&explained(&script(harmless)).plan);
+        assert_eq!(warnings, [format!("the option `debezium.{key}` of `t` has no effect, and can be removed")]);
+        if let Some((value, hint)) = refused {
+            assert_fails(&script(value), hint);
+        }
+    }
+}
+
+#[test]
 fn a_retraction_finds_its_document() {
     let index = |key: &str, option: &str| {
         format!(
