@@ -46,6 +46,8 @@ mysql=(mysql-server=8.4 mysql-client=8.4)
 opensearch=(opensearch=3.5.0 openjdk=21)
 # From the Python package index. The version of the Iceberg catalog is in tests/servers/iceberg/pom.xml.
 pyiceberg=(pyiceberg==0.12.0 pyiceberg-core==0.10.1 pyarrow==27.0.0)
+# From there too, because conda-forge lacks the Iceberg extension. DuckDB checks the signature of each extension that it loads.
+duckdb=({duckdb,duckdb-extension-avro,duckdb-extension-iceberg}"==1.5.5")
 # Flink's command line. The version of Kafka is in deploy/kafka/pom.xml.
 export FLINK_VERSIONS='1.20.1 2.2.1'
 
@@ -88,27 +90,29 @@ install_tools() {
   install_for_other_user postgres18 initdb "$postgres18"
   install_for_other_user opensearch opensearch "${opensearch[@]}"
   install_iceberg_catalog || true
-  install_pyiceberg || true
+  install_python_environment pyiceberg "${pyiceberg[@]}" || true
+  install_python_environment duckdb "${duckdb[@]}" || true
 }
 
 install_iceberg_catalog() {
   local wanted sources=tests/servers/iceberg dir=$TOOLS/iceberg
   has mvn javac || return
-  wanted=$(cat "$sources/pom.xml" "$sources/Launcher.java" | cksum)
+  wanted=$(cat "$sources/pom.xml" "$sources"/*.java | cksum)
   [[ $wanted != "$(cat "$dir/has" 2>&1)" ]] || return 0
   rm -rf "$dir"
   mvn -q -B -Dstyle.color=never -f "$sources/pom.xml" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$dir" &&
-    javac --release 17 -proc:none -cp "$dir/*" -d "$dir" "$sources/Launcher.java" &&
+    javac --release 17 -proc:none -cp "$dir/*" -d "$dir" "$sources"/*.java &&
     echo "$wanted" >"$dir/has"
 }
 
-# Unlike the other Python packages it is byte-compiled, because tests start it many times.
-install_pyiceberg() {
-  local wanted dir=$TOOLS/pyiceberg
+# Arguments: a directory below $TOOLS, its packages. Unlike the other Python packages they are byte-compiled, because tests start them
+# many times.
+install_python_environment() {
+  local wanted dir=$TOOLS/$1
   has python3 || return
-  wanted="$(python3 -V) ${pyiceberg[*]}"
+  wanted="$(python3 -V) ${*:2}"
   [[ $wanted != "$(cat "$dir/has" 2>&1)" ]] || return 0
-  python3 -m venv --clear "$dir" && "$dir/bin/pip" install -q "${pyiceberg[@]}" && echo "$wanted" >"$dir/has"
+  python3 -m venv --clear "$dir" && "$dir/bin/pip" install -q "${@:2}" && echo "$wanted" >"$dir/has"
 }
 
 # Like install_from_conda, for servers that refuse to run as root. They have their installation path built in, and their user cannot enter

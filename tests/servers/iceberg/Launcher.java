@@ -24,8 +24,8 @@ import org.eclipse.jetty.servlet.ServletHolder;
  * Apache's REST catalog with fault injection and bearer tokens, for src/iceberg.rs. Table metadata stays in memory, so the server never
  * accesses the warehouse, whose location is the only argument.
  *
- * <p>Prints its URI, then reads the commands {@code fault NAME}, {@code token TOKEN} and {@code pending}, and answers each with the number
- * of pending faults. It exits at the end of its input, so it cannot outlive a test.
+ * <p>Prints its URI, then reads the commands {@code fault NAME}, {@code clear}, {@code token TOKEN} and {@code pending}, and answers each
+ * with the number of pending faults. It exits at the end of its input, so it cannot outlive a test.
  */
 public final class Launcher extends RESTCatalogServlet {
     /** Spelled as in Rust. */
@@ -67,6 +67,7 @@ public final class Launcher extends RESTCatalogServlet {
         var words = command.split(" ", 2);
         switch (words[0]) {
             case "fault" -> faults.add(Fault.valueOf(words[1]));
+            case "clear" -> faults.clear();
             case "token" -> token = words[1];
             case "pending" -> {}
             default -> throw new IllegalArgumentException("unknown command: " + command);
@@ -85,7 +86,7 @@ public final class Launcher extends RESTCatalogServlet {
     /** The body has been read by now, so a stalled client does not hold the lock. */
     @Override
     protected synchronized void execute(ServletRequestContext request, HttpServletResponse response) throws IOException {
-        if (token != null && request.error().isEmpty() && !isFromPyIceberg(request)) {
+        if (token != null && request.error().isEmpty() && !isFromOtherEngine(request)) {
             if (request.path().equals("v1/oauth/tokens")) {
                 issueToken((Map<?, ?>) request.body(), response);
                 return;
@@ -116,7 +117,7 @@ public final class Launcher extends RESTCatalogServlet {
             executeSilently(heldCommit, response);
             heldCommit = null;
         }
-        if (faults.isEmpty() || isFromPyIceberg(request)) {
+        if (faults.isEmpty() || isFromOtherEngine(request)) {
             super.execute(request, response);
             return;
         }
@@ -143,8 +144,8 @@ public final class Launcher extends RESTCatalogServlet {
         });
     }
 
-    private static boolean isFromPyIceberg(ServletRequestContext request) {
-        return header(request, "User-Agent").startsWith("PyIceberg");
+    private static boolean isFromOtherEngine(ServletRequestContext request) {
+        return header(request, "User-Agent").startsWith("PyIceberg") || !header(request, "X-Other-Engine").isEmpty();
     }
 
     private static String header(ServletRequestContext request, String name) {

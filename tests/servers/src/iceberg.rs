@@ -1,4 +1,6 @@
-//! Apache Iceberg's REST catalog, with `PyIceberg` as an independent reader and writer of its tables.
+//! Apache Iceberg's REST catalog, with `PyIceberg`, Apache's Java library and `DuckDB` as independent readers and writers of its tables.
+
+mod engines;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -8,6 +10,7 @@ use std::sync::Mutex;
 
 use tempfile::TempDir;
 
+pub use self::engines::{DuckDb, Java, Reader, Status, Table};
 use crate::{needs, s3};
 
 /// Runs the script in its first argument. The other arguments are the catalog's properties. The script is compiled separately so that
@@ -18,6 +21,16 @@ from pyiceberg.catalog.rest import RestCatalog
 catalog = RestCatalog('test', **dict(argument.split('=', 1) for argument in sys.argv[2:]))
 exec(compile(textwrap.dedent(sys.argv[1]), 'script', 'exec'), {'catalog': catalog})
 ";
+
+/// Runs a class of the directory `iceberg`, with options for a quick start.
+fn java_command(class: &str) -> Command {
+    let installed = needs::installed("Apache Iceberg", "iceberg", &format!("{class}.class"));
+    let mut java = Command::new(needs::program("java"));
+    java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx1g"]);
+    java.args(["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote", "-cp", ".:*", class]);
+    java.current_dir(installed);
+    java
+}
 
 /// How a table commit fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,15 +67,11 @@ impl Catalog {
     }
 
     fn launch(location: Option<&str>) -> Self {
-        let installed = needs::installed("Apache Iceberg", "iceberg", "Launcher.class");
         let dir = TempDir::new().unwrap();
         let warehouse = dir.path().join("warehouse");
         fs::create_dir(&warehouse).unwrap();
-        let mut process = Command::new(needs::program("java"))
-            .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx1g"])
-            .args(["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote", "-cp", ".:*", "Launcher"])
+        let mut process = java_command("Launcher")
             .arg(location.map_or_else(|| format!("file://{}", warehouse.display()), str::to_owned))
-            .current_dir(installed)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(File::create(dir.path().join("log")).unwrap())
@@ -84,11 +93,21 @@ impl Catalog {
         self.dir.path().join("warehouse")
     }
 
-    /// Queues one fault for each of the next table commits. Commits of [`python`](Self::python) are exempt.
+    /// The address of the table `NAMESPACE.TABLE`, for [`Java`] and [`DuckDb`].
+    pub fn table(&self, name: &str) -> Table {
+        Table { catalog: self.uri(), name: name.to_owned() }
+    }
+
+    /// Queues one fault for each of the next table commits. Commits of [`python`](Self::python) and [`Java`] are exempt.
     pub fn fail_next_commits(&self, faults: &[Fault]) {
         for fault in faults {
             self.control(&format!("fault {fault:?}"));
         }
+    }
+
+    /// Removes the queued faults.
+    pub fn clear_faults(&self) {
+        self.control("clear");
     }
 
     /// The number of queued faults that no commit has triggered yet.
@@ -96,7 +115,7 @@ impl Catalog {
         self.control("pending").parse().unwrap()
     }
 
-    /// Rejects requests without this bearer token with 401, except those of [`python`](Self::python). `POST /v1/oauth/tokens` issues the
+    /// Rejects requests without this bearer token with 401, except those of the other engines. `POST /v1/oauth/tokens` issues the
     /// token to the client `id` with the secret `secret`. Another call replaces the token.
     pub fn require_token(&self, token: &str) {
         self.control(&format!("token {token}"));
