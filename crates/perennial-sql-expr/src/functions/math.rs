@@ -22,6 +22,7 @@ pub(super) fn table() -> Vec<Function> {
         strict("TRUNCATE(x[, digits])", "Rounds toward zero.", check_round, |a| round(a, |number, unit| number / unit)),
         strict("SIGN(x)", "The sign of the number: -1, 0 or 1.", |s| s.takes(&[Number])?.returns_first(), sign),
         strict("POWER(x, y)", "`x` to the power of `y`.", binary, |a| double(a.float(0).powf(a.float(1)))),
+        rewritten("POW(x, y)", "The same as `POWER`.", |s| s.means("POWER")),
         strict("SQRT(x)", "The square root.", unary, |a| double(a.float(0).sqrt())),
         strict("EXP(x)", "e to the power of `x`.", unary, |a| double(a.float(0).exp())),
         strict("LN(x)", "The natural logarithm.", unary, |a| double(a.float(0).ln())),
