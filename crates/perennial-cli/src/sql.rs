@@ -27,9 +27,12 @@ use perennial_types::config::{Origin, SetError, options};
 use runner::{Flow, Runner};
 
 pub(crate) fn run(arguments: &Sql, mut global: Global) -> Result<Exit, Failure> {
-    let session = session(&mut global)?;
+    let mut session = session(&mut global)?;
     let mut config = settings::load(&global)?;
     apply_restore_flags(arguments, &mut config)?;
+    if config.get(&options::STATE_RECOVERY_PATH).is_some() {
+        session.expect_restore();
+    }
 
     let file = arguments.script.as_ref().or(arguments.file.as_ref());
     let mut scripts = arguments.init.iter().chain(file).map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;

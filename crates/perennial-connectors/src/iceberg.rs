@@ -1,28 +1,39 @@
-//! Appends to Apache Iceberg tables, exactly once. `docs/design/sources-and-sinks.md` has the protocol.
+//! Writes Apache Iceberg tables, exactly once. `docs/design/sources-and-sinks.md` has the protocol.
 //!
 //! ```text
-//! rows ──> writer (parallel) ── data files ──> committer (one subtask) ──> manifests, REST catalog
+//! rows ──> writer (parallel) ── data and delete files ──> committer (one subtask) ──> manifests, catalog
 //! ```
 
 mod avro;
 mod catalog;
+mod columns;
+mod commit_client;
 mod committer;
+mod compatibility;
 mod data_file;
 mod error;
+mod layout;
 mod manifest;
 mod manifest_list;
+mod manifest_writer;
 mod metadata;
+mod murmur;
+mod open_files;
 mod parquet_schema;
 mod partition;
+mod pending;
 mod progress;
+mod properties;
 mod schema;
 mod snapshot;
 mod storage;
 mod table;
+mod table_writer;
 mod value;
 mod writer;
 
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use perennial::operator::OperatorSetup;
 use perennial::{DataStream, DataStreamSink, JobError, Record, UserError};
@@ -43,6 +54,7 @@ const NAME: &str = "Iceberg Sink";
 pub struct IcebergSink<T> {
     table: IcebergTable,
     encode: Encode<T>,
+    is_deletion: fn(&T) -> bool,
     parallelism: Option<u32>,
 }
 
@@ -52,16 +64,17 @@ impl<T: 'static> IcebergSink<T> {
     where
         T: Serialize,
     {
-        Self::with_encoder(table, |record, row| row.fill(record))
+        Self::with_encoder(table, |record, row| row.fill(record), |_| false)
     }
 
-    /// For Perennial's SQL, whose rows do not know their columns.
+    /// For Perennial's SQL, whose rows do not know their columns. `is_deletion` matters only if the table takes upserts.
     #[doc(hidden)]
     pub fn with_encoder(
         table: IcebergTable,
         encode: impl Fn(&T, &mut ParquetRow) -> Result<(), FormatError> + Send + Sync + 'static,
+        is_deletion: fn(&T) -> bool,
     ) -> Self {
-        Self { table, encode: Arc::new(encode), parallelism: None }
+        Self { table, encode: Arc::new(encode), is_deletion, parallelism: None }
     }
 
     /// The number of subtasks that write data files, instead of the job's parallelism.
@@ -87,7 +100,7 @@ impl<T: Record> IcebergSinks<T> for DataStream<T> {
         env.check_at_submission(move || checked.check().map_err(refusal));
         // Only the catalog knows whether the table is in S3.
         env.set_option(PIPELINE_OBJECT_STORE.key, "s3://");
-        let writer = Writer::new(Arc::clone(&table), sink.encode);
+        let writer = Writer::new(Arc::clone(&table), sink.encode, sink.is_deletion);
         let files = self.transform(OperatorSetup::new("Iceberg Writer").stateless(), writer);
         if let Some(parallelism) = sink.parallelism {
             files.set_parallelism(parallelism);
@@ -96,7 +109,7 @@ impl<T: Record> IcebergSinks<T> for DataStream<T> {
     }
 }
 
-fn commit(files: &DataStream<data_file::DataFile>, table: Arc<IcebergTable>) -> DataStreamSink {
+fn commit(files: &DataStream<data_file::WrittenFile>, table: Arc<IcebergTable>) -> DataStreamSink {
     let committer = files.global().two_phase_sink_to(move |_| Ok::<_, UserError>(Committer::new(Arc::clone(&table))));
     committer.name(NAME).set_parallelism(1).set_max_parallelism(1)
 }
@@ -109,4 +122,8 @@ fn refusal(error: IcebergError) -> JobError {
 /// A name that no other file or commit has.
 fn unique_name() -> Result<String, IcebergError> {
     Ok(format!("{:016x}{:016x}", getrandom::u64()?, getrandom::u64()?))
+}
+
+fn now_ms() -> i64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
 }

@@ -17,7 +17,9 @@ impl Table {
     /// Its servers, without parameters and passwords. A JDBC URL keeps its database.
     pub fn address(&self) -> String {
         let shown = |key: &&str| Some(secrets::shown(key, self.value(key)?).split('?').next()?.to_owned());
-        Vec::from_iter(SERVERS.iter().filter_map(shown)).join(":")
+        let servers = Vec::from_iter(SERVERS.iter().filter_map(shown));
+        // A Hadoop catalog of Iceberg has no server.
+        if servers.is_empty() { shown(&"warehouse").unwrap_or_default() } else { servers.join(":") }
     }
 
     /// What a sink writes to; `None` if it stores nothing. Other spellings of an address give other texts.

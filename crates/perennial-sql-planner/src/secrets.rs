@@ -18,7 +18,9 @@ fn is_secret(key: &str) -> bool {
     let last = key.rsplit(['.', '-', '_']).next().unwrap_or_default();
     // The error about a misspelled key shows its line.
     let is_password = ["pass", "pwd", "credential"].contains(&last) || strsim::osa_distance(last, "password") <= 2;
-    let is_listed = ["user.info", "user-info", "keystore.key", "key.pem", "jaas"].iter().any(|part| key.contains(part));
+    let is_listed = ["user.info", "user-info", "keystore.key", "key.pem", "jaas", "authorization", "cookie"]
+        .iter()
+        .any(|part| key.contains(part));
     // The options of datagen contain column names.
     !key.starts_with("fields.") && (is_password || is_listed || perennial_types::config::shown(&key, "-") != "-")
 }

@@ -136,16 +136,39 @@ impl Table {
     }
 }
 
-/// Refuses all Iceberg catalogs but REST. Flink's default is Hive.
-pub fn check_iceberg_catalog(options: &[TableOption], at: Span) -> Result<(), SqlError> {
-    let chosen =
-        ["catalog-impl", "catalog-type"].iter().find_map(|key| options.iter().find(|option| option.key == *key));
-    let (name, at) = chosen.map_or(("hive", at), |option| (&option.value, option.value_span));
-    if name.eq_ignore_ascii_case("rest") || name == "org.apache.iceberg.rest.RESTCatalog" {
-        return Ok(());
+/// The supported types of Iceberg catalogs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IcebergCatalog {
+    /// A server with Iceberg's REST API.
+    Rest,
+    /// A directory for each table.
+    Hadoop,
+}
+
+impl IcebergCatalog {
+    /// Refuses other types. Flink's default is Hive.
+    pub fn of(options: &[TableOption], at: Span) -> Result<Self, SqlError> {
+        let chosen =
+            ["catalog-impl", "catalog-type"].iter().find_map(|key| options.iter().find(|option| option.key == *key));
+        let (name, at) = chosen.map_or(("hive", at), |option| (&option.value, option.value_span));
+        match name.to_ascii_lowercase().as_str() {
+            "rest" | "org.apache.iceberg.rest.restcatalog" => Ok(Self::Rest),
+            "hadoop" | "org.apache.iceberg.hadoop.hadoopcatalog" => Ok(Self::Hadoop),
+            _ => Err(SqlError::unsupported(at, format!("the Iceberg catalog type `{name}`")).hint(
+                "use 'catalog-type' = 'rest' with the 'uri' of a REST server for this catalog, or 'hadoop' with a 'warehouse'",
+            )),
+        }
     }
-    Err(SqlError::unsupported(at, format!("the Iceberg catalog type `{name}`"))
-        .hint("use 'catalog-type' = 'rest' with a 'uri'"))
+}
+
+/// What a catalog says about an existing Iceberg table.
+pub struct IcebergSchema {
+    /// In the table's order.
+    pub columns: Vec<Field>,
+    /// The names of its identifier fields.
+    pub primary_key: Vec<String>,
+    /// The options by which it asks for upserts, if it does.
+    pub options: Vec<(String, String)>,
 }
 
 /// The kinds of changes in a stream.
@@ -170,9 +193,19 @@ pub trait Connectors {
     /// Checks that it can be the right side of a lookup join.
     fn lookup(&self, table: &Table) -> Result<(), SqlError>;
 
-    /// Asks an Iceberg catalog for the columns of a table of which only the options are known. `None` if it has no such table.
-    fn columns(&self, _table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
+    /// Asks an Iceberg catalog about a table of which only the options are known. `None` if it has no such table.
+    fn iceberg_schema(&self, _table: &Table) -> Result<Option<IcebergSchema>, SqlError> {
         Ok(None)
+    }
+
+    /// Creates a table in its Iceberg catalog, unless it exists. Otherwise the first job that writes the table creates it.
+    fn create_iceberg_table(&self, _table: &Table) -> Result<(), SqlError> {
+        Ok(())
+    }
+
+    /// Whether an option of an Iceberg catalog is neither used nor refused.
+    fn ignores_iceberg_option(&self, _key: &str) -> bool {
+        false
     }
 
     /// Checks that its connector exists and knows the keys of its options.

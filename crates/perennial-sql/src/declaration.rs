@@ -8,7 +8,7 @@ use perennial_sql_planner::secrets;
 use perennial_sql_planner::table::{ColumnKind, Table, TableOption};
 use perennial_types::layout::TableDeclaration;
 
-use crate::connect::option_spec;
+use crate::connect::{is_iceberg_table, option_spec};
 use crate::definition::IDENTITY;
 use crate::options::matches;
 
@@ -35,6 +35,9 @@ const HARMLESS: &[&str] = &[
     "token",
     "credential",
     "scope",
+    "audience",
+    "resource",
+    "rest.*",
     "header.*",
     "basic-auth.*",
     "jdbc.properties.*",
@@ -78,6 +81,7 @@ const HARMLESS: &[&str] = &[
     "schema-registry.subject",
     "write.*",
     "write-parallelism",
+    "upsert-enabled",
     "read.*",
     "commit.*",
     "history.*",
@@ -130,7 +134,8 @@ fn counts(table: &Table, TableOption { key, value, .. }: &TableOption, operator:
     let (own_key, spec) = option_spec(table, key);
     let is_for_reading = key.starts_with("scan.") || key.starts_with("source.") || key == "properties.isolation.level";
     let is_default = spec.is_some_and(|spec| spec.default.eq_ignore_ascii_case(value.trim()));
-    let is_unused = is_for_reading && matches!(operator, Operator::Sink(_));
+    let is_table_property = spec.is_none() && is_iceberg_table(table);
+    let is_unused = is_table_property || is_for_reading && matches!(operator, Operator::Sink(_));
     !(IDENTITY.contains(&key.as_str()) || is_harmless(own_key) || is_default || is_unused)
 }
 
@@ -180,14 +185,16 @@ mod tests {
 
     /// The options that decide which rows a table has, or their values.
     const COUNTED: &str = "
-        allow-comments array-element-delimiter catalog-name changelog-mode charset debezium.skipped.operations
+        allow-comments array-element-delimiter base-namespace branch
+        catalog-name changelog-mode charset debezium.skipped.operations
         disable-quote-character encode.decimal-as-plain-number encode.ignore-null-fields encoding endianness escape-character
         field-delimiter fields.#.kind fields.#.start header ignore-blank-rows ignore-first-line key.fields key.fields-prefix
-        map-null-key.literal map-null-key.mode multi-line null-literal partition.default-name quote-character scan.bounded.mode
+        map-null-key.literal map-null-key.mode multi-line null-literal overwrite-enabled partition.default-name prefix
+        quote-character scan.bounded.mode
         scan.bounded.specific-offsets scan.bounded.timestamp-millis scan.startup.mode scan.startup.specific-offsets
         scan.startup.timestamp-millis schema schema-include source.charset timestamp-format.standard timestamp.time.unit
-        timestamp_mapping.legacy upsert-enabled utc-timezone value.fields-include warehouse
-        write-bigdecimal-in-scientific-notation";
+        timestamp_mapping.legacy utc-timezone value.fields-include warehouse
+        write-bigdecimal-in-scientific-notation write-format";
 
     #[test]
     fn each_option_is_harmless_or_known_to_count() {

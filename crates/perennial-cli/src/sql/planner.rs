@@ -105,6 +105,7 @@ fn plan(session: &mut Session, Input { statement, mut state, catalog, .. }: Inpu
     // Only those who may run jobs may make the leader send requests.
     let connectors: &(dyn Connectors + Sync) = if statement.restriction.is_some() { &Offline } else { &Registry };
     if statement.is_dry_run {
+        session.begin_dry_run();
         return Ok((state, Effect::Output(explain(session, &statements, catalog, connectors)?)));
     }
     let only = match statements.as_slice() {

@@ -30,13 +30,15 @@ pub(super) fn record(fields: Vec<(&str, Value)>) -> Value {
 
 /// The header gets the schema verbatim, because the library would drop attributes that Iceberg's readers need.
 pub(super) fn file(
+    format_version: u8,
     schema: &Json,
     metadata: &[(&str, String)],
     records: &mut dyn Iterator<Item = Result<Value, apache_avro::Error>>,
 ) -> Result<Vec<u8>, IcebergError> {
     let text = schema.to_string();
     let schema = Schema::parse_str(&text)?;
-    let own = [("avro.schema", text), ("avro.codec", "deflate".to_owned()), ("format-version", "2".to_owned())];
+    let own =
+        [("avro.schema", text), ("avro.codec", "deflate".to_owned()), ("format-version", format_version.to_string())];
     let entries =
         own.iter().chain(metadata).map(|(key, value)| ((*key).to_owned(), Value::Bytes(value.clone().into())));
     let mut header = b"Obj\x01".to_vec();

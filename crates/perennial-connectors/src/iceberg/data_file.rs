@@ -9,7 +9,17 @@ use super::partition::Partition;
 use super::schema::Primitive;
 use super::value;
 
-#[derive(Clone, Debug, PartialEq, Record)]
+/// A writer's message to the committer.
+#[derive(Clone, Record)]
+pub(super) struct WrittenFile {
+    pub(super) file: DataFile,
+    /// A [`StoredLayout`](super::layout::StoredLayout).
+    pub(super) layout: String,
+    pub(super) subtask: u32,
+}
+
+/// A file of rows, or of the keys of deleted rows.
+#[derive(Clone, Debug, Default, PartialEq, Record)]
 pub(super) struct DataFile {
     pub(super) location: String,
     /// The table whose field ids the file has.
@@ -20,6 +30,18 @@ pub(super) struct DataFile {
     pub(super) rows: i64,
     pub(super) bytes: i64,
     pub(super) columns: Vec<ColumnMetrics>,
+    /// The field ids of the key, if the file has deletes.
+    pub(super) equality_ids: Vec<i32>,
+    /// Deletes apply to the rows of earlier rounds only.
+    pub(super) round: u32,
+    /// An index into the layouts of its transaction. Release 0.1.4 stored none.
+    pub(super) layout: Option<u32>,
+}
+
+impl DataFile {
+    pub(super) fn is_delete_file(&self) -> bool {
+        !self.equality_ids.is_empty()
+    }
 }
 
 /// Readers skip files by these, so whatever is not certain is left out.
@@ -42,7 +64,7 @@ pub(super) fn metrics(footer: &ParquetMetaData, leaves: &[Leaf]) -> Vec<ColumnMe
         .collect()
 }
 
-fn of_column(&Leaf { id, ty }: &Leaf, chunks: &[&ColumnChunkMetaData]) -> ColumnMetrics {
+fn of_column(&Leaf { id, ty, .. }: &Leaf, chunks: &[&ColumnChunkMetaData]) -> ColumnMetrics {
     let total = |count: fn(&Statistics) -> Option<u64>| {
         chunks.iter().map(|chunk| count(chunk.statistics()?).map(u64::cast_signed)).sum()
     };

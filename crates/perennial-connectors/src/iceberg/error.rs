@@ -17,6 +17,14 @@ pub(super) enum IcebergError {
     /// The restore after the restart decides whether the job can continue.
     #[error("the Iceberg table `{0}` was dropped or replaced, or another instance of this job has committed to it")]
     Diverged(String),
+    /// The writers load the table again after the restart.
+    #[error("the Iceberg table `{table}` has changed since this checkpoint's files were begun: {problem}")]
+    Outdated { table: String, problem: String },
+    /// The sink has decided how its task ends.
+    #[error(transparent)]
+    Task(UserError),
+    #[error("internal error: the sink is not open")]
+    NotOpen,
     #[error("cannot {action} {location}")]
     Storage { action: &'static str, location: String, source: io::Error },
     #[error("cannot encode or decode an Iceberg manifest")]
@@ -32,13 +40,31 @@ impl IcebergError {
         if let Self::Refused { status, .. } = self { Some(*status) } else { None }
     }
 
-    /// Whether another writer was faster. Older catalogs answer 400 if that writer has committed to another branch.
+    /// Whether another writer was faster.
     pub(super) fn is_conflict(&self) -> bool {
-        matches!(self, Self::Refused { status, message, .. } if *status == 409 || (*status == 400 && message.contains("sequence number")))
+        match self {
+            // Older catalogs answer 400 after a commit to another branch, and all do after an upgrade of the format version.
+            Self::Refused { status: 400, message, .. } => {
+                ["sequence number", "first-row-id"].iter().any(|text| message.contains(text))
+            }
+            Self::Refused { status, .. } => *status == 409,
+            // The next metadata file exists, or maintenance has deleted a file of the version that was loaded.
+            Self::Storage { action, source, .. } => {
+                matches!(
+                    (*action, source.kind()),
+                    ("create", io::ErrorKind::AlreadyExists) | ("read", io::ErrorKind::NotFound)
+                )
+            }
+            _ => false,
+        }
     }
 
     /// A missing right restarts the task, so that the job keeps its pending files until the right is granted.
     pub(super) fn for_task(self) -> UserError {
-        if matches!(self, Self::Invalid { .. }) { SuppressRestarts::new(self).into() } else { self.into() }
+        match self {
+            Self::Invalid { .. } => SuppressRestarts::new(self).into(),
+            Self::Task(error) => error,
+            _ => self.into(),
+        }
     }
 }

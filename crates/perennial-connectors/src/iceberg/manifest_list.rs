@@ -1,4 +1,4 @@
-//! The manifest list of a snapshot. It is written in format version 2, and also read in version 1, which an upgraded table may have.
+//! The manifest list of a snapshot. It is written in format version 2 or 3, and also read in version 1, which an upgraded table may have.
 
 use std::io;
 
@@ -17,7 +17,7 @@ pub(super) struct Manifest {
     pub(super) manifest_path: String,
     pub(super) manifest_length: i64,
     pub(super) partition_spec_id: i32,
-    /// 0 for data files, 1 for delete files.
+    /// A [`Content`](super::manifest::Content).
     #[serde(default)]
     pub(super) content: i32,
     #[serde(default)]
@@ -37,9 +37,15 @@ pub(super) struct Manifest {
     pub(super) deleted_rows_count: i64,
     pub(super) partitions: Option<Vec<FieldSummary>>,
     pub(super) key_metadata: Option<Vec<u8>>,
+    /// Since format version 3.
+    pub(super) first_row_id: Option<i64>,
 }
 
 impl Manifest {
+    pub(super) fn live_rows(&self) -> i64 {
+        self.added_rows_count.saturating_add(self.existing_rows_count)
+    }
+
     pub(super) fn live_files(&self) -> i32 {
         self.added_files_count.saturating_add(self.existing_files_count)
     }
@@ -75,18 +81,24 @@ pub(super) fn decode(bytes: &[u8]) -> io::Result<Vec<Manifest>> {
     Ok(manifests)
 }
 
-pub(super) fn encode(manifests: Vec<Manifest>, metadata: &[(&str, String)]) -> Result<Vec<u8>, IcebergError> {
-    avro::file(&entry_type(), metadata, &mut manifests.into_iter().map(entry).map(Ok))
+pub(super) fn encode(
+    format_version: u8,
+    manifests: &[Manifest],
+    metadata: &[(&str, String)],
+) -> Result<Vec<u8>, IcebergError> {
+    let has_row_ids = format_version >= 3;
+    let mut entries = manifests.iter().map(|manifest| Ok(entry(manifest.clone(), has_row_ids)));
+    avro::file(format_version, &entry_type(has_row_ids), metadata, &mut entries)
 }
 
-fn entry_type() -> Json {
+fn entry_type(has_row_ids: bool) -> Json {
     let summary = [
         required_field(509, "contains_null", "boolean"),
         optional_field(518, "contains_nan", "boolean"),
         optional_field(510, "lower_bound", "bytes"),
         optional_field(511, "upper_bound", "bytes"),
     ];
-    let fields = [
+    let mut fields = vec![
         required_field(500, "manifest_path", "string"),
         required_field(501, "manifest_length", "long"),
         required_field(502, "partition_spec_id", "int"),
@@ -107,10 +119,11 @@ fn entry_type() -> Json {
         ),
         optional_field(519, "key_metadata", "bytes"),
     ];
+    fields.extend(has_row_ids.then(|| optional_field(520, "first_row_id", "long")));
     record_type("manifest_file", &fields)
 }
 
-fn entry(manifest: Manifest) -> Value {
+fn entry(manifest: Manifest, has_row_ids: bool) -> Value {
     let summary = |field: FieldSummary| {
         record(vec![
             ("contains_null", field.contains_null.into()),
@@ -119,7 +132,7 @@ fn entry(manifest: Manifest) -> Value {
             ("upper_bound", optional(field.upper_bound.map(Value::Bytes))),
         ])
     };
-    record(vec![
+    let mut fields = vec![
         ("manifest_path", manifest.manifest_path.into()),
         ("manifest_length", manifest.manifest_length.into()),
         ("partition_spec_id", manifest.partition_spec_id.into()),
@@ -138,5 +151,7 @@ fn entry(manifest: Manifest) -> Value {
             optional(manifest.partitions.map(|fields| Value::Array(fields.into_iter().map(summary).collect()))),
         ),
         ("key_metadata", optional(manifest.key_metadata.map(Value::Bytes))),
-    ])
+    ];
+    fields.extend(has_row_ids.then(|| ("first_row_id", optional(manifest.first_row_id.map(Value::Long)))));
+    record(fields)
 }

@@ -1,17 +1,19 @@
-//! The parts of a table's metadata that an append needs.
+//! The parts of a table's metadata that the sink needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use parquet::schema::types::TypePtr;
 use serde::Deserialize;
-use serde_json::Value;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
 use super::catalog::TableName;
+use super::columns::ColumnNames;
 use super::error::IcebergError;
-use super::parquet_schema::{self, Leaf};
-use super::partition::{PartitionSpec, Partitioner};
+use super::layout::Layout;
+use super::partition::PartitionSpec;
+use super::progress::COLUMNS_PROPERTY_PREFIX;
 use super::schema::Schema;
+use super::storage::Vended;
 
 /// Format version 1 may lack the fields that have defaults.
 #[derive(Deserialize)]
@@ -19,14 +21,22 @@ use super::schema::Schema;
 pub(super) struct Metadata {
     #[serde(skip)]
     pub(super) name: TableName,
+    /// What a REST catalog says about the table's storage.
+    #[serde(skip)]
+    pub(super) vended: Vended,
+    /// The number of the metadata file in a Hadoop catalog.
+    #[serde(skip)]
+    pub(super) version: u64,
     pub(super) format_version: u8,
     pub(super) table_uuid: String,
     pub(super) location: String,
     #[serde(default)]
     pub(super) last_sequence_number: i64,
+    #[serde(default)]
+    pub(super) next_row_id: i64,
     pub(super) last_updated_ms: i64,
     pub(super) current_schema_id: i32,
-    /// Parsed on demand, because later format versions have other types.
+    /// Parsed on demand, because later format versions may have another form.
     pub(super) schemas: Vec<Value>,
     pub(super) default_spec_id: i32,
     pub(super) partition_specs: Vec<PartitionSpec>,
@@ -50,9 +60,37 @@ pub(super) struct Snapshot {
 }
 
 impl Metadata {
+    pub(super) fn check_supported(&self) -> Result<(), IcebergError> {
+        match self.format_version {
+            _ if self.properties.contains_key("encryption.key-id") => {
+                Err(self.name.invalid("it is encrypted, and the sink cannot encrypt its files"))
+            }
+            2 | 3 => Ok(()),
+            1 => Err(self
+                .name
+                .invalid("it has format version 1; set its property `format-version` to 2 with another engine")),
+            other => Err(self.name.invalid(format!("it has format version {other}, and only 2 and 3 are supported"))),
+        }
+    }
+
+    pub(super) fn has_row_ids(&self) -> bool {
+        self.format_version >= 3
+    }
+
+    pub(super) fn current_snapshot_id(&self) -> Option<i64> {
+        self.current_snapshot_id.filter(|id| *id != -1)
+    }
+
+    /// An update replaces the whole branch, which may have retention settings.
+    pub(super) fn main_branch_at(&self, snapshot_id: i64) -> BTreeMap<String, Value> {
+        let mut branch = self.refs.get("main").cloned().unwrap_or_default();
+        branch.extend([("type".to_owned(), json!("branch")), ("snapshot-id".to_owned(), json!(snapshot_id))]);
+        branch
+    }
+
     /// The head of the main branch.
     pub(super) fn current_snapshot(&self) -> Result<Option<Snapshot>, IcebergError> {
-        let Some(id) = self.current_snapshot_id.filter(|id| *id != -1) else { return Ok(None) };
+        let Some(id) = self.current_snapshot_id() else { return Ok(None) };
         let mut snapshots =
             self.snapshots.iter().rev().filter_map(|text| serde_json::from_str::<Snapshot>(text.get()).ok());
         let current = snapshots.find(|snapshot| snapshot.snapshot_id == id);
@@ -67,39 +105,46 @@ impl Metadata {
         }
     }
 
-    /// The current schema replaces one that was removed with its snapshots: it can read all older files.
-    pub(super) fn layout(&self, schema_id: i32, spec_id: i32) -> Result<Layout, IcebergError> {
-        if self.format_version != 2 {
-            return Err(self
-                .name
-                .invalid(format!("it has format version {}, and only version 2 is supported", self.format_version)));
-        }
-        let find = |id: i32| self.schemas.iter().find(|schema| schema.get("schema-id") == Some(&id.into()));
-        let schema =
-            find(schema_id).or(find(self.current_schema_id)).and_then(|schema| Schema::deserialize(schema).ok());
-        let schema = schema.ok_or_else(|| self.name.invalid("its schema is not valid for format version 2"))?;
-        let spec = self.partition_specs.iter().find(|spec| spec.spec_id == spec_id);
-        let spec = spec.ok_or_else(|| self.name.invalid(format!("its partition spec {spec_id} was removed")))?;
-        Layout::new(&self.name, schema, spec.clone())
+    pub(super) fn schema(&self, id: i32) -> Result<Schema, IcebergError> {
+        let found = self.schemas.iter().find(|schema| schema.get("schema-id") == Some(&id.into()));
+        let schema = found.and_then(|schema| Schema::deserialize(schema).ok());
+        schema.ok_or_else(|| self.name.invalid(format!("its schema {id} is missing or invalid")))
     }
-}
 
-/// A schema and a partition spec that the sink can write.
-pub(super) struct Layout {
-    pub(super) schema: Schema,
-    pub(super) spec: PartitionSpec,
-    pub(super) parquet: TypePtr,
-    /// One for each column of a Parquet file.
-    pub(super) leaves: Vec<Leaf>,
-    /// One for each field of the spec.
-    pub(super) partitioners: Vec<Partitioner>,
-}
+    pub(super) fn spec(&self, id: i32) -> Option<&PartitionSpec> {
+        self.partition_specs.iter().find(|spec| spec.spec_id == id)
+    }
 
-impl Layout {
-    pub(super) fn new(table: &TableName, schema: Schema, spec: PartitionSpec) -> Result<Self, IcebergError> {
-        let (parquet, leaves) = parquet_schema::of(&schema).map_err(|error| table.invalid(error))?;
-        let partitioners = spec.fields.iter().map(|field| Partitioner::new(field, &leaves));
-        let partitioners = partitioners.collect::<Result<_, _>>().map_err(|error| table.invalid(error))?;
-        Ok(Self { schema, spec, parquet, leaves, partitioners })
+    /// The id that an unpartitioned spec has, or would get.
+    pub(super) fn unpartitioned_spec_id(&self) -> i32 {
+        let existing = self.partition_specs.iter().find(|spec| spec.fields.is_empty());
+        let highest = self.partition_specs.iter().map(|spec| spec.spec_id).max();
+        existing.map_or_else(|| highest.map_or(0, |id| id.saturating_add(1)), |spec| spec.spec_id)
+    }
+
+    pub(super) fn layout(&self, schema_id: i32, spec_id: i32) -> Result<Layout, IcebergError> {
+        self.check_supported()?;
+        let spec = match self.spec(spec_id) {
+            Some(spec) => spec.clone(),
+            None if spec_id == self.unpartitioned_spec_id() => PartitionSpec::unpartitioned(spec_id),
+            None => return Err(self.name.invalid(format!("it has no partition spec {spec_id}"))),
+        };
+        Layout::new(&self.name, self.schema(schema_id)?, spec)
+    }
+
+    /// Each field id with each name that it has had. Maintenance removes old schemas, so the sink also records its names in properties.
+    pub(super) fn column_history(&self) -> BTreeSet<(i32, String)> {
+        let mut history = BTreeSet::new();
+        for schema in self.schemas.iter().filter_map(|schema| Schema::deserialize(schema).ok()) {
+            history.extend(schema.structs().into_iter().flatten().map(|field| (field.id, field.name.clone())));
+        }
+        let recorded = self.properties.keys().filter(|key| key.starts_with(COLUMNS_PROPERTY_PREFIX));
+        history.extend(recorded.flat_map(|key| self.recorded_columns(key)));
+        history
+    }
+
+    /// Empty if the property is missing.
+    pub(super) fn recorded_columns(&self, key: &str) -> ColumnNames {
+        self.properties.get(key).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }
 }

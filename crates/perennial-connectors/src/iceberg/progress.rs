@@ -5,21 +5,44 @@ use std::fmt;
 
 use perennial::Record;
 use perennial_types::layout::{decoded, encoded};
+use serde_json::json;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::catalog::TableName;
+use super::columns::ColumnNames;
 use super::data_file::DataFile;
 use super::error::IcebergError;
+use super::layout::StoredLayout;
 use super::metadata::Metadata;
+use super::unique_name;
 
 /// Of [`Progress`] as union state.
 const VERSION: u32 = 1;
+
+/// The same encoding, for a sink that writes upserts. Release 0.1.4 must refuse its state, or it would commit deletes as rows.
+const UPSERTS_VERSION: u32 = 2;
+
+/// Precedes the hash of a sink's [`ColumnNames`] in the table property that has them. Jobs with the same columns share the property.
+pub(super) const COLUMNS_PROPERTY_PREFIX: &str = "perennial.columns.";
 
 /// The default precedes the first commit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Record)]
 pub(super) struct CommitId {
     pub(super) number: u64,
-    /// Jobs that start from the same savepoint use the same numbers.
+    /// Jobs that start from the same savepoint use the same numbers. After a dot follows the hash of the commit's column names.
     pub(super) nonce: String,
+}
+
+impl CommitId {
+    pub(super) fn next(&self, columns: &ColumnNames) -> Result<Self, IcebergError> {
+        let hash = xxh3_64(json!(columns).to_string().as_bytes());
+        Ok(Self { number: self.number.saturating_add(1), nonce: format!("{}.{hash:016x}", unique_name()?) })
+    }
+
+    /// The key of the table property with the column names of this commit.
+    pub(super) fn columns_property(&self) -> Option<String> {
+        self.nonce.split_once('.').map(|(_, hash)| format!("{COLUMNS_PROPERTY_PREFIX}{hash}"))
+    }
 }
 
 impl fmt::Display for CommitId {
@@ -45,9 +68,21 @@ pub(super) struct Transaction {
     pub(super) parent: CommitId,
     pub(super) progress: Progress,
     pub(super) files: Vec<DataFile>,
+    /// Each is a [`StoredLayout`].
+    pub(super) layouts: Vec<String>,
 }
 
 impl Transaction {
+    pub(super) fn layouts(&self) -> Result<Vec<StoredLayout>, IcebergError> {
+        let damaged = |error| self.progress.table.invalid(format!("the layout of a pending file is damaged: {error}"));
+        self.layouts.iter().map(|text| serde_json::from_str(text).map_err(damaged)).collect()
+    }
+
+    /// The column names of the newest layout.
+    pub(super) fn columns(&self) -> ColumnNames {
+        self.layouts().ok().and_then(|mut layouts| layouts.pop()).map(|layout| layout.declared).unwrap_or_default()
+    }
+
     /// Whether a table at that commit certainly lacks this one. Another commit of the same number is from a job that has branched off.
     pub(super) fn follows(&self, applied: &CommitId) -> bool {
         self.progress.commit.number >= applied.number && self.progress.commit != *applied
@@ -108,12 +143,14 @@ impl Progress {
         }
     }
 
-    pub(super) fn to_state(&self) -> Vec<u8> {
-        [&VERSION.to_le_bytes()[..], &encoded(self)].concat()
+    pub(super) fn to_state(&self, has_upserts: bool) -> Vec<u8> {
+        let version = if has_upserts { UPSERTS_VERSION } else { VERSION };
+        [&version.to_le_bytes()[..], &encoded(self)].concat()
     }
 
     pub(super) fn from_state(bytes: &[u8]) -> Option<Self> {
-        decoded(bytes.strip_prefix(&VERSION.to_le_bytes())?).ok()
+        let body = [VERSION, UPSERTS_VERSION].iter().find_map(|version| bytes.strip_prefix(&version.to_le_bytes()));
+        decoded(body?).ok()
     }
 }
 
@@ -139,6 +176,7 @@ mod tests {
             parent: progress(n - 1, "a").commit,
             progress: progress(n, "a"),
             files: Vec::new(),
+            layouts: Vec::new(),
         });
         for (number, nonce, with_pending, without) in [
             (0, "", Behind, Behind),
@@ -158,11 +196,14 @@ mod tests {
     }
 
     #[test]
-    fn version_1_of_the_state_is_read_and_no_other() {
+    fn versions_1_and_2_of_the_state_are_read_and_no_other() {
         let mut state = *b"\x01\0\0\0\x01\0\0\0w\x01\0\0\0d\x01\0\0\0t\x01\0\0\0u\x05\0\0\0\0\0\0\0\x01\0\0\0a\0\0\0\0";
-        assert_eq!(progress(5, "a").to_state(), state);
+        assert_eq!(progress(5, "a").to_state(false), state);
         assert_eq!(Progress::from_state(&state), Some(progress(5, "a")));
         state[0] = 2;
+        assert_eq!(progress(5, "a").to_state(true), state);
+        assert_eq!(Progress::from_state(&state), Some(progress(5, "a")));
+        state[0] = 3;
         assert_eq!(Progress::from_state(&state), None);
     }
 }

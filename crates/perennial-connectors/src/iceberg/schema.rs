@@ -1,18 +1,21 @@
-//! Iceberg's types in their JSON form, and which of them a column accepts.
+//! Iceberg's types in their JSON form.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(tag = "type", rename = "struct", rename_all = "kebab-case")]
 pub(super) struct Schema {
     pub(super) schema_id: i32,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) identifier_field_ids: Vec<i32>,
     pub(super) fields: Vec<Field>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub(super) struct Field {
     #[serde(default)]
     pub(super) id: i32,
@@ -21,9 +24,29 @@ pub(super) struct Field {
     pub(super) required: bool,
     #[serde(rename = "type")]
     pub(super) ty: Type,
+    /// What readers give for files that lack the field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) initial_default: Option<Value>,
+    /// What writers store if a record lacks the field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) write_default: Option<Value>,
 }
 
-#[derive(Serialize, Deserialize)]
+impl Field {
+    /// The write default as text, or as the bytes of a binary value.
+    pub(super) fn default_value(&self) -> Option<Vec<u8>> {
+        let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
+        match (self.write_default.as_ref()?, &self.ty) {
+            (Value::String(hex), Type::Primitive(Primitive::Binary | Primitive::Fixed(_))) => {
+                hex.as_bytes().chunks(2).map(byte).collect()
+            }
+            (Value::String(text), _) => Some(text.clone().into()),
+            (other, _) => Some(other.to_string().into()),
+        }
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase", rename_all_fields = "kebab-case")]
 pub(super) enum Type {
     Struct {
@@ -48,6 +71,34 @@ pub(super) enum Type {
     },
     #[serde(untagged)]
     Primitive(Primitive),
+    /// Such as `variant` or `timestamp_ns`.
+    #[serde(untagged)]
+    Unsupported(Value),
+}
+
+impl Type {
+    /// The types directly within this one.
+    fn children(&self) -> Vec<&Self> {
+        match self {
+            Self::Struct { fields } => fields.iter().map(|field| &field.ty).collect(),
+            Self::List { element, .. } => vec![element],
+            Self::Map { key, value, .. } => vec![key, value],
+            Self::Primitive(_) | Self::Unsupported(_) => Vec::new(),
+        }
+    }
+
+    fn is_supported(&self) -> bool {
+        !matches!(self, Self::Unsupported(_)) && self.children().into_iter().all(Self::is_supported)
+    }
+
+    /// Whether files get a column of this type. They leave out the unsupported fields of a struct.
+    pub(super) fn is_writable(&self) -> bool {
+        match self {
+            Self::Unsupported(_) => false,
+            Self::Struct { fields } => fields.iter().any(|field| field.ty.is_writable()),
+            _ => self.children().into_iter().all(Self::is_writable),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +119,19 @@ pub(super) enum Primitive {
     Uuid,
     Fixed(i32),
     Binary,
+}
+
+impl Primitive {
+    /// Whether a column may have that type after a file was written with this one.
+    pub(super) fn is_readable_as(self, promoted: Self) -> bool {
+        match (self, promoted) {
+            (Self::Int, Self::Long) | (Self::Float, Self::Double) => true,
+            (Self::Decimal(precision, scale), Self::Decimal(precision_max, same_scale)) => {
+                precision <= precision_max && scale == same_scale
+            }
+            _ => self == promoted,
+        }
+    }
 }
 
 impl From<Primitive> for String {
@@ -103,20 +167,34 @@ impl fmt::Display for Type {
             Self::List { .. } => f.write_str("list"),
             Self::Map { .. } => f.write_str("map"),
             Self::Primitive(ty) => f.write_str(&String::from(*ty)),
+            Self::Unsupported(ty) => f.write_str(ty.as_str().unwrap_or("unknown")),
         }
     }
 }
 
 /// A type from its name or its JSON.
 pub(super) fn parse(text: &str) -> Option<Type> {
-    Type::deserialize(&serde_json::from_str(text).unwrap_or_else(|_| Value::from(text))).ok()
+    Type::deserialize(&serde_json::from_str(text).unwrap_or_else(|_| Value::from(text))).ok().filter(Type::is_supported)
 }
 
 impl Schema {
     pub(super) fn with_new_ids(mut fields: Vec<Field>) -> Self {
         let mut last_id = 0;
         fields.iter_mut().for_each(|field| assign_ids(&mut field.id, &mut field.ty, &mut last_id));
-        Self { schema_id: 0, fields }
+        Self { schema_id: 0, identifier_field_ids: Vec::new(), fields }
+    }
+
+    /// The top-level fields, and those of each struct within them.
+    pub(super) fn structs(&self) -> Vec<&[Field]> {
+        let mut structs = vec![self.fields.as_slice()];
+        let mut open = Vec::from_iter(self.fields.iter().map(|field| &field.ty));
+        while let Some(ty) = open.pop() {
+            if let Type::Struct { fields } = ty {
+                structs.push(fields);
+            }
+            open.extend(ty.children());
+        }
+        structs
     }
 }
 
@@ -132,94 +210,6 @@ fn assign_ids(id: &mut i32, ty: &mut Type, last_id: &mut i32) {
             assign_ids(key_id, key, last_id);
             assign_ids(value_id, value, last_id);
         }
-        Type::Primitive(_) => {}
-    }
-}
-
-/// Why the columns of a job do not fit a table.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Mismatch {
-    #[error("it has no column `{0}`")]
-    Unknown(String),
-    #[error("its column `{0}` is required, but the job does not write it")]
-    Missing(String),
-    #[error("its column `{column}` has the type {stored}, but the job writes {declared}")]
-    Type { column: String, stored: String, declared: String },
-}
-
-/// `parent` is the path of the enclosing struct with a final dot. Nulls in required columns are found row by row.
-pub(super) fn check_fields(declared: &[Field], stored: &[Field], parent: &str) -> Result<(), Mismatch> {
-    for field in declared {
-        let path = format!("{parent}{}", field.name);
-        let Some(column) = stored.iter().find(|column| column.name == field.name) else {
-            return Err(Mismatch::Unknown(path));
-        };
-        check_type(&field.ty, &column.ty, &path)?;
-    }
-    let missing =
-        stored.iter().find(|column| column.required && declared.iter().all(|field| field.name != column.name));
-    missing.map_or(Ok(()), |column| Err(Mismatch::Missing(format!("{parent}{}", column.name))))
-}
-
-fn check_type(declared: &Type, stored: &Type, path: &str) -> Result<(), Mismatch> {
-    match (declared, stored) {
-        (Type::Struct { fields }, Type::Struct { fields: stored }) => check_fields(fields, stored, &format!("{path}.")),
-        (Type::List { element, .. }, Type::List { element: stored, .. }) => {
-            check_type(element, stored, &format!("{path}.element"))
-        }
-        (Type::Map { key, value, .. }, Type::Map { key: stored_key, value: stored_value, .. }) => {
-            check_type(key, stored_key, &format!("{path}.key"))?;
-            check_type(value, stored_value, &format!("{path}.value"))
-        }
-        (Type::Primitive(declared), Type::Primitive(stored)) if accepts(*stored, *declared) => Ok(()),
-        _ => {
-            Err(Mismatch::Type { column: path.to_owned(), stored: stored.to_string(), declared: declared.to_string() })
-        }
-    }
-}
-
-/// Iceberg's type promotions, and the types that stand for `uuid` and `fixed` in SQL.
-fn accepts(stored: Primitive, declared: Primitive) -> bool {
-    use Primitive::{Binary, Decimal, Double, Fixed, Float, Int, Long, String, Uuid};
-    match (declared, stored) {
-        (Int, Long) | (Float, Double) | (String | Binary, Uuid) | (Binary, Fixed(_)) => true,
-        (Decimal(precision, scale), Decimal(precision_max, stored_scale)) => {
-            precision <= precision_max && scale == stored_scale
-        }
-        _ => declared == stored,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_mismatch_names_its_column() {
-        let list = |element| format!(r#"{{"type": "list", "element": "{element}"}}"#);
-        let record = |name| {
-            format!(r#"{{"type": "struct", "fields": [{{"name": "{name}", "type": "int", "required": true}}]}}"#)
-        };
-        for (declared, stored, expected) in [
-            ("int", "long", ""),
-            ("decimal(5,2)", "decimal(9, 2)", ""),
-            (
-                "decimal(5,3)",
-                "decimal(9,2)",
-                "its column `c` has the type decimal(9, 2), but the job writes decimal(5, 3)",
-            ),
-            ("timestamp", "timestamptz", "its column `c` has the type timestamptz, but the job writes timestamp"),
-            (&list("long"), &list("int"), "its column `c.element` has the type int, but the job writes long"),
-            (&record("a"), &record("b"), "it has no column `c.a`"),
-            (
-                r#"{"type": "struct", "fields": []}"#,
-                &record("b"),
-                "its column `c.b` is required, but the job does not write it",
-            ),
-        ] {
-            let mismatch = check_type(&parse(declared).unwrap(), &parse(stored).unwrap(), "c").err();
-            assert_eq!(mismatch.map(|error| error.to_string()).unwrap_or_default(), expected);
-        }
-        assert!(["variant", "decimal(39,0)", "{"].iter().all(|name| parse(name).is_none()));
+        Type::Primitive(_) | Type::Unsupported(_) => {}
     }
 }

@@ -3,23 +3,63 @@
 #[cfg(feature = "s3")]
 mod s3;
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use perennial::TaskContext;
 use perennial_types::local_path;
 
-use super::IcebergTable;
 use super::error::IcebergError;
+use super::unique_name;
+
+type Properties = BTreeMap<String, String>;
 
 /// The catalog properties that this module reads.
-pub(super) const PROPERTIES: [&str; 5] =
-    ["s3.endpoint", "s3.path-style-access", "s3.access-key-id", "s3.secret-access-key", "client.region"];
+pub(super) const PROPERTIES: [&str; 7] = [
+    "s3.endpoint",
+    "s3.path-style-access",
+    ACCESS_KEY,
+    "s3.secret-access-key",
+    "s3.session-token",
+    "client.region",
+    "s3.region",
+];
+
+pub(super) const ACCESS_KEY: &str = "s3.access-key-id";
+
+pub(super) const LOCATION_HINT: &str = "use an absolute path, or S3 in a job built with the Cargo feature `s3`";
+
+/// The storage settings that a REST catalog sends with a table.
+#[derive(Default)]
+#[cfg_attr(not(feature = "s3"), expect(dead_code, reason = "only S3 has settings"))]
+pub(super) struct Vended {
+    /// The catalog's defaults, the job's options, the catalog's overrides and the table's configuration. The later ones win.
+    pub(super) properties: Properties,
+    pub(super) credentials: Vec<Credential>,
+}
+
+/// For the locations that begin with `prefix`.
+#[cfg_attr(not(feature = "s3"), expect(dead_code, reason = "only S3 has settings"))]
+pub(super) struct Credential {
+    pub(super) prefix: String,
+    pub(super) config: Properties,
+}
 
 trait FileSystem: Send + Sync {
     /// The file is durable when this returns.
     fn write(&self, location: &str, bytes: Vec<u8>) -> io::Result<()>;
+
+    /// Like `write`, but readers see all of the file or none. Fails with `AlreadyExists` if there is such a file.
+    fn create(&self, location: &str, bytes: Vec<u8>) -> io::Result<()>;
+
+    /// Readers see the old content or the new.
+    fn replace(&self, location: &str, bytes: Vec<u8>) -> io::Result<()>;
+
+    fn remove(&self, location: &str) -> io::Result<()>;
+
+    /// The names of the files in one directory whose locations begin with `prefix`.
+    fn list(&self, prefix: &str) -> io::Result<Vec<String>>;
 
     fn read(&self, location: &str) -> io::Result<Vec<u8>>;
 
@@ -32,13 +72,14 @@ pub(super) struct Storage {
 }
 
 impl Storage {
+    /// `options` are the job's catalog properties, and `process` has the options of the TaskManager.
     #[cfg(feature = "s3")]
-    pub(super) fn new(table: &IcebergTable, task: &TaskContext) -> Self {
-        Self { s3: Some(Box::new(s3::S3::new(&table.catalog_properties, task))) }
+    pub(super) fn new(options: &Properties, vended: &Vended, process: &Properties) -> Self {
+        Self { s3: Some(Box::new(s3::S3::new(options, vended, process))) }
     }
 
     #[cfg(not(feature = "s3"))]
-    pub(super) fn new(_: &IcebergTable, _: &TaskContext) -> Self {
+    pub(super) fn new(_: &Properties, _: &Vended, _: &Properties) -> Self {
         Self { s3: None }
     }
 
@@ -46,12 +87,24 @@ impl Storage {
         self.s3.as_deref().filter(|_| is_in_s3(location)).unwrap_or(&Disk)
     }
 
-    pub(super) fn supports(&self, location: &str) -> bool {
-        if is_in_s3(location) { self.s3.is_some() } else { path(location).is_ok() }
-    }
-
     pub(super) fn write(&self, location: &str, bytes: Vec<u8>) -> Result<(), IcebergError> {
         self.file_system(location).write(location, bytes).map_err(failure("write", location))
+    }
+
+    pub(super) fn create(&self, location: &str, bytes: Vec<u8>) -> Result<(), IcebergError> {
+        self.file_system(location).create(location, bytes).map_err(failure("create", location))
+    }
+
+    pub(super) fn replace(&self, location: &str, bytes: Vec<u8>) -> Result<(), IcebergError> {
+        self.file_system(location).replace(location, bytes).map_err(failure("write", location))
+    }
+
+    pub(super) fn remove(&self, location: &str) -> Result<(), IcebergError> {
+        self.file_system(location).remove(location).map_err(failure("remove", location))
+    }
+
+    pub(super) fn list(&self, prefix: &str) -> Result<Vec<String>, IcebergError> {
+        self.file_system(prefix).list(prefix).map_err(failure("list", prefix))
     }
 
     pub(super) fn read(&self, location: &str) -> Result<Vec<u8>, IcebergError> {
@@ -67,22 +120,40 @@ pub(super) fn failure(action: &'static str, location: &str) -> impl FnOnce(io::E
     move |source| IcebergError::Storage { action, location: location.to_owned(), source }
 }
 
-fn is_in_s3(location: &str) -> bool {
+pub(super) fn supports(location: &str) -> bool {
+    if is_in_s3(location) { cfg!(feature = "s3") } else { path(location).is_ok() }
+}
+
+pub(super) fn is_in_s3(location: &str) -> bool {
     ["s3://", "s3a://"].iter().any(|scheme| location.starts_with(scheme))
 }
 
 fn path(location: &str) -> io::Result<&Path> {
     let path = local_path(location).ok().map(Path::new).filter(|path| path.is_absolute());
     path.ok_or_else(|| {
-        io::Error::new(
-            io::ErrorKind::Unsupported,
-            "this kind of location is not supported; use an \
-        absolute path, or S3 in a job built with the Cargo feature `s3`",
-        )
+        io::Error::new(io::ErrorKind::Unsupported, format!("this kind of location is not supported; {LOCATION_HINT}"))
     })
 }
 
 struct Disk;
+
+impl Disk {
+    /// Writes a temporary file, and lets `publish` give it its name.
+    fn write_atomically(
+        &self,
+        location: &str,
+        bytes: Vec<u8>,
+        publish: fn(&Path, &Path) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let (directory, _) = location.rsplit_once('/').ok_or(io::ErrorKind::InvalidInput)?;
+        let temporary = format!("{directory}/{}.temp", unique_name().map_err(io::Error::other)?);
+        self.write(&temporary, bytes)?;
+        let published = publish(path(&temporary)?, path(location)?);
+        _ = self.remove(&temporary);
+        published?;
+        File::open(path(directory)?)?.sync_all()
+    }
+}
 
 impl FileSystem for Disk {
     fn write(&self, location: &str, bytes: Vec<u8>) -> io::Result<()> {
@@ -94,6 +165,31 @@ impl FileSystem for Disk {
         file.write_all(&bytes)?;
         file.sync_all()?;
         directory.ancestors().take(created + 1).try_for_each(|directory| File::open(directory)?.sync_all())
+    }
+
+    fn create(&self, location: &str, bytes: Vec<u8>) -> io::Result<()> {
+        self.write_atomically(location, bytes, |from, to| fs::hard_link(from, to))
+    }
+
+    fn replace(&self, location: &str, bytes: Vec<u8>) -> io::Result<()> {
+        // Hadoop keeps a checksum beside each local file, and would take the new content for damaged.
+        let (directory, name) = location.rsplit_once('/').ok_or(io::ErrorKind::InvalidInput)?;
+        _ = self.remove(&format!("{directory}/.{name}.crc"));
+        self.write_atomically(location, bytes, |from, to| fs::rename(from, to))
+    }
+
+    fn remove(&self, location: &str) -> io::Result<()> {
+        fs::remove_file(path(location)?)
+    }
+
+    fn list(&self, prefix: &str) -> io::Result<Vec<String>> {
+        let (directory, start) = prefix.rsplit_once('/').ok_or(io::ErrorKind::InvalidInput)?;
+        let entries = match fs::read_dir(path(directory)?) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?.collect::<io::Result<Vec<_>>>()?,
+        };
+        let names = entries.iter().filter_map(|entry| entry.file_name().into_string().ok());
+        Ok(names.filter(|name| name.starts_with(start)).collect())
     }
 
     fn read(&self, location: &str) -> io::Result<Vec<u8>> {

@@ -37,13 +37,60 @@ fn last_bytes(number: i128, count: usize) -> Vec<u8> {
 
 /// Parquet's statistics encode only decimals differently.
 pub(super) fn from_parquet(ty: Primitive, value: &[u8]) -> Vec<u8> {
-    let unscaled = match ty {
-        Primitive::Decimal(..=18, _) => integer(value).into(),
-        Primitive::Decimal(..) => signed(value.iter()),
-        _ => return value.to_vec(),
-    };
+    unscaled(ty, value).map_or_else(|| value.to_vec(), decimal)
+}
+
+/// Of a decimal in Parquet's encoding. `None` for other types.
+fn unscaled(ty: Primitive, value: &[u8]) -> Option<i128> {
+    match ty {
+        Primitive::Decimal(..=18, _) => Some(integer(value).into()),
+        Primitive::Decimal(..) => Some(signed(value.iter())),
+        _ => None,
+    }
+}
+
+fn decimal(unscaled: i128) -> Vec<u8> {
     let sign_bits = unscaled.leading_zeros().max(unscaled.leading_ones());
     last_bytes(unscaled, (i128::BITS + 1 - sign_bits).div_ceil(8) as usize)
+}
+
+/// The transform `truncate` of a value in Parquet's encoding. The least integers wrap around, as in Iceberg's Java library.
+pub(super) fn truncate(ty: Primitive, value: &[u8], width: u32) -> Vec<u8> {
+    let round_down = |number: i128| number - number.rem_euclid(width.into());
+    match (ty, unscaled(ty, value)) {
+        (_, Some(unscaled)) => decimal(round_down(unscaled)),
+        (Primitive::Int | Primitive::Long, _) => {
+            round_down(integer(value).into()).to_le_bytes().into_iter().take(value.len()).collect()
+        }
+        _ => prefix(ty, value, width as usize).to_vec(),
+    }
+}
+
+/// The first code points of text, or the first bytes of binary data. Other values stay whole.
+pub(super) fn prefix(ty: Primitive, value: &[u8], length: usize) -> &[u8] {
+    let is_first_byte = |(_, byte): &(usize, &u8)| **byte & 0xc0 != 0x80;
+    let end = match ty {
+        Primitive::String => value.iter().enumerate().filter(is_first_byte).nth(length).map(|(index, _)| index),
+        Primitive::Binary => Some(length),
+        _ => None,
+    };
+    end.and_then(|end| value.get(..end)).unwrap_or(value)
+}
+
+/// An upper bound of the value that is no longer than its [`prefix`], if there is one.
+pub(super) fn round_up(ty: Primitive, value: &[u8], length: usize) -> Option<Vec<u8>> {
+    let start = prefix(ty, value, length);
+    if start.len() == value.len() {
+        return Some(value.to_vec());
+    }
+    if ty == Primitive::Binary {
+        let (last, before) = start.get(..=start.iter().rposition(|byte| *byte < u8::MAX)?)?.split_last()?;
+        return Some([before, &[last + 1]].concat());
+    }
+    let mut text = str::from_utf8(start).ok()?.trim_end_matches(char::MAX).to_owned();
+    let next = (text.pop()?..=char::MAX).nth(1)?;
+    text.push(next);
+    Some(text.into())
 }
 
 pub(super) fn is_nan(ty: Primitive, value: &[u8]) -> bool {

@@ -26,6 +26,14 @@ fn append(table: &IcebergTable, rows: impl IntoIterator<Item = Value>) -> Result
     env.execute("append").map(drop).map_err(text_of)
 }
 
+fn in_s3(table: IcebergTable, server: &Server) -> IcebergTable {
+    table
+        .with_catalog_property("s3.endpoint", &server.endpoint())
+        .with_catalog_property("s3.path-style-access", "true")
+        .with_catalog_property("s3.access-key-id", ACCESS_KEY)
+        .with_catalog_property("s3.secret-access-key", SECRET_KEY)
+}
+
 /// Each type with values at its edges, as Python prints them.
 fn columns() -> Vec<(&'static str, Vec<String>)> {
     let texts = |values: &str| Vec::from_iter(values.split('|').map(str::to_owned));
@@ -120,13 +128,8 @@ fn a_row_that_does_not_fit_names_its_column_and_commits_nothing() {
 fn a_table_in_s3_gets_large_files_in_parts() {
     let (server, mut catalog) = (Server::start(), Catalog::with_warehouse("s3://bucket/warehouse"));
     catalog.use_s3(&server);
-    let table = IcebergTable::new(&catalog.uri(), "db", "t")
-        .with_catalog_property("s3.endpoint", &server.endpoint())
-        .with_catalog_property("s3.path-style-access", "true")
-        .with_catalog_property("s3.access-key-id", ACCESS_KEY)
-        .with_catalog_property("s3.secret-access-key", SECRET_KEY)
-        .with_column("n", "int")
-        .with_column("s", "string");
+    let table =
+        in_s3(IcebergTable::new(&catalog.uri(), "db", "t"), &server).with_column("n", "int").with_column("s", "string");
     // 40 MB that Snappy cannot compress give two row groups.
     let noise = String::from_iter((1..=62_500_u64).map(|n| format!("{:016x}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15))));
     append(&table, (0..40).map(|n| json!({"n": n, "s": format!("{n}{noise}")}))).unwrap();
@@ -134,4 +137,131 @@ fn a_table_in_s3_gets_large_files_in_parts() {
     let script = "t = catalog.load_table('db.t')
 print([t.scan(f'n = {n}', ('n',)).to_arrow().num_rows for n in (0, 39, 40)], t.scan().to_arrow().num_rows)";
     assert_eq!((catalog.python(script).as_str(), server.uploads()), ("[1, 1, 1] 41", 0));
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg; tests/run runs it"]
+fn buckets_and_truncated_values_equal_those_of_pyiceberg() {
+    let (catalog, mut columns) = (Catalog::start(), columns());
+    columns.retain(|(ty, _)| !["boolean", "float", "double"].contains(ty));
+    // Java wraps around below the least integer, and Python does not.
+    columns
+        .iter_mut()
+        .for_each(|(_, values)| values.retain(|value| !["-2147483648", "-999.99"].contains(&value.as_str())));
+    let mut table = IcebergTable::new(&catalog.uri(), "db", "t");
+    for (index, (ty, _)) in columns.iter().enumerate() {
+        table = table.with_column(&format!("c.{index}"), ty).with_partition(&format!("c.{index}"), "bucket[1000]");
+        if ["int", "long", "decimal", "string", "binary"].iter().any(|name| ty.starts_with(name)) {
+            table = table.with_partition(&format!("c.{index}"), "truncate[3]");
+        }
+    }
+    let row =
+        |id| columns.iter().enumerate().map(move |(index, (_, values))| (format!("c.{index}"), json!(values.get(id))));
+    append(&table, (0..6).map(|id: usize| Value::from_iter(row(id)))).unwrap();
+    let script = "t = catalog.load_table('db.t')
+checked = 0
+for task in t.scan().plan_files():
+    import pyarrow.parquet
+    stored = pyarrow.parquet.read_table(task.file.file_path.removeprefix('file://')).to_pylist()[0]
+    for index, field in enumerate(t.spec().fields):
+        source = t.schema().find_field(field.source_id)
+        from pyiceberg.partitioning import _to_partition_representation as represent
+        expected = field.transform.transform(source.field_type)(represent(source.field_type, stored[source.name.replace('.', '_x2E')]))
+        assert task.file.partition[index] == expected, (field, stored, task.file.partition[index], expected)
+        checked += 1
+from pyiceberg.expressions import EqualTo
+print(checked, t.scan(EqualTo('c.0', 255)).to_arrow().num_rows)";
+    assert_eq!(catalog.python(script), "120 1");
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg; tests/run runs it"]
+fn the_properties_of_a_table_are_honoured() {
+    let catalog = Catalog::start();
+    let table = IcebergTable::new(&catalog.uri(), "db", "t")
+        .with_property("write.metadata.metrics.default", "counts")
+        .with_property("write.metadata.metrics.column.card", "none")
+        .with_property("write.metadata.metrics.column.name", "truncate(2)")
+        .with_property("write.parquet.compression-codec", "gzip")
+        .with_property("write.target-file-size-bytes", "1");
+    let table = ["card", "name", "other"].into_iter().fold(table, |table, name| table.with_column(name, "string"));
+    append(&table, vec![json!({"card": "4111", "name": "ann", "other": "x"}); 3]).unwrap();
+    let script = "import pyarrow.parquet
+files = [task.file for task in catalog.load_table('db.t').scan().plan_files()]
+footer = pyarrow.parquet.read_metadata(files[0].file_path.removeprefix('file://'))
+print(len(files), dict(files[0].value_counts), dict(files[0].lower_bounds), dict(files[0].upper_bounds), footer.row_group(0).column(0).compression)";
+    assert_eq!(catalog.python(script), "3 {2: 1, 3: 1} {2: b'an'} {2: b'ao'} GZIP");
+
+    catalog.python(
+        "from pyiceberg.schema import Schema
+from pyiceberg.types import IntegerType, NestedField
+schema = Schema(NestedField(1, 'id', IntegerType(), required=True), identifier_field_ids=[1])
+catalog.create_table('db.keyed', schema, properties={'write.upsert.enabled': 'true'})",
+    );
+    let keyed = IcebergTable::new(&catalog.uri(), "db", "keyed");
+    assert!(append(&keyed, [json!({"id": 1})]).unwrap_err().contains("appending would duplicate keys"));
+    append(&keyed.with_property("write.upsert.enabled", "false"), [json!({"id": 1})]).unwrap();
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg; tests/run runs it"]
+fn unwritten_columns_of_format_version_3_get_their_defaults() {
+    let catalog = Catalog::start();
+    let column = |id: i32, ty: &str, default: Value| json!({"id": id, "name": format!("c{id}"), "type": ty, "required": !default.is_null(), "write-default": default});
+    let fields = json!([
+        column(1, "int", json!(1)),
+        column(2, "boolean", json!(true)),
+        column(3, "decimal(9, 2)", json!("14.20")),
+        column(4, "timestamptz", json!("2017-11-16T22:31:08.123456+00:00")),
+        column(5, "binary", json!("00FF")),
+        column(6, "double", json!(1.5)),
+        column(7, "string", json!("ä")),
+        {"id": 8, "name": "c8", "type": "timestamp_ns", "required": false},
+    ]);
+    let request =
+        json!({"name": "t", "schema": {"type": "struct", "fields": fields}, "properties": {"format-version": "3"}});
+    catalog.python("catalog.create_namespace('db')");
+    ureq::post(format!("{}/v1/namespaces/db/tables", catalog.uri())).send_json(request).unwrap();
+    append(&IcebergTable::new(&catalog.uri(), "db", "t").with_column("c1", "int"), [json!({"c1": 2})]).unwrap();
+    let script = "t = catalog.load_table('db.t')
+print(t.metadata.next_row_id, *t.scan().to_arrow().to_pylist()[0].values())";
+    assert_eq!(catalog.python(script), r"1 2 True 14.20 2017-11-16 22:31:08.123456+00:00 b'\x00\xff' 1.5 ä None");
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg and an S3 server; tests/run runs it"]
+fn concurrent_jobs_lose_no_commit_in_a_hadoop_catalog() {
+    let (server, mut catalog) = (Server::start(), Catalog::start());
+    catalog.use_s3(&server);
+    let warehouse = catalog.warehouse().display().to_string();
+    // The test server's conditional writes are not atomic, so only the jobs that write to a directory run concurrently.
+    for (warehouse, threads) in [(warehouse.as_str(), 4), ("s3a://bucket/", 1)] {
+        let table = in_s3(IcebergTable::in_hadoop_catalog(warehouse, "a.b", "t"), &server)
+            .with_property("write.metadata.delete-after-commit.enabled", "true")
+            .with_property("write.metadata.previous-versions-max", "8")
+            .with_column("n", "int");
+        std::thread::scope(|scope| {
+            for first in 0..threads {
+                let table = &table;
+                scope.spawn(move || {
+                    (first..12).step_by(threads).for_each(|n| append(table, [json!({"n": n})]).unwrap())
+                });
+            }
+        });
+        let script = format!(
+            "from pyiceberg.table import StaticTable
+directory = '{}/a/b/t/metadata'
+t = StaticTable.from_metadata(directory + '/v13.metadata.json', catalog.properties)
+print(sorted(t.scan().to_arrow()['n'].to_pylist()) == list(range(12)), [t.io.new_input(f'{{directory}}/v{{n}}.metadata.json').exists() for n in (4, 5)])",
+            warehouse.trim_end_matches('/')
+        );
+        assert_eq!(catalog.python(&script), "True [False, True]", "{warehouse}");
+    }
+    // Without its hint and its first version, the table is still found.
+    let metadata = catalog.warehouse().join("a/b/t/metadata");
+    std::fs::remove_file(metadata.join("version-hint.text")).unwrap();
+    append(&IcebergTable::in_hadoop_catalog(&warehouse, "a.b", "t"), [json!({"n": 12})]).unwrap();
+    assert_eq!(std::fs::read_to_string(metadata.join("version-hint.text")).unwrap(), "14");
+    let elsewhere = IcebergTable::in_hadoop_catalog("hdfs://node/warehouse", "a", "t");
+    assert!(append(&elsewhere, []).unwrap_err().contains("use an absolute path"));
 }

@@ -24,22 +24,46 @@ fn buffers(schema: &SchemaDescriptor) -> Vec<Column> {
 
 /// One record, converted to the types of the columns.
 pub struct ParquetRow {
-    schema: TypePtr,
     record: Node,
     columns: Vec<Column>,
 }
 
 impl ParquetRow {
-    /// An empty row.
-    pub fn new(schema: TypePtr) -> Self {
-        let mut record = Node::record(&schema);
-        record.set_strict();
-        Self { record, columns: buffers(&SchemaDescriptor::new(Arc::clone(&schema))), schema }
+    /// An empty row. A field without a column is an error.
+    pub fn new(schema: &TypePtr) -> Self {
+        let mut row = Self::projection(schema);
+        row.record.set_strict();
+        row
     }
 
-    /// Fills an empty row. A field without a column is an error. After an error, the row must not be used.
+    /// An empty row that ignores the fields without a column.
+    pub fn projection(schema: &TypePtr) -> Self {
+        Self { record: Node::record(schema), columns: buffers(&SchemaDescriptor::new(Arc::clone(schema))) }
+    }
+
+    /// Sets the value of a leaf column for records that lack its field: text, or the bytes of a binary value.
+    pub fn set_default(&mut self, column: usize, value: &[u8]) {
+        self.columns.get_mut(column).into_iter().for_each(|column| column.default = Some(value.to_vec()));
+    }
+
+    /// Fills an empty row. After an error, the row must not be used.
     pub fn fill(&mut self, record: &impl Serialize) -> Result<(), FormatError> {
         Ok(write(record, &self.record, 0, &mut self.columns)?)
+    }
+
+    /// Makes the row empty.
+    pub fn clear(&mut self) {
+        self.columns.iter_mut().for_each(Column::clear);
+    }
+
+    /// Bytes that are equal for equal rows, if the schema has no lists or maps.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for value in self.columns.iter().map(Column::first) {
+            bytes.extend(value.map_or(u32::MAX, |value| value.len() as u32).to_le_bytes());
+            bytes.extend(value.unwrap_or_default());
+        }
+        bytes
     }
 
     /// The value of a leaf column in the encoding of Parquet's statistics, or `None` for null.
@@ -48,7 +72,7 @@ impl ParquetRow {
     }
 }
 
-/// A file in memory, compressed with Snappy.
+/// A file in memory.
 pub struct ParquetFile {
     writer: SerializedFileWriter<Vec<u8>>,
     /// The current row group. Empty while that has no rows.
@@ -56,10 +80,10 @@ pub struct ParquetFile {
 }
 
 impl ParquetFile {
-    /// A file for rows with this one's schema.
-    pub fn new(row: &ParquetRow) -> Result<Self, ParquetError> {
-        let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
-        let writer = SerializedFileWriter::new(Vec::new(), Arc::clone(&row.schema), properties.into())?;
+    /// A file for rows whose schema differs from this one at most in its names.
+    pub fn new(schema: &TypePtr, compression: Compression) -> Result<Self, ParquetError> {
+        let properties = WriterProperties::builder().set_compression(compression).build();
+        let writer = SerializedFileWriter::new(Vec::new(), Arc::clone(schema), properties.into())?;
         Ok(Self { writer, columns: Vec::new() })
     }
 

@@ -29,6 +29,8 @@ pub(super) struct Column {
     memory: BytesMut,
     definitions: Vec<i16>,
     repetitions: Vec<i16>,
+    /// Replaces null for a record that lacks the field.
+    pub(super) default: Option<Vec<u8>>,
 }
 
 impl Column {
@@ -43,7 +45,7 @@ impl Column {
             // Times of 96 bits are of old programs, and no schema has them that is written today.
             Type::FIXED_LEN_BYTE_ARRAY | Type::INT96 => Values::Fixed(Vec::new()),
         };
-        Self { of, values, memory: BytesMut::new(), definitions: Vec::new(), repetitions: Vec::new() }
+        Self { of, values, memory: BytesMut::new(), definitions: Vec::new(), repetitions: Vec::new(), default: None }
     }
 
     /// Adds that there is no value, and how much of its path is there.
@@ -81,6 +83,20 @@ impl Column {
             Values::Double(values) => values.first().map(AsBytes::as_bytes),
             Values::Bytes(values) => values.first().map(AsBytes::as_bytes),
             Values::Fixed(values) => values.first().map(AsBytes::as_bytes),
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.definitions.clear();
+        self.repetitions.clear();
+        match &mut self.values {
+            Values::Bool(values) => values.clear(),
+            Values::Int32(values) => values.clear(),
+            Values::Int64(values) => values.clear(),
+            Values::Float(values) => values.clear(),
+            Values::Double(values) => values.clear(),
+            Values::Bytes(values) => values.clear(),
+            Values::Fixed(values) => values.clear(),
         }
     }
 

@@ -319,7 +319,7 @@ impl Parts<'_> {
         }
     }
 
-    /// Columns without a value get one in the second pass, or else null.
+    /// Columns without a value get one in the second pass, or else their default or null.
     fn finish_record(&mut self, fields: &[Node]) -> Result<(), Misfit> {
         let later = fields.iter().enumerate().skip(self.count);
         let missing: Vec<_> = later.filter(|(index, _)| !self.early.contains(index)).collect();
@@ -338,10 +338,19 @@ impl Parts<'_> {
         for (position, (index, node)) in missing.into_iter().enumerate() {
             match matches.iter().find(|found| found.column == position) {
                 Some(found) => self.field.loose.push((found.field.to_owned(), index)),
-                None => self.write(&(), node, false)?,
+                None => self.write_default(node)?,
             }
         }
         Ok(())
+    }
+
+    fn write_default(&mut self, of: &Node) -> Result<(), Misfit> {
+        let column = self.field.columns.get(of.columns.start).filter(|_| matches!(of.kind, Kind::Value));
+        match column.and_then(|column| column.default.clone()).map(String::from_utf8) {
+            None => self.write(&(), of, false),
+            Some(Ok(text)) => self.write(&text, of, false),
+            Some(Err(binary)) => self.write(binary.as_bytes(), of, false),
+        }
     }
 }
 

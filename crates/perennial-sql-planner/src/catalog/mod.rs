@@ -11,6 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub(crate) use iceberg::DiscoveredKey;
 use namespaces::Namespaces;
 pub(crate) use namespaces::{Namespace, Path, name_span};
 use perennial_types::sql_catalog::{self as stored, Kind, Name};
@@ -125,6 +126,9 @@ impl Catalog {
         let in_cluster = Name::Relation(path.namespace.database.clone(), path.name.clone());
         let hint = match self.stored_name(&path) {
             Some(_) => "declare the table with CREATE TABLE",
+            None if self.is_in_iceberg_catalog(&path) => {
+                "Iceberg tables can be written but not read, so query them with another engine; CREATE TABLE creates one"
+            }
             None if self.stored.as_ref().is_some_and(|stored| stored.entry(&in_cluster).is_some()) => {
                 "the catalog `cluster` has a table of this name; run USE CATALOG cluster first"
             }

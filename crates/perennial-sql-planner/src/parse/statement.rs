@@ -7,7 +7,7 @@ use super::cursor::Cursor;
 use super::stored::{self, Alteration, Materialized};
 use super::table::{self, Declaration, Like};
 use crate::script::Statement;
-use crate::table::{TableOption, check_iceberg_catalog};
+use crate::table::{IcebergCatalog, TableOption};
 use crate::{Span, SqlError};
 
 const OBJECTS: [(&str, Object); 8] = [
@@ -282,7 +282,7 @@ fn catalog_options(cursor: &mut Cursor) -> Result<CatalogOptions, SqlError> {
     let mut others = options.iter().filter(|option| !known.contains(&&*option.key));
     let iceberg = match kind.value.as_str() {
         "iceberg" => {
-            check_iceberg_catalog(&options, kind.value_span)?;
+            IcebergCatalog::of(&options, kind.value_span)?;
             Some(others.map(|option| (option.key.clone(), option.value.clone())).collect())
         }
         "generic_in_memory" => match others.next() {

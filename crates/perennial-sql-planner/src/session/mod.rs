@@ -1,5 +1,6 @@
 //! A session turns statements into actions. It keeps the catalog and the options; its caller runs jobs and prints.
 
+mod iceberg;
 pub mod options;
 mod show;
 mod stored;
@@ -15,9 +16,9 @@ use perennial_types::sql_catalog;
 pub use show::Rows;
 use sqlparser::ast::{Ident, Query};
 
-use crate::catalog::{Catalog, Entry, name_span};
+use crate::catalog::{Catalog, DiscoveredKey, Entry, name_span};
 use crate::logical::Output;
-use crate::parse::statement::{Command, Insert, Object, Pipeline, Target, parse};
+use crate::parse::statement::{Command, Insert, Listing, Object, Pipeline, Target, parse};
 use crate::parse::table::Declaration;
 use crate::physical::{Operator, Plan};
 use crate::script::{Sources, Statement, check_size, quote_name, tidy};
@@ -142,6 +143,10 @@ pub struct Session {
     sources: Sources,
     /// Whether the cluster's catalog was loaded for the next statement.
     is_up_to_date: bool,
+    /// Whether statements must leave external catalogs unchanged.
+    is_dry_run: bool,
+    /// Whether the caller restores each job from a savepoint.
+    restores_jobs: bool,
     /// About the last statement.
     warnings: Vec<String>,
 }
@@ -157,6 +162,16 @@ impl Session {
         let mut session = Self::new();
         session.catalog.truncates_parsed_times = true;
         session
+    }
+
+    /// From now on, `CREATE TABLE` in an Iceberg catalog only declares the table.
+    pub fn begin_dry_run(&mut self) {
+        self.is_dry_run = true;
+    }
+
+    /// Tells the session that its jobs start from a savepoint, which none of its options names.
+    pub fn expect_restore(&mut self) {
+        self.restores_jobs = true;
     }
 
     /// Sets an option and the value that `RESET` gives it, before the first statement. Returns a warning, if any.
@@ -231,7 +246,10 @@ impl Session {
             }
             Command::CreateFunction(target, (function, at)) => catalog.create_function(&target, &function, at)?,
             Command::Drop { object: Object::Function, target, .. } => catalog.drop_function(&target)?,
-            Command::CreateTable(target, declaration, like) => catalog.create_table(&target, *declaration, like)?,
+            Command::CreateTable(target, declaration, like) => {
+                catalog.create_table(&target, *declaration, like)?;
+                return Ok(self.create_in_iceberg_catalog(&target, connectors).map_or(Action::Done, Action::Warn));
+            }
             Command::CreateTableAs(target, declaration, query, text) => {
                 let job = self.create_and_insert(&target, *declaration, query, &text, connectors)?;
                 self.warnings = self.shared_output_warnings(&job.plan);
@@ -241,7 +259,15 @@ impl Session {
                 catalog.create_view(&target, &columns, &query, tidy(&statement.text))?
             }
             Command::CreateDatabase(target) => catalog.namespaces.create_database(&target)?,
-            Command::CreateCatalog(target, options) => catalog.namespaces.create_catalog(&target, options)?,
+            Command::CreateCatalog(target, mut options) => {
+                let warning = iceberg::remove_ignored_options(&mut options, connectors);
+                catalog.namespaces.create_catalog(&target, options)?;
+                return Ok(warning.map_or(Action::Done, Action::Warn));
+            }
+            Command::Drop { object: Object::Table, target, .. }
+                if target.is_conditional
+                    && !target.is_temporary
+                    && catalog.lacks_iceberg_table(&target.name, connectors) => {}
             Command::Drop { object: object @ (Object::Table | Object::View), target, .. } => {
                 catalog.drop_relation(object, &target)?
             }
@@ -255,6 +281,13 @@ impl Session {
                 return Ok(self.options.reset(&key, &self.initial).map_or(Action::Done, Action::Warn));
             }
             Command::Reset(None) => self.options = self.initial.clone(),
+            Command::Show(Listing::Columns(name), filter) => {
+                let created = catalog.created();
+                catalog.discover(name.clone(), DiscoveredKey::Always, connectors)?;
+                let shown = self.show(Listing::Columns(name), filter);
+                self.catalog.drop_since(created);
+                return shown;
+            }
             Command::Show(listing, filter) => return self.show(listing, filter),
             Command::ShowCreate(object, name) => {
                 let definition = catalog.definition(&name)?;
@@ -269,12 +302,7 @@ impl Session {
                     Pipeline::Query(_) => Action::Query,
                     Pipeline::Inserts(_) => Action::Insert,
                 };
-                let created = catalog.created();
-                let job = self
-                    .discover_sinks(&pipeline, connectors)
-                    .and_then(|()| self.job(&pipeline, &text, statement.span, connectors));
-                // The next statement sees the columns that an Iceberg table has then.
-                self.catalog.drop_since(created);
+                let job = self.job_with_discovered_sinks(&pipeline, &text, statement.span, connectors);
                 self.warnings = job.iter().flat_map(|job| self.shared_output_warnings(&job.plan)).collect();
                 return job.map(action);
             }
@@ -282,11 +310,6 @@ impl Session {
             Command::Quit => return Ok(Action::Quit),
         }
         Ok(Action::Done)
-    }
-
-    fn discover_sinks(&mut self, pipeline: &Pipeline, connectors: &dyn Connectors) -> Result<(), SqlError> {
-        let Pipeline::Inserts(inserts) = pipeline else { return Ok(()) };
-        inserts.iter().try_for_each(|insert| self.catalog.discover(bind::without_hints(&insert.table)?, connectors))
     }
 
     /// `CREATE TABLE AS`. Its job has the script of the two separate statements.
@@ -321,7 +344,8 @@ impl Session {
         let columns = fields.into_iter().map(|field| Ident::new(field.name)).collect();
         let insert =
             Insert { table: target.name.clone(), span, columns, partition: Vec::new(), query, deduplicate: false };
-        self.job(&Pipeline::Inserts(vec![insert]), &text, span, connectors)
+        self.check_iceberg_table_is_new(target, connectors)
+            .and_then(|()| self.job(&Pipeline::Inserts(vec![insert]), &text, span, connectors))
             .inspect_err(|_| self.catalog.drop_since(created))
     }
 
@@ -338,6 +362,7 @@ impl Session {
         settings.truncates_parsed_times =
             self.catalog.parses_submilliseconds.get().then_some(self.catalog.truncates_parsed_times);
         let plan = plan::plan(outputs, &settings, connectors)?;
+        self.options.check_runtime_mode(&plan, span)?;
         if let Pipeline::Inserts(_) = pipeline {
             self.check_slots(&plan, span)?;
         }

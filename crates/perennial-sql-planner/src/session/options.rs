@@ -8,9 +8,9 @@ use perennial_sql_expr::Zone;
 use perennial_types::config::{SetError, options};
 use perennial_types::parse_duration;
 
-use crate::physical::Settings;
+use crate::physical::{Operator, Plan, Settings, Step};
 use crate::script::quote_string;
-use crate::table::TableOption;
+use crate::table::{Changes, TableOption};
 use crate::{Span, SqlError};
 
 /// The key of the session's time zone.
@@ -62,7 +62,11 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
         "tableau",
         "`tableau` and `changelog` print each change; `table` shows the current rows, at most 100,000",
     ),
-    (RUNTIME_MODE, "streaming", "Only `streaming` is supported; `batch` and `automatic` are rejected"),
+    (
+        RUNTIME_MODE,
+        "streaming",
+        "`batch` is accepted for queries that only filter and convert inserted rows, whose result is the same in both modes",
+    ),
 ];
 
 /// Options with their supported values, the default first. Flink's other values would change results.
@@ -70,7 +74,7 @@ const CHOICES: [(&str, &str); 14] = [
     (DML_SYNC, "false true"),
     (RESULT_MODE, "tableau changelog table"),
     (NOT_NULL_ENFORCER, "error drop"),
-    (RUNTIME_MODE, "streaming"),
+    (RUNTIME_MODE, "streaming batch"),
     ("table.sql-dialect", "default"),
     ("table.dynamic-table-options.enabled", "true"),
     ("table.exec.legacy-cast-behaviour", "disabled"),
@@ -105,6 +109,22 @@ impl Options {
         self.0.get(key).is_some_and(|set| set.eq_ignore_ascii_case(value))
     }
 
+    /// Batch mode would give other results for updates and late rows.
+    pub(super) fn check_runtime_mode(&self, plan: &Plan, at: Span) -> Result<(), SqlError> {
+        let is_plain = |step: &Step| {
+            let is_end = matches!(
+                step.operator,
+                Operator::Source(_) | Operator::Values(_) | Operator::Sink(_) | Operator::Collect
+            );
+            step.changes == Changes::InsertOnly && (is_end || step.operator.is_stateless())
+        };
+        if !self.is(RUNTIME_MODE, "batch") || plan.steps.iter().all(is_plain) {
+            return Ok(());
+        }
+        Err(SqlError::unsupported(at, "batch mode for a query with state or updates")
+            .hint(format!("SET '{RUNTIME_MODE}' = 'streaming'; a streaming job also ends when its input ends")))
+    }
+
     /// The options that are submitted with a job.
     pub fn of_job(&self) -> BTreeMap<String, String> {
         self.0.clone().into_iter().filter(|(key, _)| !Self::is_sql_key(key)).collect()
@@ -126,7 +146,6 @@ impl Options {
         let choices = CHOICES.iter().find(|(known, _)| *known == key).map(|(_, values)| *values);
         match (key, choices) {
             (_, Some(values)) if values.split(' ').any(|known| known.eq_ignore_ascii_case(value)) => {}
-            (RUNTIME_MODE, _) => return Err(invalid("'streaming'; a streaming job also ends when its input ends")),
             (_, Some(values)) => return Err(invalid(&format!("'{}'", values.replace(' ', "' or '")))),
             (TIME_ZONE, _) if value == "default" => return Ok(self.reset(key, initial)),
             (TIME_ZONE, _) => {

@@ -162,7 +162,7 @@ fn has_map(ty: &DataType) -> bool {
     }
 }
 
-fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
+fn sink(&Target { table, zone, is_updating, materialized_table, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
     let options = Options::new(table, "");
     if delivery_guarantee(&options)? == Some(DeliveryGuarantee::ExactlyOnce) {
         let error =
@@ -173,7 +173,16 @@ fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError>
     }
     let (index, id, documents) =
         (IndexPattern::of(table, zone)?, DocumentId::of(table)?, with_format(table, Documents::new)?);
-    let changes = if id.is_none() || index.reads_clock() {
+    // As in Flink, an index without ids gets a document for each version of a row.
+    let appends_versions = id.is_none() && is_updating;
+    if appends_versions && materialized_table.is_some() {
+        let message =
+            format!("the materialized table `{}` gets updates, and its index has no document ids", table.name);
+        return Err(SqlError::new(table.span, message).hint("declare a PRIMARY KEY (…) NOT ENFORCED"));
+    }
+    let changes = if appends_versions {
+        Changes::Retract
+    } else if id.is_none() || index.reads_clock() {
         Changes::InsertOnly
     } else if index.columns().all(|column| table.primary_key.contains(&column)) {
         Changes::Upsert
@@ -200,7 +209,11 @@ fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError>
         action(row).map_err(|error| SuppressRestarts(error).into())
     });
     let sink = configure(sink, &options)?;
-    Ok(TableSink::new(changes, Box::new(move |rows: &DataStream<Row>| rows.sink_to_elasticsearch(sink))))
+    let add = move |rows: &DataStream<Row>| {
+        let rows = if appends_versions { rows.filter(|row| !row.kind.is_retraction()) } else { rows.clone() };
+        rows.sink_to_elasticsearch(sink)
+    };
+    Ok(TableSink::new(changes, Box::new(add)))
 }
 
 /// Asks the server whether an index that the table may write has a document.

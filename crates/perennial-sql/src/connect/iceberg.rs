@@ -1,134 +1,76 @@
 //! The connector `iceberg`.
 
+pub(super) mod options;
 mod types;
 
 use std::num::NonZeroU32;
 
 use perennial::DataStream;
 use perennial_connectors::{IcebergSink, IcebergSinks, IcebergTable};
-use perennial_sql_expr::{Field, Row};
+use perennial_sql_expr::Row;
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::table::{Changes, Table, TableOption, check_iceberg_catalog};
+use perennial_sql_planner::table::{Changes, IcebergCatalog, IcebergSchema, Table};
 
 use super::columns::physical;
 use super::{ConnectorSpec, SINK_PARALLELISM, TableSink, Target, parallelism, partition_by};
 use crate::formats::NamedColumns;
-use crate::options::{OptionSpec, Options};
+use crate::operators::upserts::Buffering;
+use crate::options::Options;
+use options::{CATALOG_PROPERTIES, FIXED, OWN, TABLE_PROPERTIES, UNSUPPORTED, UPSERT_ENABLED};
 
 pub(super) const ICEBERG: ConnectorSpec = ConnectorSpec {
     name: "iceberg",
-    description: "A sink that appends to a [table of Apache Iceberg](iceberg.md) in a REST catalog, exactly once.",
+    description: "A sink that appends to a [table of Apache Iceberg](iceberg.md), or upserts and deletes by the primary key, exactly once.",
     metadata: "",
-    options: &[OPTIONS, CATALOG_PROPERTIES, TABLE_PROPERTIES, FIXED],
-    unsupported: &[
-        ("rest.sigv4", "authenticate with 'token' or 'credential'"),
-        ("branch", "remove the option; the sink writes the main branch only"),
-    ],
-    // Another type of catalog is the first thing to report, before its options.
-    table_keys: |table| check_iceberg_catalog(&table.options, table.span).map(|()| Vec::new()),
+    options: &[OWN, CATALOG_PROPERTIES, TABLE_PROPERTIES, FIXED],
+    unsupported: UNSUPPORTED,
+    table_keys: |table| {
+        // Another type of catalog is the first thing to report, before its options.
+        IcebergCatalog::of(&table.options, table.span)?;
+        Ok(options::unknown(table).map(|option| option.key.clone()).collect())
+    },
     source: None,
     sink: Some(sink),
 };
 
-const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::new("catalog-type", "", "Required: the catalog type. Only `rest` is supported"),
-    OptionSpec::new(
-        "catalog-impl",
-        "",
-        "An alternative to `catalog-type`. Only `org.apache.iceberg.rest.RESTCatalog` is supported",
-    ),
-    OptionSpec::new("uri", "", "Required: the catalog's address, without `/v1`"),
-    OptionSpec::new("catalog-database", "", "The Iceberg namespace; by default the SQL table's database"),
-    OptionSpec::new("catalog-table", "", "The table's name in the Iceberg catalog; by default the SQL table's name"),
-    OptionSpec::new(
-        "partitioning",
-        "",
-        "Time-based partition transforms for a table that the sink creates, such as `day(ts)`, in addition to \
-         `PARTITIONED BY`. Not in Flink",
-    ),
-    OptionSpec::new(
-        "write.distribution-mode",
-        "none",
-        "`hash` shuffles rows by the columns of `PARTITIONED BY`, which gives fewer files",
-    ),
-    SINK_PARALLELISM,
-    OptionSpec::new("write-parallelism", "", "The same as `sink.parallelism`"),
-    OptionSpec::new("catalog-name", "", "No effect"),
-    OptionSpec::new("io-impl", "", "No effect"),
-    OptionSpec::new("cache-enabled", "", "No effect"),
-    OptionSpec::new("property-version", "", "No effect"),
-];
-
-const CATALOG_PROPERTIES: &[OptionSpec] = &[
-    OptionSpec::new("warehouse", "", "The warehouse name or location that is sent to the REST catalog"),
-    OptionSpec::new("token", "", "A bearer token for the catalog"),
-    OptionSpec::new("credential", "", "`CLIENT_ID:SECRET`, to get and renew tokens with OAuth 2"),
-    OptionSpec::new("scope", "catalog", "The OAuth 2 scope of the tokens requested with `credential`"),
-    OptionSpec::new("oauth2-server-uri", "", "The OAuth 2 token endpoint; by default the catalog's own"),
-    OptionSpec::new("s3.endpoint", "", "The S3 endpoint for this table. Overrides the TaskManagers' `s3.endpoint`"),
-    OptionSpec::new(
-        "s3.path-style-access",
-        "",
-        "Whether to use path-style S3 URLs for this table. Overrides the TaskManagers' `s3.path.style.access`",
-    ),
-    OptionSpec::new(
-        "s3.access-key-id",
-        "",
-        "The S3 access key for this table. Overrides the TaskManagers' `s3.access-key`",
-    ),
-    OptionSpec::new(
-        "s3.secret-access-key",
-        "",
-        "The S3 secret key for this table. Overrides the TaskManagers' `s3.secret-key`",
-    ),
-    OptionSpec::new("client.region", "", "The S3 region for this table. Overrides the TaskManagers' `s3.region`"),
-];
-
-const PROPERTY: &str = "Iceberg table properties, used if the sink creates the table";
-
-const TABLE_PROPERTIES: &[OptionSpec] = &[
-    OptionSpec::new("write.*", "", PROPERTY),
-    OptionSpec::new("read.*", "", PROPERTY),
-    OptionSpec::new("commit.*", "", PROPERTY),
-    OptionSpec::new("history.*", "", PROPERTY),
-];
-
-const ONLY_DEFAULT: &str = "Only the default is supported";
-
-const FIXED: &[OptionSpec] = &[
-    OptionSpec::new("format-version", "2", ONLY_DEFAULT),
-    OptionSpec::new("write.format.default", "parquet", ONLY_DEFAULT),
-    OptionSpec::new("write.upsert.enabled", "false", ONLY_DEFAULT),
-    OptionSpec::new("upsert-enabled", "false", ONLY_DEFAULT),
-];
-
-fn options_among<'a>(table: &'a Table, specs: &'a [OptionSpec]) -> impl Iterator<Item = &'a TableOption> {
-    table.options.iter().filter(|option| specs.iter().any(|spec| spec.matches(&option.key)))
+pub(crate) fn is_iceberg_table(table: &Table) -> bool {
+    table.value("connector") == Some(ICEBERG.name)
 }
 
 /// The table without its columns.
 fn locate(table: &Table) -> Result<IcebergTable, SqlError> {
     let options = Options::new(table, "");
-    let uri = options.require("uri")?;
-    if !uri.starts_with("http://") && !uri.starts_with("https://") {
-        return Err(options.error("uri", "must begin with http:// or https://"));
-    }
     options.flag("s3.path-style-access")?;
-    let located = IcebergTable::new(uri, options.require("catalog-database")?, options.require("catalog-table")?);
-    Ok(options_among(table, CATALOG_PROPERTIES)
+    let (database, name) = (options.require("catalog-database")?, options.require("catalog-table")?);
+    let namespace =
+        options.text("base-namespace").map_or_else(|| database.to_owned(), |base| format!("{base}.{database}"));
+    let located = match IcebergCatalog::of(&table.options, table.span)? {
+        IcebergCatalog::Hadoop => IcebergTable::in_hadoop_catalog(options.require("warehouse")?, &namespace, name),
+        IcebergCatalog::Rest => {
+            let uri = options.require("uri")?;
+            if !uri.starts_with("http://") && !uri.starts_with("https://") {
+                return Err(options.error("uri", "must begin with http:// or https://"));
+            }
+            IcebergTable::new(uri, &namespace, name)
+        }
+    };
+    Ok(options::among(table, CATALOG_PROPERTIES)
         .fold(located, |located, it| located.with_catalog_property(&it.key, &it.value)))
 }
 
 /// Asks the catalog.
-pub(super) fn columns(table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
+pub(super) fn schema(table: &Table) -> Result<Option<IcebergSchema>, SqlError> {
     let error = |message: String| {
         SqlError::new(table.span, message)
             .hint("to plan the statement without contacting the Iceberg catalog, declare the columns with CREATE TABLE")
     };
-    let Some(schema) = locate(table)?.load_schema().map_err(|cause| error(cause.to_string()))? else { return Ok(None) };
-    types::sql_fields(&schema)
-        .map(Some)
-        .ok_or_else(|| error(format!("a column of the Iceberg table `{}` has no matching SQL type", table.name)))
+    let loaded = locate(table)?.load_schema().map_err(|cause| error(perennial_types::error_chain(&*cause)))?;
+    let Some((schema, has_upserts)) = loaded else { return Ok(None) };
+    let columns = types::sql_fields(&schema)
+        .ok_or_else(|| error(format!("a column of the Iceberg table `{}` has no matching SQL type", table.name)))?;
+    let primary_key = types::identifier_columns(&schema).unwrap_or_default();
+    let option = (has_upserts && !primary_key.is_empty()).then(|| (UPSERT_ENABLED.to_owned(), "true".to_owned()));
+    Ok(Some(IcebergSchema { columns, primary_key, options: option.into_iter().collect() }))
 }
 
 /// `None` if the catalog does not answer.
@@ -136,53 +78,101 @@ pub(super) fn has_rows(table: &Table) -> Option<bool> {
     locate(table).ok()?.has_records().ok()
 }
 
+pub(super) fn create(table: &Table) -> Result<(), SqlError> {
+    let created = declare(table)?.create_if_missing();
+    created.map_err(|cause| SqlError::new(table.span, perennial_types::error_chain(&*cause)))
+}
+
 fn declare(table: &Table) -> Result<IcebergTable, SqlError> {
-    let mut declared = options_among(table, TABLE_PROPERTIES)
-        .fold(locate(table)?, |declared, it| declared.with_property(&it.key, &it.value));
+    let options = Options::new(table, "");
+    options::check_fixed(&options)?;
+    let properties = options::table_properties(table);
+    let mut declared = properties.fold(locate(table)?, |declared, it| declared.with_property(&it.key, &it.value));
     for (_, column) in physical(table) {
         let unsupported = || SqlError::unsupported(column.span, format!("the type {} in an iceberg table", column.ty));
         let add = if column.not_null { IcebergTable::with_required_column } else { IcebergTable::with_column };
         declared = add(declared, &column.name, &types::of_sql(&column.ty).ok_or_else(unsupported)?.to_string());
     }
-    let identities =
-        table.partitioned_by.iter().filter_map(|index| Some((table.columns.get(*index)?.name.as_str(), "identity")));
-    let expected = "a list of `year`, `month`, `day` or `hour` transforms of columns, such as `day(ts)`";
-    let times: Option<Vec<_>> = Options::new(table, "")
-        .parse("partitioning", expected, |text| text.split(',').map(time_partition).collect())?;
-    Ok(identities
-        .chain(times.unwrap_or_default())
-        .fold(declared, |declared, (column, transform)| declared.with_partition(column, transform)))
+    let name = |index: &usize| Some(table.columns.get(*index)?.name.as_str());
+    let identities = table.partitioned_by.iter().filter_map(name).map(|column| (column, "identity".to_owned()));
+    let expected = "a list of `year`, `month`, `day`, `hour`, `bucket` or `truncate` transforms, such as `day(ts), bucket(16, id)`";
+    let transforms = options.parse("partitioning", expected, options::transforms)?.unwrap_or_default();
+    let partitioned =
+        identities.chain(transforms).fold(declared, |it, (column, transform)| it.with_partition(column, &transform));
+    Ok(partitioned.with_primary_key(table.primary_key.iter().filter_map(name).map(str::to_owned).collect()))
 }
 
-/// The column and the transform. Spark writes `days(ts)`.
-fn time_partition(text: &str) -> Option<(&str, &str)> {
-    let (name, column) = text.trim().strip_suffix(')')?.split_once('(')?;
-    let name = name.trim().trim_end_matches(['s', 'S']);
-    Some((
-        column.trim().trim_matches('`'),
-        ["year", "month", "day", "hour"].into_iter().find(|it| it.eq_ignore_ascii_case(name))?,
-    ))
-}
-
-fn sink(&Target { table, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
+/// Whether the sink replaces rows. `None` leaves it to the table to refuse appends.
+fn upserts(table: &Table, is_updating: bool) -> Result<Option<bool>, SqlError> {
     let options = Options::new(table, "");
-    if let Some(spec) =
-        FIXED.iter().find(|spec| options.text(spec.key).is_some_and(|value| !value.eq_ignore_ascii_case(spec.default)))
-    {
-        let error = options.error(spec.key, format!("must be `{}`", spec.default));
-        return Err(error.hint("the sink only appends Parquet files to tables of format version 2"));
+    match options::upserts(&options)? {
+        Some(true) if table.primary_key.is_empty() => {
+            Err(options.error(UPSERT_ENABLED, "needs a primary key").hint("declare a PRIMARY KEY (…) NOT ENFORCED"))
+        }
+        _ if is_updating && !table.primary_key.is_empty() => Ok(Some(true)),
+        chosen => Ok(chosen),
     }
+}
+
+fn sink(&Target { table, is_updating, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
+    let (options, upserts) = (Options::new(table, ""), upserts(table, is_updating)?);
+    let declared = upserts.into_iter().fold(declare(table)?, IcebergTable::with_upserts);
     let columns = NamedColumns::new(physical(table));
-    let mut sink = IcebergSink::with_encoder(declare(table)?, move |row: &Row, out| out.fill(&columns.of(row)));
-    if let Some(writers) =
-        options.get("write-parallelism")?.map(NonZeroU32::get).or(parallelism(table, SINK_PARALLELISM)?)
-    {
+    let mut sink = IcebergSink::with_encoder(
+        declared,
+        move |row: &Row, out| out.fill(&columns.of(row)),
+        |row| row.kind.is_retraction(),
+    );
+    let own_parallelism = options.get("write-parallelism")?.map(NonZeroU32::get);
+    if let Some(writers) = own_parallelism.or(parallelism(table, SINK_PARALLELISM)?) {
         sink = sink.with_write_parallelism(writers);
     }
-    let shuffles = options.choice("write.distribution-mode", &[("none", false), ("hash", true)])? == Some(true);
-    let key = Some(table.partitioned_by.clone()).filter(|key| shuffles && !key.is_empty());
-    let add = move |rows: &DataStream<Row>| {
-        key.map_or_else(|| rows.clone(), |key| partition_by(rows, key)).sink_to_iceberg(sink)
+    let shuffles =
+        options.choice("write.distribution-mode", &[("none", false), ("hash", true), ("range", true)])? == Some(true);
+    // Upserts arrive partitioned by their key, but for the subtasks of `sink.parallelism`.
+    let (changes, shuffle_key) = match upserts {
+        Some(true) => (Changes::Upsert, own_parallelism.map(|_| table.primary_key.clone())),
+        _ => (Changes::InsertOnly, Some(table.partitioned_by.clone()).filter(|key| shuffles && !key.is_empty())),
     };
-    Ok(TableSink { has_committer: true, ..TableSink::new(Changes::InsertOnly, Box::new(add)) })
+    let add = move |rows: &DataStream<Row>| {
+        shuffle_key.map_or_else(|| rows.clone(), |key| partition_by(rows, key)).sink_to_iceberg(sink)
+    };
+    let buffering = Buffering { is_transactional: true, compaction: None };
+    Ok(TableSink { has_committer: true, buffering, ..TableSink::new(changes, Box::new(add)) })
+}
+
+pub(super) fn warnings(table: &Table, is_updating: bool) -> Vec<String> {
+    if !is_iceberg_table(table) {
+        return Vec::new();
+    }
+    let name = &table.name;
+    let mut warnings = Vec::from_iter(
+        options::unknown(table)
+            .map(|option| format!("the option `{}` of `{name}` has no effect on the sink", option.key)),
+    );
+    if table.value("format-version") == Some("1") {
+        warnings.push(format!("the sink does not write format version 1, so a new table `{name}` gets version 2"));
+    }
+    let upserts = upserts(table, is_updating);
+    if upserts == Ok(Some(true)) && !is_partitioned_by_key(table) {
+        warnings.push(format!(
+            "the key of `{name}` does not determine its partitions, so deletes apply to the whole table. Do not compact it with \
+             Spark's option `remove-dangling-deletes`, which removes such deletes while rows still need them"
+        ));
+    }
+    if !table.primary_key.is_empty() && upserts == Ok(None) {
+        warnings.push(format!(
+            "rows are appended to `{name}`, so its primary key does not remove duplicates; to replace rows, set \
+             '{UPSERT_ENABLED}' = 'true'"
+        ));
+    }
+    warnings
+}
+
+fn is_partitioned_by_key(table: &Table) -> bool {
+    let is_key =
+        |name: &str| table.primary_key.iter().any(|index| table.columns.get(*index).is_some_and(|it| it.name == name));
+    let transforms = table.value("partitioning").and_then(options::transforms).unwrap_or_default();
+    table.partitioned_by.iter().all(|index| table.primary_key.contains(index))
+        && transforms.iter().all(|(column, _)| is_key(column))
 }

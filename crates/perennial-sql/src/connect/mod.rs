@@ -34,6 +34,7 @@ use perennial_types::config::options::PIPELINE_SQL_BACKFILL;
 pub(crate) use cdc::Readers;
 pub use cdc::replication_slots;
 pub(crate) use elasticsearch::is_index;
+pub(crate) use iceberg::is_iceberg_table;
 pub use registry::{CONNECTORS, ConnectorSpec, Offline, Registry};
 pub(crate) use registry::{option_spec, shows_every_change};
 pub use warnings::{interval_warnings, warnings};
@@ -112,6 +113,8 @@ enum Input {
 struct Target<'a> {
     table: &'a Table,
     zone: &'a Zone,
+    /// Whether the query may update or delete rows.
+    is_updating: bool,
     /// See [`needs_transactions`].
     needs_transactions: bool,
     /// The name of the table, if it is materialized.
@@ -210,7 +213,8 @@ pub(crate) fn sink(rows: &DataStream<Row>, table: &Table, context: &Context<'_>)
     let needs_transactions = needs_transactions(context.steps, context.step);
     let materialized_table = context.settings.materialized_table.as_deref();
     let is_backfill = rows.environment().option(PIPELINE_SQL_BACKFILL.key).is_some_and(|value| value == "true");
-    let target = Target { table, zone: &context.settings.zone, needs_transactions, materialized_table, is_backfill };
+    let (zone, is_updating) = (&context.settings.zone, context.is_updating(0));
+    let target = Target { table, zone, is_updating, needs_transactions, materialized_table, is_backfill };
     let TableSink { changes, order_key, buffering, has_committer, swaps, add } = registry::sink(&target)?;
     let parallelism = parallelism(table, SINK_PARALLELISM)?;
     let rows = enforce_not_null(rows, table, changes, context.settings.drop_nulls);
@@ -224,7 +228,7 @@ pub(crate) fn sink(rows: &DataStream<Row>, table: &Table, context: &Context<'_>)
         _ if can_swap && key.is_empty() => partition_by(&rows, (0..table.columns.len()).collect()),
         None if is_materialized && !can_swap => rows.forward(),
         _ if !key.is_empty() && changes != Changes::InsertOnly => partition_by(&rows, key.clone()),
-        _ if !context.is_updating(0) => rows,
+        _ if !is_updating => rows,
         Some(_) if !order_key.is_empty() => partition_by(&rows, order_key),
         // A retraction equals the row that it removes, so both reach the same subtask.
         Some(_) => partition_by(&rows, (0..table.columns.len()).collect()),

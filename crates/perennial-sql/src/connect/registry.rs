@@ -2,9 +2,9 @@
 
 use perennial::DataStream;
 use perennial_connectors::DeliveryGuarantee;
-use perennial_sql_expr::{Field, Zone};
+use perennial_sql_expr::Zone;
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::table::{Changes, ColumnKind, Connectors, Table};
+use perennial_sql_planner::table::{Changes, ColumnKind, Connectors, IcebergSchema, Table};
 
 use super::watermark::WatermarkOptions;
 use super::{SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, Target};
@@ -196,6 +196,7 @@ impl Connectors for Registry {
         Ok(sink(&Target {
             table,
             zone: &Zone::default(),
+            is_updating: true,
             needs_transactions: false,
             materialized_table: None,
             is_backfill: false,
@@ -207,9 +208,18 @@ impl Connectors for Registry {
         lookup(table, &Zone::default()).map(drop)
     }
 
-    fn columns(&self, table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
+    fn iceberg_schema(&self, table: &Table) -> Result<Option<IcebergSchema>, SqlError> {
         ConnectorSpec::of(table)?;
-        iceberg::columns(table)
+        iceberg::schema(table)
+    }
+
+    fn create_iceberg_table(&self, table: &Table) -> Result<(), SqlError> {
+        ConnectorSpec::of(table)?;
+        iceberg::create(table)
+    }
+
+    fn ignores_iceberg_option(&self, key: &str) -> bool {
+        iceberg::options::is_unknown(key)
     }
 
     fn check_keys(&self, table: &Table) -> Result<(), SqlError> {
@@ -252,7 +262,11 @@ impl Connectors for Offline {
         Registry.lookup(table)
     }
 
-    fn columns(&self, table: &Table) -> Result<Option<Vec<Field>>, SqlError> {
+    fn ignores_iceberg_option(&self, key: &str) -> bool {
+        Registry.ignores_iceberg_option(key)
+    }
+
+    fn iceberg_schema(&self, table: &Table) -> Result<Option<IcebergSchema>, SqlError> {
         Err(SqlError::new(
             table.span,
             format!(

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use perennial_sql_planner::physical::{Join, JoinStrategy, Operator, Plan, Source, Step};
-use perennial_sql_planner::table::{ColumnKind, Table};
+use perennial_sql_planner::table::{Changes, ColumnKind, Table};
 use perennial_sql_planner::updates::needs_transactions;
 use perennial_types::format_duration;
 
 use super::registry::delivery_guarantee;
-use super::{cdc, elasticsearch, is_upsert_table, jdbc, kafka};
+use super::{cdc, elasticsearch, iceberg, is_upsert_table, jdbc, kafka};
 use crate::options::Options;
 
 /// From this checkpoint interval on, a table that waits for checkpoints looks stalled.
@@ -20,7 +20,16 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
     for step in &plan.steps {
         let (Operator::Source(Source { table, .. }) | Operator::Sink(table)) = &step.operator else { continue };
         let mut own = kafka::unknown_properties(table);
+        let is_updating = step.changes != Changes::InsertOnly;
         own.extend(elasticsearch::warnings(table));
+        own.extend(iceberg::warnings(table, is_updating));
+        if elasticsearch::is_index(table) && is_updating && table.primary_key.is_empty() {
+            own.push(format!(
+                "`{}` has no primary key, so each update adds a document, and deletions are ignored; to keep one document for each \
+                 row, declare a PRIMARY KEY",
+                table.name
+            ));
+        }
         own.extend(cdc::debezium::harmless_keys(table).iter().map(|key| no_effect(table, key)));
         // Kafka's transactions need rights on their ids, and consumers that ask for committed records.
         if is_upsert_table(table)

@@ -232,3 +232,93 @@ print(len(manifests), min(m.min_sequence_number for m in manifests), t.current_s
     );
     assert_eq!(read, "6 1 105");
 }
+
+/// Removes all schemas and partition specs but the current ones, as the expiry of snapshots may.
+const REMOVE_UNUSED_METADATA: &str = "
+import requests
+t.refresh()
+updates = [
+    {'action': 'remove-schemas', 'schema-ids': [key for key in t.schemas() if key != t.schema().schema_id]},
+    {'action': 'remove-partition-specs', 'spec-ids': [key for key in t.specs() if key != t.spec().spec_id]},
+]
+url = f'{catalog.uri}/v1/namespaces/db/tables/{t.name()[-1]}'
+response = requests.post(url, json={'requirements': [], 'updates': updates}, headers={'User-Agent': 'PyIceberg'}, timeout=60)
+assert response.ok, response.text";
+
+#[test]
+#[ignore = "needs Apache Iceberg; tests/run runs it"]
+fn a_pending_file_survives_the_removal_of_its_schema_and_spec() {
+    let (catalog, job) = (Catalog::start(), Job::new());
+    let table = Table::new(&catalog);
+    assert!(job.commit(&mut job.start(&table, &[]), 0));
+    table.python(&catalog, "t.update_spec().add_field('n', 'bucket[1]').commit()");
+    let checkpoint = job.die_before_commit(&table);
+    let change = "t.update_spec().remove_field(t.spec().fields[0].name).add_field('n', 'truncate[9]').commit()
+from pyiceberg.types import StringType
+t.update_schema().add_column('note', StringType()).commit()";
+    table.python(&catalog, &format!("{change}{REMOVE_UNUSED_METADATA}"));
+    let mut run = job.start(&table, &[(FROM, &checkpoint)]);
+    assert!(job.commit(&mut run, 1));
+    let read = "print([t.scan(f'n = {n}').to_arrow().num_rows for n in range(4)], [len(spec.fields) for spec in t.specs().values()])";
+    assert_eq!(table.python(&catalog, read), "[1, 1, 1, 0] [1, 0]");
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg; tests/run runs it"]
+fn a_renamed_column_is_followed_until_another_takes_its_name() {
+    let (catalog, job) = (Catalog::start(), Job::new());
+    let table = Table::new(&catalog);
+    let mut run = job.start(&table, &[]);
+    assert!(job.commit(&mut run, 1));
+    table.python(&catalog, "t.update_schema().rename_column('n', 'm').commit()");
+    assert!(job.commit(&mut run, 1));
+    let checkpoint = run.remembered().newest_checkpoint().unwrap().to_owned();
+    drop(run);
+    let expire = "t.maintenance.expire_snapshots().by_ids([t.snapshots()[0].snapshot_id]).commit()";
+    table.python(&catalog, &format!("{expire}{REMOVE_UNUSED_METADATA}"));
+    let mut run = job.start(&table, &[(FROM, &checkpoint)]);
+    assert!(job.commit(&mut run, 1));
+    let checkpoint = run.remembered().newest_checkpoint().unwrap().to_owned();
+    drop(run);
+
+    table.python(
+        &catalog,
+        "from pyiceberg.types import LongType\nt.update_schema().add_column('n', LongType()).commit()",
+    );
+    let error = job.failure(job.start(&table, &[(FROM, &checkpoint)]));
+    assert!(error.contains("writes as `n` was renamed to `m`"), "{error}");
+    table.python(
+        &catalog,
+        "t.update_schema().rename_column('n', 'other').commit()\nt.update_schema().rename_column('m', 'n').commit()",
+    );
+    assert!(job.commit(&mut job.start(&table, &[(FROM, &checkpoint)]), 0));
+    assert_eq!(table.python(&catalog, "print(t.scan().to_arrow().sort_by('n')['n'].to_pylist())"), "[0, 1, 2, 3]");
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg; tests/run runs it"]
+fn no_file_without_a_required_column_is_committed() {
+    let (catalog, job) = (Catalog::start(), Job::new());
+    let mut table = Table::new(&catalog);
+    let require = |name| {
+        format!(
+            "from pyiceberg.types import LongType
+t.update_schema(allow_incompatible_changes=True).add_column('{name}', LongType(), required=True).commit()"
+        )
+    };
+    let checkpoint = job.die_before_commit(&table);
+    table.python(&catalog, &require("tenant"));
+    let error = job.failure(job.start(&table, &[(FROM, &checkpoint)]));
+    assert!(error.contains("`tenant` is required") && table.committed().is_empty(), "{error}");
+
+    table.python(&catalog, "t.update_schema().make_column_optional('tenant').commit()");
+    let mut run = job.start(&table, &[(FROM, &checkpoint)]);
+    assert!(job.commit(&mut run, 0));
+    job.input.add(1);
+    assert!(run.write_out());
+    // The open file has the earlier schema, so its checkpoint must fail.
+    table.python(&catalog, &require("region"));
+    let error = job.failure(run);
+    assert!(error.contains("has changed since") && error.contains("`region`"), "{error}");
+    assert_eq!(table.committed(), [0, 1]);
+}

@@ -38,7 +38,8 @@ pub(super) fn output(output: &Output, connectors: &dyn Connectors) -> Result<Tre
     }
     let accepted = connectors.sink(table)?;
     if accepted == Changes::InsertOnly {
-        let hint = "write to `upsert-kafka` or `jdbc` with a PRIMARY KEY, or use windows so that results are final";
+        let hint = "write to `upsert-kafka`, `jdbc`, `iceberg` or Elasticsearch with a PRIMARY KEY, or use windows so that results are \
+                    final";
         stream.require_inserts(&format!("the sink `{}`", table.name), output.span, hint)?;
     }
     let key = &table.primary_key;

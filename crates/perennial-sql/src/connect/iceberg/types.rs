@@ -34,6 +34,13 @@ pub(super) fn sql_fields(parent: &Value) -> Option<Vec<Field>> {
     parent.get("fields")?.as_array()?.iter().map(field).collect()
 }
 
+/// `None` if the schema has no identifier fields, or a nested one.
+pub(super) fn identifier_columns(schema: &Value) -> Option<Vec<String>> {
+    let fields = schema.get("fields")?.as_array()?;
+    let name = |id| Some(fields.iter().find(|field| field.get("id") == Some(id))?.get("name")?.as_str()?.to_owned());
+    schema.get("identifier-field-ids")?.as_array()?.iter().map(name).collect()
+}
+
 fn to_sql(ty: &Value) -> Option<DataType> {
     let part = |key| to_sql(ty.get(key)?);
     Some(match ty.get("type").unwrap_or(ty).as_str()? {

@@ -64,6 +64,11 @@ fn changes_are_applied_by_key(server: &Server) {
     ));
     assert_eq!(documents(server, "counts"), [r#"counts/0 {"k":0,"n":33,"other":5}"#, r#"counts/2 {"k":2,"n":33}"#]);
 
+    let versions = declare(server, "n BIGINT", "'index' = 'versions'");
+    table(&format!("{versions} INSERT INTO t SELECT COUNT(*) FROM numbers"));
+    let versions = documents(server, "versions");
+    assert_eq!(versions.iter().filter(|document| document.ends_with(r#"{"n":100}"#)).count(), 1, "{versions:?}");
+
     let maps = declare(server, &format!("{KEYED}, m MAP<STRING, INT>"), "'index' = 'maps'");
     table(&format!("{maps} INSERT INTO t SELECT 1, MAP['old', 1]; INSERT INTO t SELECT 1, MAP['new', 2]"));
     assert_eq!(documents(server, "maps"), [r#"maps/1 {"k":1,"m":{"new":2}}"#]);

@@ -1,7 +1,7 @@
 //! Iceberg tables, in Apache's REST catalog. PyIceberg reads them.
 
 use perennial::{Args, StreamExecutionEnvironment};
-use perennial_test_servers::iceberg::Catalog;
+use perennial_test_servers::iceberg::{Catalog, Java, Reader, Table};
 
 use super::{COLUMNS, COUNTS, NUMBERS, ROWS, assert_fails, has_rows, table};
 
@@ -57,12 +57,19 @@ fn an_existing_table_is_written_by_its_field_ids_or_refused() {
     );
     let uri = catalog.uri();
     for (name, expected) in [("t", true), ("bucketed", false), ("missing", false)] {
-        let options = [("connector", "iceberg"), ("uri", &uri), ("catalog-database", "db"), ("catalog-table", name)];
+        let options = [
+            ("connector", "iceberg"),
+            ("catalog-type", "rest"),
+            ("uri", &uri),
+            ("catalog-database", "db"),
+            ("catalog-table", name),
+        ];
         assert_eq!(has_rows(&options), Some(expected), "{name}");
     }
     catalog.require_token("granted");
     let start = format!("{NUMBERS} {}", lake(&catalog, ", 'credential' = 'id:secret'"));
     table(&format!("{start} INSERT INTO lake.db.t /*+ OPTIONS('write-parallelism' = '2') */ VALUES (1, 'discovered')"));
+    table(&format!("{start} INSERT INTO lake.db.bucketed VALUES ('x', 1)"));
     table(&format!(
         "CREATE DATABASE db; CREATE TABLE db.t (s STRING, n INT)
             WITH ('connector' = 'iceberg', 'catalog-name' = 'c', 'catalog-type' = 'rest', 'uri' = '{}', 'token' = 'granted');
@@ -70,17 +77,22 @@ fn an_existing_table_is_written_by_its_field_ids_or_refused() {
         catalog.uri()
     ));
     for (statements, expected) in [
-        ("CREATE TABLE lake.db.t AS SELECT 1 AS n, 2 AS extra", "it has no column `extra`"),
-        ("CREATE TABLE lake.db.t AS SELECT 'x' AS n", "`n` has the type long, but the job writes string"),
-        ("CREATE TABLE lake.db.t AS SELECT 'x' AS s", "`n` is required"),
+        ("CREATE TABLE IF NOT EXISTS lake.db.t AS SELECT 1 AS n, 2 AS extra", "it has no column `extra`"),
+        ("CREATE TABLE IF NOT EXISTS lake.db.t AS SELECT 'x' AS n", "`n` has the type long, but the job writes string"),
+        ("CREATE TABLE IF NOT EXISTS lake.db.t AS SELECT 'x' AS s", "`n` is required"),
         ("INSERT INTO lake.db.t (s) VALUES ('x')", "`n` cannot be null"),
         ("INSERT INTO lake.db.missing VALUES (1)", "there is no table or view `missing`"),
         ("INSERT INTO lake.db.old VALUES ('x', 1)", "format version 1"),
-        ("INSERT INTO lake.db.bucketed VALUES ('x', 1)", "`bucket[4]`"),
+        ("CREATE TABLE lake.db.t AS SELECT 1 AS n", "`t` already exists"),
+        (
+            "CREATE CATALOG h WITH ('type' = 'iceberg', 'catalog-type' = 'hadoop'); INSERT INTO h.db.t VALUES (1)",
+            "needs the option `warehouse`",
+        ),
+        ("SELECT * FROM lake.db.t", "written but not read"),
         ("DROP TABLE IF EXISTS lake.db.t", "DROP in an Iceberg catalog"),
         ("CREATE TABLE lake.db.copy LIKE numbers", "cannot have a connector"),
         (&format!("CREATE TABLE lake.db.c (k INT, n BIGINT); INSERT INTO lake.db.c {COUNTS}"), "the sink `c`"),
-        ("CREATE CATALOG h WITH ('type' = 'iceberg', 'catalog-type' = 'hadoop')", "`hadoop` is not supported"),
+        ("CREATE CATALOG h WITH ('type' = 'iceberg', 'catalog-type' = 'hive')", "`hive` is not supported"),
     ] {
         assert_fails(&format!("{start} {statements}"), expected);
     }
@@ -95,4 +107,69 @@ fn an_existing_table_is_written_by_its_field_ids_or_refused() {
     }
     let read = catalog.python("print(catalog.load_table('db.t').scan().to_arrow().sort_by('n').to_pydict())");
     assert_eq!(read, "{'n': [0, 1, 2], 's': [None, 'discovered', 'declared']}");
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg; tests/run runs it"]
+fn create_table_creates_it_with_its_key_and_properties() {
+    let catalog = Catalog::start();
+    let start = lake(&catalog, ", 'clients' = '5', 'header.X-Realm' = 'main', 's3.region' = 'us-east-1'");
+    table(&format!(
+        "{start} DROP TABLE IF EXISTS lake.db.t;
+        CREATE TABLE lake.db.t (id INT PRIMARY KEY NOT ENFORCED, s STRING)
+            WITH ('format-version' = '3', 'write.upsert.enabled' = 'true', 'partitioning' = 'truncate(1, s)', 'team' = 'data');
+        SELECT 1"
+    ));
+    let script = "t = catalog.load_table('db.t')
+print(t.format_version, t.schema().identifier_field_ids, t.spec().fields[0].transform, t.properties['team'], 'clients' in t.properties)";
+    assert_eq!(catalog.python(script), "3 [1] truncate[1] data False");
+
+    // The table's key and property make a plain INSERT replace rows, also in another partition.
+    table(&format!("{start} INSERT INTO lake.db.t VALUES (1, 'a'), (2, 'b')"));
+    table(&format!("{start} INSERT INTO lake.db.t VALUES (1, 'c'), (1, 'd')"));
+    let java = Java::start();
+    assert_eq!(java.rows(&catalog.table("db.t"), "*"), ["1|d", "2|b"]);
+    // Without the property, only an updating query uses the table's key.
+    table(&format!("{start} CREATE TABLE lake.db.counts (k INT PRIMARY KEY NOT ENFORCED, n BIGINT); SELECT 1"));
+    table(&format!(
+        "{NUMBERS} {start} INSERT INTO lake.db.counts VALUES (1, 1), (7, 7); INSERT INTO lake.db.counts VALUES (7, 7)"
+    ));
+    table(&format!(
+        "{NUMBERS} {start} INSERT INTO lake.db.counts SELECT MOD(n, 2), COUNT(*) FROM numbers GROUP BY MOD(n, 2)"
+    ));
+    assert_eq!(java.rows(&catalog.table("db.counts"), "*"), ["0|50", "1|50", "7|7", "7|7"]);
+    let declared = |columns| format!("CREATE TABLE lake.db.t ({columns}); INSERT INTO lake.db.t");
+    for (statements, expected) in [
+        (format!("{} VALUES (1, 'x')", declared("id INT, s STRING")), "appending would duplicate keys"),
+        (
+            format!(
+                "{} SELECT CAST(COUNT(*) AS INT), 'x' FROM numbers",
+                declared("id INT, s STRING PRIMARY KEY NOT ENFORCED")
+            ),
+            "its identifier fields are (id)",
+        ),
+        (
+            format!("{} SELECT CAST(COUNT(*) AS DOUBLE) FROM numbers", declared("id DOUBLE PRIMARY KEY NOT ENFORCED")),
+            "neither floating-point nor nested keys",
+        ),
+    ] {
+        assert_fails(&format!("{NUMBERS} {start} {statements}"), expected);
+    }
+}
+
+#[test]
+#[ignore = "needs Apache Iceberg; tests/run runs it"]
+fn merged_delete_manifests_still_replace_each_older_row() {
+    let warehouse = tempfile::tempdir().unwrap();
+    let start = format!(
+        "CREATE CATALOG lake WITH ('type' = 'iceberg', 'catalog-type' = 'hadoop', 'warehouse' = '{}');
+        CREATE TABLE lake.db.t (k INT PRIMARY KEY NOT ENFORCED, n INT) WITH ('write.upsert.enabled' = 'true');",
+        warehouse.path().display()
+    );
+    table(&(0..105).fold(start, |script, n| format!("{script} INSERT INTO lake.db.t VALUES ({}, {n});", n / 35)));
+    let names =
+        std::fs::read_dir(warehouse.path().join("db/t/metadata")).unwrap().map(|entry| entry.unwrap().file_name());
+    let delete_manifests = names.filter(|name| name.to_string_lossy().starts_with("perennial-d1-")).count();
+    assert_eq!(delete_manifests, 105, "one for each commit but the first, and a merged one");
+    assert_eq!(Java::start().rows(&Table::in_hadoop_catalog(warehouse.path(), "db.t"), "*"), ["0|34", "1|69", "2|104"]);
 }

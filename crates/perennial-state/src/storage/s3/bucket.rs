@@ -95,7 +95,10 @@ impl Bucket {
             return Ok(Arc::clone(bucket));
         }
         let made = Arc::new(Self::new(name, &key.1, client.thread.clone())?);
-        client.buckets.insert(key, Arc::clone(&made));
+        // Temporary credentials keep changing, so the cache would grow without bound.
+        if settings.session_token.is_none() {
+            client.buckets.insert(key, Arc::clone(&made));
+        }
         Ok(made)
     }
 
@@ -113,9 +116,10 @@ impl Bucket {
         match (&settings.access_key, &settings.secret_key) {
             (Some(key_id), Some(secret_key)) => {
                 secrets.push(secret_key.clone());
-                let (key_id, secret_key) = (key_id.clone(), secret_key.clone());
+                secrets.extend(settings.session_token.clone());
+                let (key_id, secret_key, token) = (key_id.clone(), secret_key.clone(), settings.session_token.clone());
                 // Instead of all that the environment says: a token there belongs to the keys there.
-                let keys = StaticCredentialProvider::new(AwsCredential { key_id, secret_key, token: None });
+                let keys = StaticCredentialProvider::new(AwsCredential { key_id, secret_key, token });
                 builder = builder.with_credentials(Arc::new(keys));
             }
             (None, None) => {}
@@ -163,6 +167,7 @@ impl Bucket {
     pub(super) fn failed(&self, action: &str, at: impl Display, error: &object_store::Error) -> io::Error {
         let kind = match error {
             object_store::Error::NotFound { .. } => io::ErrorKind::NotFound,
+            object_store::Error::AlreadyExists { .. } => io::ErrorKind::AlreadyExists,
             object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. } => {
                 io::ErrorKind::PermissionDenied
             }

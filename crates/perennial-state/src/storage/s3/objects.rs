@@ -11,7 +11,7 @@ use bytes::Bytes;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 
 use super::bucket::{Answer, Bucket};
 
@@ -114,6 +114,13 @@ impl Bucket {
     /// Writes a small object.
     pub fn put(self: &Arc<Self>, key: &str, bytes: Vec<u8>) -> Pending<()> {
         self.request("write", key, |store, at| async move { store.put(&at?, bytes.into()).await.map(drop) })
+    }
+
+    /// Writes a small object, or fails with `AlreadyExists`. The server must support conditional writes.
+    pub fn put_if_absent(self: &Arc<Self>, key: &str, bytes: Vec<u8>) -> Pending<()> {
+        self.request("write", key, |store, at| async move {
+            store.put_opts(&at?, bytes.into(), PutMode::Create.into()).await.map(drop)
+        })
     }
 
     /// Removes an object. What is not there needs no removal.

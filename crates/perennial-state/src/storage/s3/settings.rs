@@ -16,6 +16,7 @@ pub struct S3Settings {
     pub(super) region: Option<String>,
     pub(super) access_key: Option<String>,
     pub(super) secret_key: Option<String>,
+    pub(super) session_token: Option<String>,
     pub(super) path_style: bool,
 }
 
@@ -40,6 +41,11 @@ impl S3Settings {
         Self { access_key: Some(access_key.to_owned()), secret_key: Some(secret_key.to_owned()), ..self }
     }
 
+    /// The token that belongs to temporary [credentials](Self::with_credentials).
+    pub fn with_session_token(self, token: &str) -> Self {
+        Self { session_token: Some(token.to_owned()), ..self }
+    }
+
     /// Requests name the bucket in the path instead of the host. Most servers other than Amazon's need it.
     pub fn with_path_style_access(self) -> Self {
         Self { path_style: true, ..self }
@@ -61,6 +67,7 @@ impl S3Settings {
             region: config.get(&options::S3_REGION),
             access_key: config.get(&options::S3_ACCESS_KEY),
             secret_key: config.get(&options::S3_SECRET_KEY),
+            session_token: None,
             path_style: config.get(&options::S3_PATH_STYLE_ACCESS),
         }
     }
