@@ -320,5 +320,5 @@ t.update_schema(allow_incompatible_changes=True).add_column('{name}', LongType()
     table.python(&catalog, &require("region"));
     let error = job.failure(run);
     assert!(error.contains("has changed since") && error.contains("`region`"), "{error}");
-    assert_eq!(table.committed(), [0, 1]);
+    assert_eq!(table.committed(), [0, 1, 2]);
 }
