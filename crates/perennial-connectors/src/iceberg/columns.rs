@@ -10,12 +10,17 @@ pub(super) type ColumnNames = BTreeMap<i32, String>;
 /// Why the columns of a job do not fit a table.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Mismatch {
-    #[error("it has no column `{0}`; add the column to the table, or remove it from the job")]
+    #[error("it has no column `{0}`; declare its present name, remove it from the job, or add it to the table")]
     Unknown(String),
     #[error(
         "its column `{0}` is required, but the job does not write it; make the column optional, or add it to the job"
     )]
     Missing(String),
+    #[error(
+        "the column that this job writes as `{name}` was renamed to `{renamed}`, and another column would get its values. Rename the \
+         columns back, or declare `{renamed}` in the job"
+    )]
+    Reassigned { name: String, renamed: String },
     #[error("its column `{0}` has a default value that is not primitive; add the column to the job")]
     NestedDefault(String),
     #[error("its column `{column}` has the type {stored}, but the job writes {declared}")]
@@ -28,8 +33,7 @@ pub(super) fn resolve(
     schema: &Schema,
     former: &BTreeSet<(i32, String)>,
 ) -> Result<ColumnNames, Mismatch> {
-    let existing = schema.structs().into_iter().flatten().map(|field| field.id).collect();
-    let mut resolver = Resolver { former, existing, names: ColumnNames::new() };
+    let mut resolver = Resolver { former, existing: schema.field_ids(), names: ColumnNames::new() };
     resolver.fields(declared, &schema.fields, "")?;
     Ok(resolver.names)
 }
@@ -59,7 +63,13 @@ impl Resolver<'_> {
             let path = || format!("{parent}{}", column.name);
             match &column.write_default {
                 Some(_) if !matches!(column.ty, Type::Primitive(_)) => return Err(Mismatch::NestedDefault(path())),
-                None if column.required => return Err(Mismatch::Missing(path())),
+                None if column.required => {
+                    let former = declared.iter().find(|field| self.former.contains(&(column.id, field.name.clone())));
+                    return Err(match former {
+                        Some(field) => Mismatch::Reassigned { name: field.name.clone(), renamed: column.name.clone() },
+                        None => Mismatch::Missing(path()),
+                    });
+                }
                 _ => {}
             }
         }

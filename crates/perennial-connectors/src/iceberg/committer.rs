@@ -6,7 +6,7 @@ use perennial::{CheckpointId, Prepared, RuntimeContext, SinkInit, SuppressRestar
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::IcebergTable;
-use super::columns::{self, ColumnNames};
+use super::columns::{self, ColumnNames, Mismatch};
 use super::commit_client::CommitClient;
 use super::data_file::WrittenFile;
 use super::error::IcebergError;
@@ -101,11 +101,8 @@ impl TwoPhaseSink<WrittenFile> for Committer {
             Transaction { parent: progress.commit.clone(), progress: progress.clone(), files, layouts };
         for layout in transaction.layouts()? {
             if let Some((name, renamed)) = columns::reassigned(&self.columns, &layout.declared, &layout.schema) {
-                client.context.on_inexact_output(&format!(
-                    "in the Iceberg table `{}`, the column that this job writes as `{name}` was renamed to `{renamed}`, and another \
-                     column would get its values. Rename the columns back, or declare `{renamed}` in the job",
-                    progress.table
-                ))?;
+                let problem = Mismatch::Reassigned { name: name.to_owned(), renamed: renamed.to_owned() };
+                client.context.on_inexact_output(&progress.table.invalid(problem).to_string())?;
             }
             self.columns = layout.declared;
         }

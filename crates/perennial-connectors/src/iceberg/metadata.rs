@@ -132,12 +132,15 @@ impl Metadata {
         Layout::new(&self.name, self.schema(schema_id)?, spec)
     }
 
-    /// Each field id with each name that it has had. Maintenance removes old schemas, so the sink also records its names in properties.
-    pub(super) fn column_history(&self) -> BTreeSet<(i32, String)> {
+    /// Each field of the current schema with each name that it has had, and all names under which jobs have written fields. Only the
+    /// latter survive the removal of old schemas.
+    pub(super) fn column_history(&self, current: &Schema) -> BTreeSet<(i32, String)> {
         let mut history = BTreeSet::new();
         for schema in self.schemas.iter().filter_map(|schema| Schema::deserialize(schema).ok()) {
             history.extend(schema.structs().into_iter().flatten().map(|field| (field.id, field.name.clone())));
         }
+        let existing = current.field_ids();
+        history.retain(|(id, _)| existing.contains(id));
         let recorded = self.properties.keys().filter(|key| key.starts_with(COLUMNS_PROPERTY_PREFIX));
         history.extend(recorded.flat_map(|key| self.recorded_columns(key)));
         history

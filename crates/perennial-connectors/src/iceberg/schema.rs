@@ -1,5 +1,6 @@
 //! Iceberg's types in their JSON form.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -182,6 +183,10 @@ impl Schema {
         let mut last_id = 0;
         fields.iter_mut().for_each(|field| assign_ids(&mut field.id, &mut field.ty, &mut last_id));
         Self { schema_id: 0, identifier_field_ids: Vec::new(), fields }
+    }
+
+    pub(super) fn field_ids(&self) -> BTreeSet<i32> {
+        self.structs().into_iter().flatten().map(|field| field.id).collect()
     }
 
     /// The top-level fields, and those of each struct within them.

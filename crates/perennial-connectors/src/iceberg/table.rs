@@ -232,7 +232,11 @@ impl IcebergTable {
         let names = match fields.find(|field| field.required && !field.ty.is_writable()) {
             Some(field) => Err(Mismatch::Missing(field.name.clone())),
             None if self.columns.is_empty() => Ok(ColumnNames::new()),
-            None => columns::resolve(&self.declared()?.schema.fields, &layout.schema, &metadata.column_history()),
+            None => columns::resolve(
+                &self.declared()?.schema.fields,
+                &layout.schema,
+                &metadata.column_history(&layout.schema),
+            ),
         };
         let names = names.map_err(|mismatch| self.name.invalid(mismatch))?;
         let has_key = !layout.schema.identifier_field_ids.is_empty();
