@@ -21,6 +21,11 @@ pub(super) enum Mismatch {
          columns back, or declare `{renamed}` in the job"
     )]
     Reassigned { name: String, renamed: String },
+    #[error(
+        "the column that this job writes as `{name}` was renamed to `{renamed}`, and would also get the values of another column. Rename \
+         the columns back, or declare their present names in the job"
+    )]
+    WrittenTwice { name: String, renamed: String },
     #[error("its column `{0}` has a default value that is not primitive; add the column to the job")]
     NestedDefault(String),
     #[error("its column `{column}` has the type {stored}, but the job writes {declared}")]
@@ -50,12 +55,14 @@ impl Resolver<'_> {
         for field in declared {
             let path = format!("{parent}{}", field.name);
             let column = stored.iter().find(|column| column.name == field.name);
-            let is_free = |column: &&Field| {
-                !self.names.contains_key(&column.id) && declared.iter().all(|field| field.name != column.name)
-            };
-            let Some(column) = column.or_else(|| self.renamed(&field.name, stored).filter(is_free)) else {
+            let Some(column) = column.or_else(|| self.renamed(&field.name, stored)) else {
                 return Err(Mismatch::Unknown(path));
             };
+            let is_claimed =
+                self.names.contains_key(&column.id) || declared.iter().any(|other| other.name == column.name);
+            if column.name != field.name && is_claimed {
+                return Err(Mismatch::WrittenTwice { name: path, renamed: column.name.clone() });
+            }
             self.names.insert(column.id, field.name.clone());
             self.nested(&field.ty, &column.ty, &path)?;
         }
