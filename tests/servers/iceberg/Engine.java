@@ -49,6 +49,7 @@ import org.apache.iceberg.data.InternalRecordWrapper;
 import org.apache.iceberg.data.Record;
 import org.apache.iceberg.data.parquet.GenericParquetReaders;
 import org.apache.iceberg.exceptions.CommitFailedException;
+import org.apache.iceberg.exceptions.ValidationException;
 import org.apache.iceberg.expressions.Evaluator;
 import org.apache.iceberg.expressions.Expression;
 import org.apache.iceberg.expressions.Expressions;
@@ -178,6 +179,7 @@ public final class Engine {
 
     private static List<?> status(Table table) {
         var snapshot = table.currentSnapshot();
+        long dataFiles = 0;
         long deleteFiles = 0;
         long mergedFiles = 0;
         if (snapshot != null) {
@@ -185,11 +187,12 @@ public final class Engine {
                 if (manifest.content() == ManifestContent.DELETES) {
                     deleteFiles += manifest.addedFilesCount() + manifest.existingFilesCount();
                 } else {
+                    dataFiles += manifest.addedFilesCount() + manifest.existingFilesCount();
                     mergedFiles += manifest.existingFilesCount();
                 }
             }
         }
-        return List.of(metadata(table).formatVersion(), metadata(table).lastSequenceNumber(), deleteFiles, mergedFiles);
+        return List.of(metadata(table).formatVersion(), metadata(table).lastSequenceNumber(), dataFiles, deleteFiles, mergedFiles);
     }
 
     private static boolean suitsDuckDb(Table table) throws IOException {
@@ -345,7 +348,16 @@ public final class Engine {
             var rewrite = table.newRewrite().validateFromSnapshot(start.snapshotId()).dataSequenceNumber(start.sequenceNumber());
             oldFiles.forEach(rewrite::deleteFile);
             newFiles.forEach(rewrite::addFile);
-            rewrite.commit();
+            try {
+                rewrite.commit();
+            } catch (ValidationException error) {
+                // The library's own retry misses the obsolete delete files of its first attempt if their manifests were merged meanwhile.
+                var message = error.getMessage();
+                if (message.startsWith("Missing required files") && oldFiles.stream().noneMatch(file -> message.contains(file.location()))) {
+                    throw new CommitFailedException(error, "delete manifests were merged");
+                }
+                throw error;
+            }
         });
     }
 

@@ -49,6 +49,8 @@ pub struct Status {
     pub format_version: u64,
     /// Grows with each snapshot.
     pub sequence_number: u64,
+    /// Live data files.
+    pub data_files: u64,
     /// Live delete files.
     pub delete_files: u64,
     /// Live data files whose entries were copied to another manifest, as by a merge.
@@ -74,8 +76,8 @@ impl Java {
     /// The table's current figures.
     pub fn status(&self, table: &Table) -> Status {
         let figures = Vec::from_iter(self.0.ask(table, "status", &[]).iter().map(|line| line.parse().unwrap()));
-        let [format_version, sequence_number, delete_files, merged_files] = figures.try_into().unwrap();
-        Status { format_version, sequence_number, delete_files, merged_files }
+        let [format_version, sequence_number, data_files, delete_files, merged_files] = figures.try_into().unwrap();
+        Status { format_version, sequence_number, data_files, delete_files, merged_files }
     }
 
     /// Whether [`DuckDb`] can read all rows of the table.
