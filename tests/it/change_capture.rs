@@ -93,7 +93,7 @@ fn await_changelog(directory: &Path, lines: &str) -> Result<()> {
 }
 
 /// Calls `write` every 100 ms while `test` runs.
-fn under_load<T>(mut write: impl FnMut() + Send, test: impl FnOnce() -> T) -> T {
+pub(crate) fn under_load<T>(mut write: impl FnMut() + Send, test: impl FnOnce() -> T) -> T {
     thread::scope(|scope| {
         let (_running, stopped) = channel::<()>();
         scope.spawn(move || {
@@ -106,14 +106,14 @@ fn under_load<T>(mut write: impl FnMut() + Send, test: impl FnOnce() -> T) -> T 
 }
 
 /// Kills a TaskManager that has tasks, preferably `first`, and starts it again.
-fn lose_taskmanager(cluster: &mut Cluster, first: usize) -> Result<()> {
+pub(crate) fn lose_taskmanager(cluster: &mut Cluster, first: usize) -> Result<()> {
     let is_busy = |index: &usize| !cluster.executors_on(*index).is_empty();
     let index = [first, 1 - first].into_iter().find(is_busy).context("no executor")?;
     cluster.kill_whole_taskmanager(index)?;
     cluster.start_taskmanager(index).map(drop)
 }
 
-fn kill_leader(cluster: &mut Cluster) -> Result<()> {
+pub(crate) fn kill_leader(cluster: &mut Cluster) -> Result<()> {
     let (leader, _) = cluster.leader(LIMIT)?;
     cluster.jobmanager(leader)?.kill()?;
     cluster.start_jobmanager(leader).map(drop)

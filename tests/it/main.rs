@@ -32,6 +32,8 @@ mod golden;
 mod group;
 mod history;
 mod history_server;
+#[cfg(feature = "sql")]
+mod iceberg;
 mod jars;
 mod jobs;
 mod kept_by_cluster;
