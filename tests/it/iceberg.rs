@@ -46,7 +46,7 @@ fn input_table(cluster: &Cluster, columns: &str) -> Result<String> {
 fn add_input(cluster: &Cluster, lines: &str) -> Result<()> {
     let directory = cluster.dir().join("input");
     let name = format!("{}.csv", fs::read_dir(&directory)?.count());
-    write_atomically(&directory.join(name), lines)
+    write_atomically(directory.join(name), lines)
 }
 
 /// Applies a job file with this script and these further fields. A suspended deployment has no job.
