@@ -35,6 +35,7 @@ const SERVER_THREADS: usize = 2;
 /// Runs a process to its end.
 pub(crate) fn run(process: Process, global: &Global) -> Result<Exit, Failure> {
     allocator::map_large_blocks();
+    allocator::purge_immediately();
     let mut global = global.clone();
     global.options.extend(process.options());
     let config = &settings::load(&global)?;
@@ -46,7 +47,6 @@ pub(crate) fn run(process: Process, global: &Global) -> Result<Exit, Failure> {
             serve("jobmanager", config, jobmanager::usages(config), pin!(standalone_job::run(options, config)))
         }
         Process::TaskManager { ignored } => {
-            allocator::purge_immediately();
             if !ignored.is_empty() {
                 eprintln!("warning: `{}` is ignored; options are set by -D key=value", ignored.join(" "));
             }

@@ -19,7 +19,7 @@ pub(super) fn map_large_blocks() {
 /// Returns freed pages to the system without a delay.
 ///
 /// With mimalloc's default delay, the buffers of checkpoint uploads stayed resident: a TaskManager grew by 2 MB a second under a job
-/// with 2 MB of state.
+/// with 2 MB of state, and a JobManager by 100 MB while it replicated 24 MB.
 #[expect(unsafe_code, reason = "mimalloc's options are a C interface")]
 pub(super) fn purge_immediately() {
     // SAFETY: the function stores a number, and no other thread runs yet.

@@ -1,0 +1,21 @@
+about: JobManagers that replicate large checkpoint files stay small
+needs: [processes]
+cluster:
+  jobmanagers: 3
+  taskmanagers: 2
+  slots: 4
+  # State that spills is compacted, and so uploaded several times.
+  options: {taskmanager.memory.managed.size: 512kb}
+load:
+  rate: 1000
+  keys: 1000000
+  parallelism: 4
+  clients: false
+  graph: [rebalance, cold-state, large-state]
+  options:
+    execution.checkpointing.interval: 100ms
+    execution.checkpointing.max-concurrent-checkpoints: 3
+steps:
+  - sleep 5s
+  - kill executor
+expect: {memory: 80mb}
