@@ -18,4 +18,5 @@ load:
 steps:
   - sleep 5s
   - kill executor
-expect: {memory: 80mb}
+# Up to 32 MiB may be queued for each member that lags.
+expect: {memory: 96mb}
