@@ -33,7 +33,6 @@ mod value;
 mod writer;
 
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 use perennial::operator::OperatorSetup;
 use perennial::{DataStream, DataStreamSink, JobError, Record, UserError};
@@ -122,8 +121,4 @@ fn refusal(error: IcebergError) -> JobError {
 /// A name that no other file or commit has.
 fn unique_name() -> Result<String, IcebergError> {
     Ok(format!("{:016x}{:016x}", getrandom::u64()?, getrandom::u64()?))
-}
-
-fn now_ms() -> i64 {
-    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
 }

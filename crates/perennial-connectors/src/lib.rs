@@ -32,6 +32,7 @@ mod batch_limits;
 mod cache;
 #[cfg(any(feature = "mysql-cdc", feature = "postgres-cdc"))]
 mod cdc;
+mod clock;
 mod delivery_guarantee;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod fence;

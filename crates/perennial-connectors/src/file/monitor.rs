@@ -15,7 +15,7 @@ use super::FileError;
 use super::find::{Changing, FoundFile, Split};
 use super::seen::{SeenFiles, decode_details, encode_details};
 use super::store::Store;
-use super::two_phase::now_ms;
+use crate::clock::now_ms;
 
 /// Bytes of a file that one subtask reads at once: a large file is read by several, and no one waits long for the last.
 const SPLIT_BYTES: u64 = 64 << 20;

@@ -27,7 +27,6 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use perennial::{CheckpointId, Durable, Prepared, Record, Reopened, TaskContext, UserError};
 
@@ -41,6 +40,7 @@ use super::rolling::ExpiryCheck;
 use super::sink::{Place, Settings};
 use super::sync::Unsynced;
 use super::{FileError, WRITE_BYTES};
+use crate::clock::now_ms;
 use crate::format::Encode;
 use crate::resumable::{Opening, ResumableSink};
 use crate::start::Start;
@@ -120,11 +120,6 @@ struct Parts {
     lost: BTreeSet<PathBuf>,
     /// The last file that says of a turn that a part had grown.
     grown: Option<(Turn, PathBuf)>,
-}
-
-pub(super) fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
 impl Parts {

@@ -11,9 +11,9 @@ use super::manifest::Content;
 use super::manifest_list::{self, Manifest};
 use super::manifest_writer::ManifestWriter;
 use super::metadata::Metadata;
-use super::now_ms;
 use super::partition::PartitionSpec;
 use super::storage::{Storage, failure};
+use crate::clock::now_ms;
 
 /// Also returns how many delete files the table has afterwards. Files whose spec id the table lacks are committed as unpartitioned.
 pub(super) fn build(storage: &Storage, table: &Metadata, files: &[DataFile]) -> Result<(Commit, i64), IcebergError> {

@@ -127,13 +127,20 @@ pub(crate) fn is_index(table: &Table) -> bool {
     connectors.iter().any(|connector| table.value("connector") == Some(connector.name))
 }
 
-pub(super) fn warnings(table: &Table) -> Vec<String> {
+pub(super) fn warnings(table: &Table, is_updating: bool) -> Vec<String> {
     let is_ignored = |option: &&TableOption| is_index(table) && IGNORED.iter().any(|spec| spec.matches(&option.key));
     let mut warnings = Vec::from_iter(table.options.iter().filter(is_ignored).map(|it| no_effect(table, &it.key)));
     if table.value("connector") == Some(ELASTICSEARCH_6.name) {
         warnings.push(format!(
             "`{}` needs Elasticsearch 7 or later, or OpenSearch; to silence this warning, set its 'connector' to \
              'elasticsearch-7'",
+            table.name
+        ));
+    }
+    if is_index(table) && is_updating && table.primary_key.is_empty() {
+        warnings.push(format!(
+            "`{}` has no primary key, so each update adds a document, and deletions are ignored; to keep one document for each \
+             row, declare a PRIMARY KEY",
             table.name
         ));
     }

@@ -21,15 +21,8 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
         let (Operator::Source(Source { table, .. }) | Operator::Sink(table)) = &step.operator else { continue };
         let mut own = kafka::unknown_properties(table);
         let is_updating = step.changes != Changes::InsertOnly;
-        own.extend(elasticsearch::warnings(table));
+        own.extend(elasticsearch::warnings(table, is_updating));
         own.extend(iceberg::warnings(table, is_updating));
-        if elasticsearch::is_index(table) && is_updating && table.primary_key.is_empty() {
-            own.push(format!(
-                "`{}` has no primary key, so each update adds a document, and deletions are ignored; to keep one document for each \
-                 row, declare a PRIMARY KEY",
-                table.name
-            ));
-        }
         own.extend(cdc::debezium::harmless_keys(table).iter().map(|key| no_effect(table, key)));
         // Kafka's transactions need rights on their ids, and consumers that ask for committed records.
         if is_upsert_table(table)

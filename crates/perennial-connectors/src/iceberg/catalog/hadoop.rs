@@ -6,10 +6,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{Catalog, Commit, NewTable, TableName};
+use crate::clock::now_ms;
 use crate::iceberg::error::IcebergError;
 use crate::iceberg::metadata::Metadata;
 use crate::iceberg::storage::Storage;
-use crate::iceberg::{now_ms, properties, unique_name};
+use crate::iceberg::{properties, unique_name};
 
 const VERSION_HINT: &str = "version-hint.text";
 
