@@ -26,9 +26,9 @@ pub use perennial_rpc::artifact::{
 pub use perennial_rpc::dispatcher::{
     Answer, ApplyDeployment, Ask, CancelJobError, ClusterStatus, DeploymentError, DispatcherGateway,
     DisposeSavepointError, ExecutionSummary, JobDetails, JobSummaries, JobSummary, LeadershipSummary, MemberRole,
-    MemberStatus, MemberSummary, Query, RequestSnapshotError, RescaleJobError, RollBackDeployment, SnapshotOperation,
-    SnapshotProgress, SnapshotStatus, Stale, StateAge, SubmitJob, SubmitJobError, TakeSnapshot, TaskManagerSummary,
-    Unavailable, cluster_metrics,
+    MemberStatus, MemberSummary, PlannedRestore, Query, RequestSnapshotError, RescaleJobError, RollBackDeployment,
+    SnapshotOperation, SnapshotProgress, SnapshotStatus, Stale, StateAge, SubmitJob, SubmitJobError, TakeSnapshot,
+    TaskManagerSummary, Unavailable, cluster_metrics,
 };
 #[doc(hidden)]
 pub use perennial_rpc::dispatcher::{ErrorCode, RequestError, request, sql};

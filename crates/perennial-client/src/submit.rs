@@ -5,7 +5,11 @@ use std::time::Duration;
 
 use perennial_base::BoxFuture;
 use perennial_rpc::artifact::PutArtifactError;
-use perennial_rpc::dispatcher::{Ask, DispatcherGateway, SubmitJob, SubmitJobError, Unavailable, query};
+use perennial_rpc::dispatcher::request::{PlannerVersion, SendRequest};
+use perennial_rpc::dispatcher::{
+    Ask, DispatcherGateway, ErrorCode, PlannedRestore, RequestError, SubmitJob, SubmitJobError, Unavailable, query,
+};
+use perennial_types::layout::OlderPlan;
 use perennial_types::{ArtifactManifest, JobId, PlanRequest, ProtocolRange, RequestId, RestoreSettings};
 
 use crate::artifact::ArtifactFile;
@@ -110,15 +114,41 @@ impl Prepared {
         })
     }
 
-    /// The request that gives the plan which a savepoint needs, if `refusal` says that it has the state of an older SQL planner.
-    pub fn request_for_older_plan(&self, refusal: &str) -> Option<PlanRequest> {
-        const ARGUMENTS: [[&str; 2]; 2] = [["--planner", "1"], ["--parsed-time-digits", "3"]];
-        let [flag, value] =
-            ARGUMENTS.into_iter().find(|[flag, value]| refusal.contains(&format!("`{flag} {value}`")))?;
+    /// The request that gives the SQL plan which the state of `restore` needs, if this job has a newer plan. Call it when the leader has
+    /// refused the job, and plan again with the result. The `refusal` is decoded only if the leader's release cannot be asked.
+    pub fn request_for_state<'a>(
+        &'a self,
+        dispatcher: &'a dyn DispatcherGateway,
+        restore: PlannedRestore,
+        refusal: &'a str,
+    ) -> BoxFuture<'a, Result<Option<PlanRequest>, Unavailable>> {
+        Box::pin(async move {
+            let plan = match dispatcher.request(PlannerVersion(restore)).await {
+                Err(RequestError::Refused { code: ErrorCode::Unsupported, .. }) => {
+                    OlderPlan::from_released_refusal(refusal)
+                }
+                response => response?,
+            };
+            Ok(plan.and_then(|plan| self.request_with(plan)))
+        })
+    }
+
+    /// The request that gives an older SQL plan; `None` if this job's request has that argument already.
+    #[doc(hidden)]
+    pub fn request_with(&self, plan: OlderPlan) -> Option<PlanRequest> {
+        let [flag, value] = plan.argument();
+        if self.request.args.iter().any(|argument| argument == flag) {
+            return None;
+        }
         let mut request = self.request.clone();
-        let is_new = !request.args.iter().any(|argument| argument == flag);
         request.args.extend([flag, value].map(str::to_owned));
-        is_new.then_some(request)
+        Some(request)
+    }
+
+    /// The request that gives the plan which a savepoint needs, if `refusal` says that it has the state of an older SQL planner.
+    #[deprecated(note = "use `request_for_state`, which asks the leader instead of reading the refusal")]
+    pub fn request_for_older_plan(&self, refusal: &str) -> Option<PlanRequest> {
+        self.request_with(OlderPlan::from_released_refusal(refusal)?)
     }
 
     async fn under(path: &Path, request: PlanRequest, under: Conditions) -> Result<Self, PrepareError> {

@@ -51,7 +51,7 @@ use perennial_types::{
 };
 
 pub use assign::StateAssigner;
-pub use changes::{Difference, Severity, differences};
+pub use changes::{Difference, Severity, differences, older_plan};
 pub use fit::{CannotRestore, OperatorFit, Taken, Values, adapt, compare, dropped_transactions};
 pub use message::{Effect, Event, Participant, Snapshot, Timer};
 pub use metadata::StoredCheckpoint;

@@ -36,7 +36,7 @@ use released::{of_deployment, or_default};
 use request::{AnyRequest, AnyResponse, SendRequest};
 
 pub use client::DispatcherClient;
-pub use deployment::{ApplyDeployment, DeploymentError, RollBackDeployment};
+pub use deployment::{ApplyDeployment, DeploymentError, PlannedRestore, RollBackDeployment};
 pub use disk::DiskTimes;
 pub use error::{ErrorCode, MaybeUnavailable, RequestError, join_unavailable, split_unavailable};
 pub use metrics::cluster_metrics;

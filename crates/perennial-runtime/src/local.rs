@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use perennial_coordination::restart_strategy::{Backoff, Policy};
 use perennial_types::config::{SetError, options};
+use perennial_types::layout::OlderPlan;
 use perennial_types::{Configuration, ExecutionState, TaskCounts};
 
 use crate::slot::TaskEvent;
@@ -159,4 +160,16 @@ pub enum LocalError {
     /// The job failed for another reason than a task.
     #[error("{0}")]
     Job(String),
+}
+
+impl LocalError {
+    /// The older SQL plan that the job's savepoint needs, if that is why the job has not started.
+    pub fn older_plan(&self) -> Option<OlderPlan> {
+        match self {
+            Self::Restore(CannotRestore::Fit(perennial_coordination::checkpoint::CannotRestore::OlderPlan {
+                plan,
+            })) => Some(*plan),
+            _ => None,
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! Runs a statement in this process.
 
 use std::collections::BTreeMap;
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use perennial::testing::TestJob;
@@ -9,10 +9,9 @@ use perennial::{JobError, Sink, StreamExecutionEnvironment, UserError};
 use perennial_sql_expr::{Field, Row, Zone};
 use perennial_sql_planner::physical::Plan;
 use perennial_sql_planner::{Action, Job, Session, SqlError};
-use perennial_types::config::options::{
-    CHECKPOINTING_INTERVAL, MANAGED_MEMORY_SIZE, PARALLELISM_DEFAULT, STATE_RECOVERY_PATH,
-};
+use perennial_types::config::options::{CHECKPOINTING_INTERVAL, MANAGED_MEMORY_SIZE, PARALLELISM_DEFAULT};
 use perennial_types::error_chain;
+use perennial_types::layout::OlderPlan;
 
 use crate::job::only_insert;
 use crate::{Error, execute, graph};
@@ -32,10 +31,6 @@ const CHECKPOINT_INTERVAL: &str = "10 s";
 
 /// A query ignores these: a restart would repeat its rows, and the session's savepoint belongs to an `INSERT`.
 const RECOVERY_OPTIONS: [&str; 3] = ["execution.checkpointing.", "execution.state-recovery.", "restart-strategy."];
-
-/// What the refusal of a savepoint recommends if it has the state of an older plan.
-const FIRST_PLANNER: &str = "`--planner 1`";
-const TRUNCATED_TIMES: &str = "`--parsed-time-digits 3`";
 
 struct ResultSink(SyncSender<Vec<Row>>);
 
@@ -73,37 +68,47 @@ pub fn run_local(
     if job.result_columns().is_some() {
         remove_recovery_options(&mut options);
     }
-    let needs = |ended: &Result<(), SqlError>, argument: &str| {
-        options.contains_key(STATE_RECOVERY_PATH.key) && ended.as_ref().is_err_and(|it| it.message.contains(argument))
-    };
     let mut plan = job.plan.clone();
-    let mut ended = run_plan(job, &plan, &options, receive);
-    if needs(&ended, TRUNCATED_TIMES) {
+    let mut ended = run_plan(job, &plan, &options, receive)?;
+    let needs = |ended: &Result<(), JobError>, plan| match ended {
+        Err(JobError::Run(error)) => error.older_plan() == Some(plan),
+        _ => false,
+    };
+    if needs(&ended, OlderPlan::TruncatedTimes) {
         let planned = only_insert(&mut Session::truncating_parsed_times(), &job.name, &job.script);
         plan = planned.map_err(|error| SqlError::new(job.span, error.message))?.plan;
-        ended = run_plan(job, &plan, &options, receive);
+        ended = run_plan(job, &plan, &options, receive)?;
     }
-    if needs(&ended, FIRST_PLANNER) {
-        ended = run_plan(job, &plan.of_first_version(), &options, receive);
+    if needs(&ended, OlderPlan::FirstPlanner) {
+        ended = run_plan(job, &plan.of_first_version(), &options, receive)?;
     }
-    ended
+    ended.map_err(|error| SqlError::new(job.span, error_chain(&error)))
 }
 
+/// Builds the job of a plan, and returns how it has ended.
 fn run_plan(
     job: &Job,
     plan: &Plan,
     options: &BTreeMap<String, String>,
     receive: &mut dyn FnMut(Vec<Row>) -> bool,
-) -> Result<(), SqlError> {
-    let is_query = job.result_columns().is_some();
+) -> Result<Result<(), JobError>, SqlError> {
     let env = environment(options);
     let (sender, batches) = sync_channel(QUEUED_BATCHES);
     if let Some(rows) = graph::build(env.set_job_name(&job.name), plan, None)? {
         let sender = sender.clone();
         rows.sink_to(move |_| ResultSink(sender.clone())).name("Result").set_parallelism(1);
     }
-    let failed = |error: JobError| SqlError::new(job.span, error_chain(&error));
-    let running = TestJob::start(&env).map_err(failed)?;
+    Ok(TestJob::start(&env).and_then(|running| forward_rows(job, plan, running, batches, receive)))
+}
+
+fn forward_rows(
+    job: &Job,
+    plan: &Plan,
+    running: TestJob,
+    batches: Receiver<Vec<Row>>,
+    receive: &mut dyn FnMut(Vec<Row>) -> bool,
+) -> Result<(), JobError> {
+    let is_query = job.result_columns().is_some();
     let mut missing = plan.result_limit();
     while !running.has_ended() {
         let batch = batches.recv_timeout(POLL_INTERVAL).unwrap_or_default();
@@ -112,11 +117,11 @@ fn run_plan(
             // Releases a sink that waits for the queue.
             drop(batches);
             // Stopping commits what the sinks have written.
-            return if is_query { running.cancel().map(drop) } else { running.stop().map(drop) }.map_err(failed);
+            return if is_query { running.cancel().map(drop) } else { running.stop().map(drop) };
         }
     }
     batches.try_iter().all(receive);
-    running.wait().map(drop).map_err(failed)
+    running.wait().map(drop)
 }
 
 /// All changes of one `SELECT`.

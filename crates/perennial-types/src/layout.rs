@@ -6,6 +6,7 @@
 mod conversion;
 mod definition;
 mod describe;
+mod older_plan;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use conversion::{Conversion, Mismatch};
 pub use definition::{Definition, TableDeclaration};
+pub use older_plan::OlderPlan;
 pub use state::{
     MigrateValue, Migration, REQUESTS, SPLITS, StateLayout, TRANSACTIONS, Unreadable, WrittenState, kept, type_name,
 };

@@ -19,8 +19,8 @@ use axum::http::{HeaderMap, StatusCode, header};
 use perennial_base::unix_ms;
 use perennial_client::rest::{Jar, JarEntry, Jars as Listed, Plan};
 use perennial_client::{
-    AddUploadError, ArtifactGateway, DispatcherGateway, GetArtifactError, PrepareError, Prepared, PutArtifactError,
-    SubmitJob, SubmitJobError, UploadGateway, examine,
+    AddUploadError, ArtifactGateway, DispatcherGateway, GetArtifactError, PlannedRestore, PrepareError, Prepared,
+    PutArtifactError, SubmitJob, SubmitJobError, UploadGateway, examine,
 };
 use perennial_types::config::options;
 use perennial_types::{Configuration, JobId, PlanRequest, RequestId, Upload, error_chain};
@@ -178,7 +178,9 @@ pub(crate) async fn run(
         };
         plan = match jars.dispatcher.submit_job(submit).await {
             Err(SubmitJobError::CannotRestore { reason }) => {
-                prepared.request_for_older_plan(&reason).ok_or(SubmitJobError::CannotRestore { reason })?
+                let refused = PlannedRestore::job(restore.as_ref(), &prepared.plan.graph);
+                let older = prepared.request_for_state(&*jars.dispatcher, refused, &reason).await?;
+                older.ok_or(SubmitJobError::CannotRestore { reason })?
             }
             submitted => return Ok(Json(Submitted { jobid: submitted? })),
         };

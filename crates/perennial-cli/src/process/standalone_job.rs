@@ -10,7 +10,7 @@ use perennial_commands::{Exit, Failure, Jars, output, restore_settings};
 use std::path::Path;
 use std::time::Duration;
 
-use perennial_client::{Ask, Client, JobSummary, Prepared, SubmitError, SubmitJobError, query};
+use perennial_client::{Ask, Client, JobSummary, PlannedRestore, Prepared, SubmitError, SubmitJobError, query};
 use perennial_jobmanager::JobManagerHandle;
 use perennial_types::config::{Origin, options};
 use perennial_types::{Configuration, JobId, JobStatus, PlanRequest, RequestId, RestoreSettings};
@@ -141,8 +141,12 @@ impl Application {
             let Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason })) = &submitted else {
                 break submitted;
             };
-            let Some(older) = prepared.request_for_older_plan(reason) else { break submitted };
-            request = older;
+            let refused = PlannedRestore::job(self.restore.as_ref(), &prepared.plan.graph);
+            match prepared.request_for_state(client, refused, reason).await {
+                Ok(Some(older)) => request = older,
+                Ok(None) => break submitted,
+                Err(unavailable) => break Err(unavailable.into()),
+            }
         };
         match submitted {
             Ok(_) => info!(%job, artifact = %artifact.display(), "the application's job is submitted"),

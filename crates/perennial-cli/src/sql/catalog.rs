@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use perennial_client::Prepared;
 use perennial_client::tables::Observed;
+use perennial_client::{ApplyDeployment, PlannedRestore, Prepared};
 use perennial_commands::sql::{jobs_of, slots_of_failure, uncommitted_output};
 use perennial_rpc::dispatcher::request::{self, SendRequest};
 use perennial_rpc::dispatcher::sql::CatalogOutcome;
@@ -48,9 +48,18 @@ pub(super) fn table_spec(mut entry: Box<Entry>, prepared: &Prepared) -> Box<Depl
 }
 
 /// The request to plan a materialized table again, if the leader has refused it because its state needs an older plan.
-pub(super) fn older_plan(prepared: &Prepared, response: &Result<CatalogOutcome, RequestError>) -> Option<PlanRequest> {
-    let Err(RequestError::Refused { message, .. }) = response else { return None };
-    prepared.request_for_older_plan(message)
+pub(super) async fn older_plan(
+    dispatcher: &dyn DispatcherGateway,
+    prepared: &Prepared,
+    change: &Change,
+    response: &Result<CatalogOutcome, RequestError>,
+) -> Result<Option<PlanRequest>, RequestError> {
+    let (Change::Materialize(spec), Err(RequestError::Refused { message, .. })) = (change, response) else {
+        return Ok(None);
+    };
+    let Some(table) = &spec.table else { return Ok(None) };
+    let apply = ApplyDeployment::new(table.name.to_string(), (**spec).clone());
+    Ok(prepared.request_for_state(dispatcher, PlannedRestore::Deployment(Box::new(apply)), message).await?)
 }
 
 /// The lines that report an accepted change, or `None` while it is rolled out. A rollback is a refusal.

@@ -144,8 +144,8 @@ impl<'a> Cluster<'a> {
         let (mut busy_since, mut is_uploaded) = (None, false);
         let outcome = loop {
             let response = client.request(request::ChangeCatalog(change.clone())).await;
-            if let (Change::Materialize(_), Some((entry, prepared))) = (&change.change, &mut table)
-                && let Some(older) = older_plan(prepared, &response)
+            if let Some((entry, prepared)) = &mut table
+                && let Some(older) = older_plan(client, prepared, &change.change, &response).await.map_err(failure)?
             {
                 (change.change, *prepared) = self.plan_table(entry.clone(), older).await?;
                 continue;

@@ -130,8 +130,8 @@ impl Runner {
                 loop {
                     let prepared = self.prepare(request).await?;
                     let change = change(Change::Materialize(table_spec(entry.clone(), &prepared)));
-                    let response = self.change(dispatcher, &task, change, Some(&prepared)).await;
-                    match older_plan(&prepared, &response) {
+                    let response = self.change(dispatcher, &task, change.clone(), Some(&prepared)).await;
+                    match older_plan(dispatcher, &prepared, &change.change, &response).await? {
                         Some(older) => request = older,
                         None => break Started::Waiting(Wait::Change(response?, warnings)),
                     }
@@ -224,8 +224,9 @@ impl Runner {
                     is_uploaded = true;
                 }
                 Err(SubmitJobError::CannotRestore { reason }) => {
-                    prepared =
-                        self.prepare(prepared.request_for_older_plan(&reason).ok_or_else(|| refused(reason))?).await?;
+                    let planned = perennial_client::PlannedRestore::job(restore.as_ref(), &prepared.plan.graph);
+                    let older = prepared.request_for_state(dispatcher, planned, &reason).await?;
+                    prepared = self.prepare(older.ok_or_else(|| refused(reason))?).await?;
                 }
                 submitted => return submitted.map_err(request_error),
             }

@@ -319,6 +319,22 @@ async fn a_request_that_the_cluster_does_not_know_is_refused_at_once() {
     assert!(matches!(deleted, Err(crate::DeploymentError::Unsupported { .. })), "{deleted:?}");
 }
 
+/// The text is that of release 0.1.5.
+#[tokio::test]
+async fn the_refusal_of_a_leader_that_cannot_be_asked_names_the_older_plan() {
+    let (address, _stop) = Fake::default().serve().await;
+    let client = Client::new(&[address], LIMIT).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let mut prepared = prepared(directory.path(), 1 << 20);
+    let older = "the snapshot holds the state of an older plan of this query; add the job argument `--planner 1` to keep \
+        that plan";
+    let restore = crate::PlannedRestore::job(None, &prepared.plan.graph);
+    assert_eq!(prepared.request_for_state(&client, restore.clone(), "it is damaged").await, Ok(None));
+    prepared.request = prepared.request_for_state(&client, restore.clone(), older).await.unwrap().unwrap();
+    assert_eq!(prepared.request.args, ["--planner", "1"]);
+    assert_eq!(prepared.request_for_state(&client, restore, older).await, Ok(None), "no endless planning");
+}
+
 #[tokio::test]
 #[ignore = "depends on real time"]
 async fn a_cluster_without_leader_is_given_up_after_the_timeout() {

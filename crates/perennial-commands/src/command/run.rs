@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use perennial_base::BoxFuture;
 use perennial_client::{
-    Artifact, Client, DispatcherGateway, JobSummary, Prepared, SubmitError, SubmitJobError, Unavailable,
+    Artifact, Client, DispatcherGateway, JobSummary, PlannedRestore, Prepared, SubmitError, SubmitJobError, Unavailable,
 };
 use perennial_rpc::dispatcher::request::{CheckSavepoint, SendRequest};
 use perennial_rpc::dispatcher::{ErrorCode, RequestError};
@@ -93,27 +93,27 @@ pub(super) async fn submit_with_savepoint(
             Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason })) => reason,
             submitted => return Ok(submitted?),
         };
-        match with_older_plan(prepared, &reason, config).await? {
-            Some(planned) => older = Some(planned),
+        let refused = PlannedRestore::job(restore.as_ref(), &prepared.plan.graph);
+        match prepared.request_for_state(client, refused, &reason).await? {
+            Some(request) => older = Some(with_older_plan(prepared, request, config).await?),
             None if is_uploaded => return Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason }).into()),
             None => (restore, is_uploaded) = (Some(bring(client, config, restore, reason).await?), true),
         }
     }
 }
 
-/// Plans a SQL job again if `refusal` says that its state is that of an older planner.
+/// Plans a SQL job again, with the request that its state needs.
 pub(super) async fn with_older_plan(
     prepared: &Prepared,
-    refusal: &str,
+    request: PlanRequest,
     config: &Configuration,
-) -> Result<Option<Prepared>, Failure> {
-    let Some(request) = prepared.request_for_older_plan(refusal) else { return Ok(None) };
+) -> Result<Prepared, Failure> {
     eprintln!(
         "note: the job keeps its earlier execution plan, so that its state can be restored; the newer, optimized plan \
          is used only when the job starts without state"
     );
     let limit = config.get(&options::JOBMANAGER_PLAN_TIMEOUT);
-    Ok(Some(Prepared::new(prepared.artifact.path(), request, limit).await?))
+    Ok(Prepared::new(prepared.artifact.path(), request, limit).await?)
 }
 
 /// Connects while the artifact plans. An error of the artifact is reported first.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_client::{Prepared, Unavailable};
 use perennial_coordination::checkpoint::{
-    OperatorFit, Taken, Values, adapt, compare, differences, dropped_transactions,
+    OperatorFit, Taken, Values, adapt, compare, differences, dropped_transactions, older_plan,
 };
 use perennial_state::{
     EncodedMetadata, METADATA_FILE, MetadataError, Places, StateHeader, check_files, copy_files, read_metadata,
@@ -54,9 +54,8 @@ async fn graph_for(taken: &Taken<'_>, prepared: &Prepared, config: &Configuratio
     let mut older = None;
     loop {
         let prepared = older.as_ref().unwrap_or(prepared);
-        let refusal = adapt(taken, &mut prepared.plan.graph.clone(), true).err().map(|error| error.to_string());
-        match with_older_plan(prepared, &refusal.unwrap_or_default(), config).await? {
-            Some(planned) => older = Some(planned),
+        match older_plan(taken.metadata, &prepared.plan.graph).and_then(|plan| prepared.request_with(plan)) {
+            Some(request) => older = Some(with_older_plan(prepared, request, config).await?),
             None => return Ok(prepared.plan.graph.clone()),
         }
     }

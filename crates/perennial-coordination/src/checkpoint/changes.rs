@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use perennial_types::layout::{Definition, Layout, TypeLayout};
+use perennial_types::layout::{Definition, Layout, OlderPlan, TypeLayout};
 use perennial_types::{CheckpointMetadata, JobGraph, OperatorId, OperatorInfo};
 
 use super::declarations;
@@ -40,8 +40,16 @@ pub(super) fn compute_the_same(one: &OperatorInfo, other: &OperatorInfo) -> bool
         || one.definition().zip(other.definition()).is_some_and(|(one, other)| one.computes_the_same(&other))
 }
 
+/// The plan that the state in a checkpoint needs, if the job has a newer one. A job that is planned with it may need a second one too.
+pub fn older_plan(metadata: &CheckpointMetadata, graph: &JobGraph) -> Option<OlderPlan> {
+    if needs_truncated_times(metadata, graph) {
+        return Some(OlderPlan::TruncatedTimes);
+    }
+    needs_first_planner(metadata, graph).then_some(OlderPlan::FirstPlanner)
+}
+
 /// Whether the checkpoint has the state of a plan that the job gets only from the first version of the SQL planner.
-pub(super) fn needs_first_planner(metadata: &CheckpointMetadata, graph: &JobGraph) -> bool {
+fn needs_first_planner(metadata: &CheckpointMetadata, graph: &JobGraph) -> bool {
     let is_marked =
         |operator: &OperatorInfo| operator.definition().is_some_and(|it| it.parts.contains_key(PLANNER_VERSION));
     // Release 0.1.4 has marked only the plans that differ, so its other state may be of either version.
@@ -55,7 +63,7 @@ pub(super) fn needs_first_planner(metadata: &CheckpointMetadata, graph: &JobGrap
 
 /// Whether the checkpoint has parsed times in milliseconds, where the job would parse more digits. Release 0.1.3, which stored no
 /// definitions, always truncated them.
-pub(super) fn needs_truncated_times(metadata: &CheckpointMetadata, graph: &JobGraph) -> bool {
+fn needs_truncated_times(metadata: &CheckpointMetadata, graph: &JobGraph) -> bool {
     let stored = stored(metadata);
     let keeps_digits =
         |now: &&OperatorInfo| now.definition().is_some_and(|it| it.truncates_parsed_times == Some(false));

@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 
 use perennial_types::config::options::STATE_RECOVERY_IGNORE_UNCLAIMED;
-use perennial_types::layout::{REQUESTS, TRANSACTIONS, Unreadable, WrittenState};
+use perennial_types::layout::{OlderPlan, REQUESTS, TRANSACTIONS, Unreadable, WrittenState};
 use perennial_types::{
     CheckpointId, CheckpointMetadata, ExecutionAttemptId, JobGraph, JobVertex, MaxParallelism, OperatorId,
     OperatorInfo, PreparedOutput, VertexSnapshot,
 };
 
 use super::assign::taken_with;
-use super::changes::{Moves, Severity, compute_the_same, differences, needs_first_planner, needs_truncated_times};
+use super::changes::{Moves, Severity, compute_the_same, differences, older_plan};
 
 /// Why a checkpoint cannot be restored into a job.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -136,18 +136,12 @@ pub enum CannotRestore {
         /// The sink.
         uid: String,
     },
-    /// The job has to be planned again. Clients recognize the argument in the text, and do that themselves.
-    #[error(
-        "the snapshot holds the state of an older plan of this query; add the job argument `--planner \
-         1` to keep that plan"
-    )]
-    OlderPlan,
-    /// The same for a query that parses times.
-    #[error(
-        "the snapshot holds the state of a plan in which TO_TIMESTAMP_LTZ parses only milliseconds; add the job \
-         argument `--parsed-time-digits 3` to keep that plan"
-    )]
-    TruncatedTimes,
+    /// The job has to be planned again, which clients do themselves.
+    #[error("the snapshot holds the state of {}; add the job argument {plan} to keep that plan", described(*plan))]
+    OlderPlan {
+        /// The plan that the state needs.
+        plan: OlderPlan,
+    },
     /// The metadata makes no sense.
     #[error("the snapshot's metadata has the invalid max parallelism {0}")]
     Nonsense(u32),
@@ -178,6 +172,13 @@ impl CannotRestore {
             other => (other.to_string(), format!("to compute everything again, {again}")),
         };
         format!("{problem}\nhint: nothing was changed; {remedy}")
+    }
+}
+
+fn described(plan: OlderPlan) -> &'static str {
+    match plan {
+        OlderPlan::TruncatedTimes => "a plan in which TO_TIMESTAMP_LTZ parses only milliseconds",
+        _ => "an older plan of this query",
     }
 }
 
@@ -340,11 +341,8 @@ pub fn compare(checkpoint: &Taken<'_>, graph: &JobGraph) -> Vec<OperatorFit> {
 /// way.
 pub fn adapt(taken: &Taken<'_>, graph: &mut JobGraph, allow_non_restored: bool) -> Result<(), CannotRestore> {
     // Not even `allow_non_restored` accepts this: the user has not asked for another plan.
-    if needs_truncated_times(taken.metadata, graph) {
-        return Err(CannotRestore::TruncatedTimes);
-    }
-    if needs_first_planner(taken.metadata, graph) {
-        return Err(CannotRestore::OlderPlan);
+    if let Some(plan) = older_plan(taken.metadata, graph) {
+        return Err(CannotRestore::OlderPlan { plan });
     }
     check_uids(taken, graph, allow_non_restored)?;
     let left_out: Vec<OperatorFit> = compare(taken, graph).into_iter().filter(|fit| fit.wanted.is_none()).collect();

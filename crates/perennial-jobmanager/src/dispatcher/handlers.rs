@@ -78,6 +78,9 @@ pub(super) async fn handle(
         AnyRequest::CheckSavepoint(request::CheckSavepoint(location)) => {
             leader()?.check_savepoint(location).await.map(AnyResponse::CheckSavepoint)?
         }
+        AnyRequest::PlannerVersion(request::PlannerVersion(restore)) => {
+            AnyResponse::PlannerVersion(leader()?.older_plan(restore).await?)
+        }
         AnyRequest::DropSlots(request::DropSlots(name, slots)) => {
             AnyResponse::DropSlots(leader()?.drop_slots(&name, slots).await?)
         }

@@ -12,25 +12,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_base::{boxed, spawn_blocking, unix_ms};
-use perennial_coordination::checkpoint::{OperatorFit, Values};
+use perennial_coordination::checkpoint::{OperatorFit, Values, older_plan};
 use perennial_coordination::deployment::{self, JobState};
 use perennial_coordination::{replication_slots, validate};
 use perennial_diagnosis::undoes_scale_up;
 use perennial_meta::{Command, DEPLOYMENTS, Outcome, REVISIONS, ReadError};
 use perennial_rpc::dispatcher::{
-    ApplyDeployment, DeploymentError, RequestSnapshotError, RollBackDeployment, SubmitJob, Unavailable,
+    ApplyDeployment, DeploymentError, PlannedRestore, RequestSnapshotError, RollBackDeployment, SubmitJob, Unavailable,
 };
-use perennial_state::check_files;
+use perennial_state::{check_files, read_metadata};
 use perennial_types::config::options;
 use perennial_types::deployment::record::{Deployment, Rollout, Version, highest};
 use perennial_types::deployment::{
     DeploymentAction, DeploymentPlan, DeploymentSpec, DeploymentState, DeploymentStatus, OperatorPlan, Revision,
     RolloutPhase, StateFit, UpgradeMode, is_valid_name,
 };
+use perennial_types::layout::OlderPlan;
 use perennial_types::{ClaimMode, JobId, Parallelism, ReplicationSlot, RequestId, RestoreSettings};
 
 use super::Leader;
 use super::jobs::{to_the_end, unexpected, unreadable, unwritten};
+use super::snapshots::savepoint_at;
 use crate::checkpoints::{self, CannotStart, Check, Fit};
 use crate::job_master::crash_points;
 use crate::leader::sql_defaults;
@@ -457,6 +459,37 @@ impl Leader {
             reason: "cannot read the job's latest checkpoint, because newer checkpoints keep replacing it".to_owned(),
         }
         .into())
+    }
+
+    /// The older SQL plan that a job needs for its state. Unreadable state needs none: the submission reports that error.
+    pub(crate) async fn older_plan(&self, restore: PlannedRestore) -> Result<Option<OlderPlan>, Unavailable> {
+        let mut failed_location = None;
+        // A newer checkpoint may replace a deployment's state while it is read.
+        for _ in 0..ATTEMPTS {
+            let (location, graph) = match &restore {
+                PlannedRestore::Job(savepoint, graph) => (savepoint.clone(), &**graph),
+                PlannedRestore::Deployment(apply) => {
+                    (self.restore_location(apply).map_err(unreadable)?, &apply.spec.graph)
+                }
+                _ => break,
+            };
+            let Some(location) = location.filter(|it| Some(it) != failed_location.as_ref()) else { break };
+            let (places, directory) = (self.settings.places.clone(), savepoint_at(&location));
+            match spawn_blocking(move || read_metadata(&places, &directory)).await {
+                Ok(Ok(read)) => return Ok(older_plan(&read.metadata, graph)),
+                _ => failed_location = Some(location),
+            }
+        }
+        Ok(None)
+    }
+
+    fn restore_location(&self, apply: &ApplyDeployment) -> Result<Option<String>, ReadError> {
+        let state = self.meta.state();
+        let known = state.deployment(&apply.name)?.unwrap_or_default();
+        let job = observe::job(&state, &known)?;
+        let mut target = deployment::version(&known, job.as_ref(), apply.spec.clone(), None);
+        target.savepoint.clone_from(&apply.from_savepoint);
+        Ok(deployment::restore_point(&known, job.as_ref(), &target).map(|restore| restore.location))
     }
 
     /// Returns false if the deployment has changed since it was read.

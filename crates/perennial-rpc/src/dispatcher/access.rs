@@ -86,6 +86,7 @@ mod tests {
         ("Health", "null", Role::Viewer),
         ("TaskManagerVersions", "null", Role::Viewer),
         ("CheckSavepoint", "\"/savepoint\"", Role::Submitter),
+        ("PlannerVersion", r#"{"Deployment": APPLY}"#, Role::Submitter),
         ("DropSlots", "[\"orders\", []]", Role::Submitter),
         ("Disks", "null", Role::Viewer),
         ("MaskedCatalog", "null", Role::Viewer),

@@ -1,7 +1,7 @@
 //! The arguments and errors of requests that change deployments.
 
 use perennial_types::deployment::DeploymentSpec;
-use perennial_types::{ArtifactDigest, RequestId};
+use perennial_types::{ArtifactDigest, JobGraph, RequestId, RestoreSettings};
 use serde::{Deserialize, Serialize};
 
 use super::Unavailable;
@@ -27,6 +27,23 @@ impl ApplyDeployment {
     /// A request with a new id.
     pub fn new(name: impl Into<String>, spec: DeploymentSpec) -> Self {
         Self { request: RequestId::random(), name: name.into(), spec, dry_run: false, from_savepoint: None }
+    }
+}
+
+/// A planned job, with the state that it is to start from.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum PlannedRestore {
+    /// A job with the location of its savepoint.
+    Job(Option<String>, Box<JobGraph>),
+    /// A version of a deployment, whose state the leader knows.
+    Deployment(Box<ApplyDeployment>),
+}
+
+impl PlannedRestore {
+    /// A job that is submitted with these settings.
+    pub fn job(restore: Option<&RestoreSettings>, graph: &JobGraph) -> Self {
+        Self::Job(restore.map(|restore| restore.path.clone()), Box::new(graph.clone()))
     }
 }
 

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use perennial_security::Role;
 use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
+use perennial_types::layout::OlderPlan;
 use perennial_types::{JobId, Parallelism, ReplicationSlot, RequestId, TaskManagerId, sql_catalog};
 use serde::{Deserialize, Serialize};
 
@@ -237,6 +238,10 @@ requests! {
         /// Checks that the leader can read the checkpoint or savepoint at a location. Refused with
         /// [`ErrorCode::NotFound`](super::ErrorCode::NotFound) if there is none.
         CheckSavepoint(String) { name: "CheckSavepoint", role: Submitter, responder: Leader, response: () }
+        /// The older SQL plan that a savepoint or a deployment's state needs. `None` if the job's own plan fits, or there is no readable state.
+        PlannerVersion(super::PlannedRestore) {
+            name: "PlannerVersion", role: Submitter, responder: Leader, response: Option<OlderPlan>
+        }
         /// Drops replication slots that a deployment has left, just after its deletion. Returns those that no longer exist.
         DropSlots(String, Vec<ReplicationSlot>) {
             name: "DropSlots", role: Submitter, responder: Leader, response: Vec<ReplicationSlot>
