@@ -25,9 +25,6 @@ pub(crate) use self::timeline::{Effect, Timeline};
 use crate::evidence::{Evidence, Phase, Stop, What};
 use crate::wording::counted;
 
-/// Begins the reason of a run that has finished, but has not tested a rule.
-pub(crate) const NOT_SHOWN: &str = "not tested";
-
 /// Stands for a pause that cannot be measured.
 pub(crate) const CANNOT_TELL: &str = "cannot tell";
 
@@ -74,6 +71,12 @@ pub(crate) struct Judgement {
     pub(crate) reason: String,
     /// Further lines that explain the verdict.
     pub(crate) notes: Vec<String>,
+    /// Whether the run is inconclusive only because a check has found nothing to look at.
+    #[serde(skip)]
+    pub(crate) is_untested: bool,
+    /// Whether a PASS has left a claim untested.
+    #[serde(skip)]
+    is_partial: bool,
     exercised: Exercised,
     pub(crate) findings: Vec<Finding>,
     pub(crate) faults: Vec<Effect>,
@@ -89,7 +92,7 @@ impl Judgement {
 
     /// Marks a PASS that has left a claim about the user's job untested.
     pub(crate) fn caveat(&self) -> &'static str {
-        if self.notes.iter().any(|note| note.starts_with(coverage::NOT_TESTED)) { " (partial)" } else { "" }
+        if self.is_partial { " (partial)" } else { "" }
     }
 
     /// The reason and the notes, a line each.
@@ -160,18 +163,22 @@ pub(crate) fn judge(evidence: &Evidence, timeline: &Timeline<'_>) -> Judgement {
         _ if !is_whole || evidence.expected.is_none() => {
             (Verdict::Harness, "the recorded test data is incomplete, so the test has no result".to_owned())
         }
-        (.., Some(Finding { rule, seen, .. })) => (Verdict::Inconclusive, format!("{NOT_SHOWN}: {rule} ({seen})")),
+        (.., Some(Finding { rule, seen, .. })) => (Verdict::Inconclusive, format!("not tested: {rule} ({seen})")),
         _ => (Verdict::Pass, String::new()),
     };
     let exercised = Exercised::of(evidence, timeline);
-    let mut notes = match verdict {
-        Verdict::Pass if evidence.run.has_user_job => exercised.notes(evidence, timeline),
-        Verdict::Pass => Vec::new(),
-        _ => diagnosis.into_iter().chain(exception(evidence)).collect(),
+    let (mut notes, mut gaps) = match verdict {
+        Verdict::Pass if evidence.run.has_user_job => {
+            (vec![format!("exercised: {exercised}")], exercised.gaps(evidence, timeline))
+        }
+        Verdict::Pass => (Vec::new(), Vec::new()),
+        _ => (diagnosis.into_iter().chain(exception(evidence)).collect(), Vec::new()),
     };
     let unmeasured = findings.iter().filter(|it| it.outcome == Outcome::Unmeasured && verdict == Verdict::Pass);
-    notes.extend(unmeasured.map(|it| format!("{}: that {}; raise --rate", coverage::NOT_TESTED, it.rule)));
-    Judgement { verdict, reason, notes, exercised, findings, faults }
+    gaps.extend(unmeasured.map(|it| format!("that {}; raise --rate", it.rule)));
+    notes.extend(gaps.iter().map(|gap| format!("NOT tested: {gap}")));
+    let is_untested = verdict == Verdict::Inconclusive && stop.is_none();
+    Judgement { verdict, reason, notes, is_untested, is_partial: !gaps.is_empty(), exercised, findings, faults }
 }
 
 fn exception(evidence: &Evidence) -> Option<String> {

@@ -14,7 +14,6 @@ use perennial_types::config::shown;
 use perennial_types::planted;
 
 use crate::backend::{Compose, relay, word};
-use crate::check::NOT_SHOWN;
 use crate::conclusion::{Conclusion, announce};
 use crate::evidence::{Evidence, RUN, Run, SCENARIO};
 use crate::flags::warn_of_ignored;
@@ -176,7 +175,7 @@ fn explore(options: &ChaosExplore, global: &Global, plan_script: PlanScript) -> 
     let (reports, shrunk) = explored.map_err(|error| Failure::new(Exit::Harness, error))?;
     let reports = write_junit(Ok(reports), &options.out)?;
     // Some random faults find nothing to hit. Such a run says nothing against the others.
-    let counts = |report: &Report| !report.judgement.reason.starts_with(NOT_SHOWN);
+    let counts = |report: &Report| !report.judgement.is_untested;
     let exit = Conclusion::of(&reports, shrunk.as_ref(), counts).print(options.output.format)?;
     Ok(if console::is_interrupted() { Exit::Interrupted } else { exit })
 }

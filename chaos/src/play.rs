@@ -28,6 +28,7 @@ use perennial_cluster::Held;
 use perennial_commands::args::{ChaosRun, Global};
 use perennial_examples::verified_sums::Sums;
 use perennial_types::config::options;
+use perennial_types::frozen_text::FailureCause;
 use perennial_types::{JobId, JobStatus, PlanRequest};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -292,8 +293,10 @@ impl<'a> Play<'a> {
         let is_under_test = self.has_generated_job();
         let unsteady = |stop| {
             if !is_under_test && let Stop::Failed(why) = stop {
-                let hint =
-                    if why.contains("is not reached") { "; specify this machine's address with --listen" } else { "" };
+                let hint = match FailureCause::decode(&why) {
+                    Some(FailureCause::VerifierUnreachable) => "; specify this machine's address with --listen",
+                    _ => "",
+                };
                 Stop::Inconclusive(format!("the run failed before the first fault: {why}{hint}"))
             } else {
                 stop

@@ -9,9 +9,6 @@ use super::{Finding, Outcome, Timeline};
 use crate::evidence::{Evidence, What};
 use crate::wording::counted;
 
-/// Begins a note on a claim that a PASS does not cover.
-pub(super) const NOT_TESTED: &str = "NOT tested";
-
 /// How often the job went through each recovery path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -43,8 +40,8 @@ impl Exercised {
         }
     }
 
-    /// What a PASS of a user's job does and does not cover.
-    pub(super) fn notes(self, evidence: &Evidence, timeline: &Timeline<'_>) -> Vec<String> {
+    /// What a PASS of a user's job does not cover.
+    pub(super) fn gaps(self, evidence: &Evidence, timeline: &Timeline<'_>) -> Vec<String> {
         let with_results = Self::count(evidence, timeline, true);
         let has_sink = evidence.sink.is_some();
         let advice = if evidence.scenario.file.expect.recovery {
@@ -57,10 +54,8 @@ impl Exercised {
             (has_sink && with_results.aborted_transactions == 0, "that the sink publishes output only on commit"),
             (has_sink && with_results.repeated_commits == 0, "that the sink's commit is idempotent"),
         ];
-        let gaps =
-            gaps.iter().filter(|(is_gap, _)| *is_gap).map(|(_, claim)| format!("{NOT_TESTED}: {claim}; {advice}"));
-        let sinks = evidence.run.untested.iter().map(|sink| format!("{NOT_TESTED}: {sink}"));
-        [format!("exercised: {self}")].into_iter().chain(gaps).chain(sinks).collect()
+        let gaps = gaps.iter().filter(|(is_gap, _)| *is_gap).map(|(_, claim)| format!("{claim}; {advice}"));
+        gaps.chain(evidence.run.untested.iter().cloned()).collect()
     }
 
     fn finding(self) -> Finding {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use perennial_client::query::{Reason, ReasonKind, Verdict};
 use perennial_types::JobId;
+use perennial_types::frozen_text::{HOLDS_BARRIER, SLOW_CHECKPOINT};
 
 use super::Play;
 use crate::evidence::{Stop, What};
@@ -68,8 +69,8 @@ impl Play<'_> {
 /// A degraded group or another job's trouble is no reason for this job to stand still.
 fn stops_job(reason: &Reason, job: Option<JobId>, turns_slow: bool) -> bool {
     // Every stall makes a checkpoint slow, so accepting this reason would also excuse a lost barrier or a deadlock.
-    if reason.kind == ReasonKind::Checkpoints && reason.problem == "has a slow checkpoint" {
-        return turns_slow && reason.job == job && reason.detail.contains("holds the barrier");
+    if reason.kind == ReasonKind::Checkpoints && reason.problem == SLOW_CHECKPOINT {
+        return turns_slow && reason.job == job && reason.detail.contains(HOLDS_BARRIER);
     }
     reason.verdict == Verdict::Unavailable
         || reason.kind == ReasonKind::FilesLost

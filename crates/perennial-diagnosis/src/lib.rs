@@ -17,6 +17,7 @@ mod tests;
 
 use perennial_rpc::dispatcher::query::{Cause, Explanation};
 use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
+use perennial_types::frozen_text::{WaitCause, is_checkpoint_timeout};
 use perennial_types::{
     CheckpointProgress, CheckpointStatistics, ExceptionEntry, ExceptionKind, JobGraph, JobId, JobStatus,
     VertexCheckpoint,
@@ -128,9 +129,10 @@ impl Symptoms<'_> {
 
     /// Something that the job as a whole waits for.
     fn wait(&self) -> Option<Cause> {
-        let waits = self.summary.waiting_for.lines().next().filter(|waits| !waits.starts_with("its restart"))?;
-        let lacks_slots = waits.contains("slot");
-        let what = if waits.starts_with("needs") { waits.to_owned() } else { format!("waits for {waits}") };
+        let cause = WaitCause::decode(&self.summary.waiting_for).filter(|cause| *cause != WaitCause::Restart)?;
+        let lacks_slots = matches!(cause, WaitCause::Slots | WaitCause::RescaleSlots);
+        let waits = self.summary.waiting_for.lines().next()?;
+        let what = if cause == WaitCause::Slots { waits.to_owned() } else { format!("waits for {waits}") };
         let next = match lacks_slots {
             true => "Start a TaskManager, cancel another job, or run this job with a lower parallelism.",
             false => "No action is needed: the job continues automatically.",
@@ -148,8 +150,7 @@ impl Symptoms<'_> {
         let (failed, why) = self.checkpoints.failed_in_a_row();
         if failed >= CHECKPOINTS_FAILED {
             let cause = format!("The last {failed} checkpoints have failed: {}", first_line(why));
-            let timed_out = why.contains("execution.checkpointing.timeout");
-            let next = if timed_out {
+            let next = if is_checkpoint_timeout(why) {
                 next
             } else {
                 "Fix this error. Until a checkpoint completes, the job's progress is not saved."

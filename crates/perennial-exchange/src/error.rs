@@ -2,6 +2,8 @@
 
 use std::io;
 
+use crate::Peer;
+
 /// Another executor of the job is gone or sends what is not of the protocol.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("exchange with {peer} failed: {reason}")]
@@ -10,25 +12,21 @@ pub struct ExchangeError {
     pub peer: String,
     /// What happened.
     pub reason: String,
+    /// The name of the other executor, if the network does not lead there.
+    pub unreachable: Option<Box<str>>,
 }
 
-/// Marks the reason of an unreachable peer. The released `TaskError::Exchange` has only two texts to carry that fact.
-const UNREACHABLE: &str = " cannot reach it: ";
-
 impl ExchangeError {
-    /// The error of a connection between the executor `own` and `peer`, which is `NAME at ADDRESS`.
-    pub(crate) fn of_connection(own: &str, peer: &str, error: &io::Error) -> Self {
+    /// The error of a connection between the executor `own` and `peer`.
+    pub(crate) fn of_connection(own: &str, Peer { name, address }: &Peer, error: &io::Error) -> Self {
         use io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
-        let reason = match error.kind() {
-            TimedOut | HostUnreachable | NetworkUnreachable => format!("{own}{UNREACHABLE}{error}"),
-            _ => error.to_string(),
+        let (reason, unreachable) = match error.kind() {
+            TimedOut | HostUnreachable | NetworkUnreachable => {
+                (format!("{own} cannot reach it: {error}"), Some(name.as_str().into()))
+            }
+            _ => (error.to_string(), None),
         };
-        Self { peer: peer.to_owned(), reason }
-    }
-
-    /// The name of the other executor, if an error with these fields says that the network does not lead there.
-    pub fn unreachable<'a>(peer: &'a str, reason: &str) -> Option<&'a str> {
-        reason.contains(UNREACHABLE).then(|| peer.rsplit_once(" at ").map_or(peer, |(name, _)| name))
+        Self { peer: format!("{name} at {address}"), reason, unreachable }
     }
 }
 

@@ -11,7 +11,7 @@ use crate::event_time::Control;
 use crate::frame::{ChannelKey, Header, Kind, invalid};
 use crate::inputs::{InChannel, Inputs};
 use crate::link::Link;
-use crate::{Barrier, EventTime, ExchangeError, Gate};
+use crate::{Barrier, EventTime, ExchangeError, Gate, Peer};
 
 /// Gates with new elements. Waking a task for each frame would cost a context switch per channel.
 #[derive(Default)]
@@ -31,7 +31,7 @@ impl Wakeups {
 
 /// A connection from another executor, after the handshake.
 pub(crate) struct Inbound {
-    peer: String,
+    peer: Peer,
     link: Arc<Link>,
     inputs: Arc<Inputs>,
     pub(crate) decoder: Decoder,
@@ -40,7 +40,7 @@ pub(crate) struct Inbound {
 }
 
 impl Inbound {
-    pub(crate) fn new(peer: String, link: Arc<Link>, inputs: Arc<Inputs>, decoder: Decoder) -> Self {
+    pub(crate) fn new(peer: Peer, link: Arc<Link>, inputs: Arc<Inputs>, decoder: Decoder) -> Self {
         Self { peer, link, inputs, decoder, channels: HashMap::new() }
     }
 

@@ -91,8 +91,7 @@ impl Outbound {
         if state.failure.is_some() {
             return;
         }
-        let Peer { name, address } = &self.peer;
-        let error = ExchangeError::of_connection(&self.own, &format!("{name} at {address}"), error);
+        let error = ExchangeError::of_connection(&self.own, &self.peer, error);
         for (_, credit) in state.channels.drain() {
             credit.room().fail(error.clone());
         }

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use perennial_exchange::ExchangeError;
 use perennial_state::{KeyedStore, Pages, StateFileError, TimeQueue};
+use perennial_types::frozen_text::NOT_RESTORED;
 use perennial_types::layout::Unreadable;
 use perennial_types::{CheckpointId, DecodeError, Key, Record};
 
@@ -61,7 +62,7 @@ pub enum TaskError {
         source: DecodeError,
     },
     /// The state of an operator in a checkpoint cannot be had.
-    #[error("the state of operator `{operator}` cannot be restored")]
+    #[error("the state of operator `{operator}` {NOT_RESTORED}")]
     Restore {
         /// Name of the operator.
         operator: String,

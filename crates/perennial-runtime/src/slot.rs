@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use perennial_exchange::{Cork, Signal};
-use perennial_types::{ExecutionAttemptId, ExecutionState};
+use perennial_exchange::{Cork, Room, Signal};
+use perennial_types::{ExecutionAttemptId, ExecutionState, TaskManagerId};
 
 use crate::builder::TaskBuilder;
 use crate::cancellation::Cancellation;
@@ -53,12 +53,22 @@ pub(crate) struct TaskEvent {
     pub(crate) input_ended: bool,
     /// Why; only with FAILED.
     pub(crate) error: Option<TaskError>,
+    /// The TaskManager that the failed task cannot reach. The released [`TaskError::Exchange`] has no field for it.
+    pub(crate) unreachable: Option<TaskManagerId>,
 }
 
 impl TaskEvent {
     fn new(attempt: ExecutionAttemptId, state: ExecutionState, error: Option<TaskError>) -> Self {
-        Self { attempt, state, input_ended: false, error }
+        Self { attempt, state, input_ended: false, error, unreachable: None }
     }
+}
+
+/// Looks up the error of a task among the failures of its channels.
+fn unreachable_peer(error: &TaskError, room: &Room, input: &Input) -> Option<TaskManagerId> {
+    let TaskError::Exchange { peer, reason } = error else { return None };
+    let mut failures = room.failure().into_iter().chain(input.gate().and_then(|(gate, _)| gate.failure()));
+    let failure = failures.find(|failure| failure.peer == *peer && failure.reason == *reason)?;
+    failure.unreachable.as_deref().map(|name| TaskManagerId(name.to_owned()))
 }
 
 #[derive(Default)]
@@ -280,6 +290,7 @@ impl SlotThread {
         mut task: Task,
         (state, error): (ExecutionState, Option<TaskError>),
     ) {
+        let unreachable = error.as_ref().and_then(|error| unreachable_peer(error, &task.room, &task.input));
         task.input.close();
         task.cancelled.ended();
         task.ended.store(true, Ordering::Release);
@@ -295,7 +306,7 @@ impl SlotThread {
             (None, Err(error)) if state == ExecutionState::Finished => {
                 TaskEvent::new(attempt, ExecutionState::Failed, Some(error))
             }
-            (error, _) => TaskEvent::new(attempt, state, error),
+            (error, _) => TaskEvent { unreachable, ..TaskEvent::new(attempt, state, error) },
         };
         if event.state == ExecutionState::Failed {
             (self.tell)(event);
@@ -385,7 +396,9 @@ impl SlotThread {
                     input.close();
                     cancelled.ended();
                     ended.store(true, Ordering::Release);
-                    (self.tell)(TaskEvent::new(attempt, ExecutionState::Failed, Some(error)));
+                    let unreachable = unreachable_peer(&error, &room, &input);
+                    let event = TaskEvent::new(attempt, ExecutionState::Failed, Some(error));
+                    (self.tell)(TaskEvent { unreachable, ..event });
                 }
             }
         }

@@ -22,12 +22,14 @@ pub struct SqlError {
     pub span: Span,
     /// What to write instead.
     pub hint: Option<String>,
+    /// The name of the column, if the error is that a query has none of that name.
+    pub(crate) missing_column: Option<Box<str>>,
 }
 
 impl SqlError {
     /// An error without a hint.
     pub fn new(span: Span, message: impl Into<String>) -> Self {
-        Self { message: message.into(), span, hint: None }
+        Self { message: message.into(), span, hint: None, missing_column: None }
     }
 
     /// Refuses a feature by name.

@@ -6,7 +6,7 @@ use perennial_sql_expr::DataType;
 use perennial_sql_planner::physical::{Lookup, Operator, Source, Usage};
 use perennial_sql_planner::secrets;
 use perennial_sql_planner::table::{ColumnKind, Table, TableOption};
-use perennial_types::layout::TableDeclaration;
+use perennial_types::layout::{DefinitionPart, TableDeclaration};
 
 use crate::connect::{is_iceberg_table, option_spec};
 use crate::definition::IDENTITY;
@@ -113,7 +113,9 @@ pub(crate) fn of(operator: &Operator) -> Option<TableDeclaration> {
     declaration.name = format!("{}.{}", table.database, table.name);
     declaration.address = table.address();
     let counted = table.options.iter().filter(|option| counts(table, option, operator));
-    let options = counted.map(|TableOption { key, value, .. }| (format!("option '{key}'"), secrets::shown(key, value)));
+    let options = counted.map(|TableOption { key, value, .. }| {
+        (DefinitionPart::TableOption(key).to_string(), secrets::shown(key, value))
+    });
     declaration.options = options.chain(in_url(table)).collect();
     if let Operator::Source(Source { usage, .. }) = operator {
         for (index, column) in

@@ -13,7 +13,7 @@ use perennial_sql_planner::physical::{
 };
 use perennial_sql_planner::secrets;
 use perennial_sql_planner::table::{Changes, ColumnKind, Table};
-use perennial_types::layout::Definition;
+use perennial_types::layout::{Definition, DefinitionPart};
 
 use crate::connect::is_index;
 use crate::operators::lineage::{Lineage, shorten};
@@ -59,7 +59,7 @@ pub(crate) fn of(plan: &Plan) -> Vec<Option<Definition>> {
         }
         // A restore refuses unmarked state for such a plan, and the client then asks for the first version.
         if plan.first_version.is_some() && matches!(step.operator, Operator::Sink(_)) {
-            parts.insert("planner version".to_owned(), "2".to_owned());
+            parts.insert(DefinitionPart::PlannerVersion.to_string(), "2".to_owned());
         }
         definitions.push((!step.operator.is_stateless()).then(|| definition(step, &inputs, parts)));
         meanings.push(meaning);
@@ -180,9 +180,10 @@ fn conjuncts(expr: &Expr) -> Vec<&Expr> {
 }
 
 fn identity(table: &Table) -> Parts {
-    let options = IDENTITY
-        .iter()
-        .filter_map(|key| Some((format!("option '{key}'"), secrets::shown(key, &table.option(key)?.value))));
+    let options = IDENTITY.iter().filter_map(|key| {
+        let value = secrets::shown(key, &table.option(key)?.value);
+        Some((DefinitionPart::TableOption(key).to_string(), value))
+    });
     let key = table.primary_key.iter().filter_map(|column| Some(table.columns.get(*column)?.name.clone()));
     // The id of a document has the columns in their declared order.
     let key = if is_index(table) { Vec::from_iter(key).join(", ") } else { set(key, ", ") };
@@ -199,7 +200,7 @@ fn origins(table: &Table) -> Parts {
             ColumnKind::Metadata { key, .. } => format!("metadata {key}"),
             _ => return None,
         };
-        Some((format!("origin of column {}", column.name), origin))
+        Some((DefinitionPart::ColumnOrigin(&column.name).to_string(), origin))
     });
     origins.collect()
 }

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use perennial_types::frozen_text::IS_DAMAGED;
 use perennial_types::{CheckpointMetadata, PreparedOutput, SnapshotKind, StateFile};
 
 use crate::metadata::files;
@@ -211,7 +212,7 @@ pub(crate) fn read_checked(
     match failed {
         Some(error) => Err(error),
         None if crc.finalize() != file.crc => {
-            Err(io::Error::new(io::ErrorKind::InvalidData, format!("{address} is damaged: its checksum is wrong")))
+            Err(io::Error::new(io::ErrorKind::InvalidData, format!("{address} {IS_DAMAGED}: its checksum is wrong")))
         }
         None => Ok(()),
     }

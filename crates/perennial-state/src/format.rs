@@ -39,6 +39,7 @@ mod write;
 
 use std::io;
 
+use perennial_types::frozen_text::IS_DAMAGED;
 use perennial_types::layout::{Layout, WrittenState};
 use perennial_types::{
     CheckpointId, DecodeError, JobId, KeyGroup, KeyGroupRange, MaxParallelism, OperatorId, VertexId,
@@ -205,7 +206,7 @@ pub enum StateFileError {
         version: u32,
     },
     /// Not what was written.
-    #[error("{path} is damaged at byte {offset}: {problem}")]
+    #[error("{path} {IS_DAMAGED} at byte {offset}: {problem}")]
     Damaged {
         /// The file.
         path: String,

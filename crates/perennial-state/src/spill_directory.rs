@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use perennial_types::frozen_text::STATE_UNREADABLE;
 use perennial_types::{FileDigest, RequestId};
 
 use crate::StateFileError;
@@ -156,7 +157,7 @@ impl SpillFile {
     }
 
     pub(crate) fn cannot_read(&self, error: io::Error) -> io::Error {
-        io::Error::new(error.kind(), format!("state cannot be read from {}: {error}", self.path.display()))
+        io::Error::new(error.kind(), format!("{STATE_UNREADABLE} {}: {error}", self.path.display()))
     }
 }
 

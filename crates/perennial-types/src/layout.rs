@@ -19,10 +19,11 @@ use std::marker::PhantomData;
 use serde::{Deserialize, Serialize};
 
 pub use conversion::{Conversion, Mismatch};
-pub use definition::{Definition, TableDeclaration};
+pub use definition::{Definition, DefinitionPart, TableDeclaration};
 pub use older_plan::OlderPlan;
 pub use state::{
-    MigrateValue, Migration, REQUESTS, SPLITS, StateLayout, TRANSACTIONS, Unreadable, WrittenState, kept, type_name,
+    MigrateValue, Migration, REQUESTS, SPLITS, SQL_SIGNATURE, StateLayout, TRANSACTIONS, Unreadable, WrittenState,
+    kept, type_name,
 };
 
 use crate::{DecodeError, Record};

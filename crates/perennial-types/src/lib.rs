@@ -18,6 +18,7 @@ mod directory;
 mod error_chain;
 mod exception;
 mod fence;
+pub mod frozen_text;
 #[doc(hidden)]
 pub mod heap;
 mod id;

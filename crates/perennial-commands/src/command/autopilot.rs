@@ -2,6 +2,7 @@
 
 use perennial_client::query::{ClusterHealth, MemberHealth, Reason, Verdict};
 use perennial_client::{Ask, query};
+use perennial_types::frozen_text::CHECKPOINT_FILES;
 use perennial_types::{Configuration, JobManagerId};
 use serde_json::{Value, json};
 
@@ -51,7 +52,7 @@ fn yes_or_no(is: bool) -> String {
 fn files(health: &ClusterHealth) -> String {
     let reasons = health.reasons.iter().filter(|reason| reason.kind.is_about_files());
     let problems: Vec<&str> =
-        reasons.map(|Reason { problem, .. }| problem.trim_start_matches("checkpoints: ")).collect();
+        reasons.map(|Reason { problem, .. }| problem.trim_start_matches(CHECKPOINT_FILES)).collect();
     match health.leader {
         None => "unknown".to_owned(),
         Some(_) if problems.is_empty() => "fully replicated".to_owned(),

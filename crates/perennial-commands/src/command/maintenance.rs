@@ -37,28 +37,19 @@ pub(crate) async fn run(command: MaintenanceCommand, global: &Global, config: &C
 async fn status(client: &Client, format: Format) -> Result<(), Failure> {
     let (view, members) = survey::members(client).await?;
     let rows = view.members.iter().zip(&members).map(|(member, said)| {
-        let (state, error) = match said {
-            Ok(said) if said.own.maintenance => ("in maintenance", ""),
-            Ok(said) if view.leader == Some(said.from) => ("leads", ""),
-            Ok(_) => ("serves", ""),
-            Err(reason) => ("away", reason.as_str()),
-        };
-        [member.name.clone(), member.address.clone(), state.to_owned(), error.to_owned()]
-    });
-    let rows: Vec<[String; 4]> = rows.collect();
-    let answer: Value = rows
-        .iter()
-        .map(
-            |[name, address, state, error]| json!({ "name": name, "address": address, "state": state, "error": error }),
-        )
-        .collect();
-    output::show(format, rows.iter().map(|[name, ..]| name), &answer, || {
         // The JSON keeps its released wording.
-        let reworded = |state: String| {
-            state.replace("leads", "leader").replace("serves", "follower").replace("away", "unreachable")
+        let (in_json, in_table, error) = match said {
+            Ok(said) if said.own.maintenance => ("in maintenance", "in maintenance", ""),
+            Ok(said) if view.leader == Some(said.from) => ("leads", "leader", ""),
+            Ok(_) => ("serves", "follower", ""),
+            Err(reason) => ("away", "unreachable", reason.as_str()),
         };
-        let rows = rows.iter().cloned().map(|[name, address, state, error]| [name, address, reworded(state), error]);
-        output::table(["NAME", "ADDRESS", "STATE", "ERROR"], rows)
+        let json = json!({ "name": member.name, "address": member.address, "state": in_json, "error": error });
+        (json, [member.name.clone(), member.address.clone(), in_table.to_owned(), error.to_owned()])
+    });
+    let (answer, rows): (Vec<Value>, Vec<[String; 4]>) = rows.unzip();
+    output::show(format, rows.iter().map(|[name, ..]| name), &answer, || {
+        output::table(["NAME", "ADDRESS", "STATE", "ERROR"], rows.clone())
     })
 }
 

@@ -12,6 +12,7 @@ use perennial_rpc::dispatcher::request::{CheckSavepoint, SendRequest};
 use perennial_rpc::dispatcher::{ErrorCode, RequestError};
 use perennial_state::read_metadata;
 use perennial_types::config::options;
+use perennial_types::frozen_text::is_missing_savepoint;
 use perennial_types::{Configuration, Home, JobId, JobStatus, PlanRequest, RequestId, RestoreSettings, local_path};
 use serde_json::json;
 use tempfile::TempDir;
@@ -171,10 +172,7 @@ pub(super) async fn bring(
 async fn is_missing_in_cluster(client: &Client, path: &str, refused: &str) -> Result<bool, SubmitError> {
     match client.request(CheckSavepoint(path.to_owned())).await {
         Err(RequestError::Refused { code: ErrorCode::NotFound, .. }) => Ok(true),
-        // Up to release 0.1.3, only the text of the refusal says so.
-        Err(RequestError::Refused { code: ErrorCode::Unsupported, .. }) => {
-            Ok(refused.starts_with("there is no checkpoint or savepoint at "))
-        }
+        Err(RequestError::Refused { code: ErrorCode::Unsupported, .. }) => Ok(is_missing_savepoint(refused)),
         Err(RequestError::Unavailable(error)) => Err(SubmitError::Submit(error.into())),
         _ => Ok(false),
     }

@@ -298,10 +298,7 @@ async fn check(
     let refused = adapted.as_ref().err().map(ToString::to_string);
     let answer = serde_json::json!({ "operators": operators, "refused": refused });
     output::show(format, fits.iter().map(|fit| &fit.uid), &answer, || {
-        // The JSON keeps its released wording.
-        let reworded =
-            |fate: String| fate.replace("spread anew", "redistributed").replace("starts anew", "starts empty");
-        let rows = lines.iter().cloned().map(|[uid, taken, wanted, fate]| [uid, taken, wanted, reworded(fate)]);
+        let rows = fits.iter().map(|fit| fate_row(fit, "restored and redistributed", "starts empty"));
         output::table(["UID", "OLD PARALLELISM", "NEW PARALLELISM", "STATE"], rows)
     })?;
     match adapted {
@@ -315,15 +312,19 @@ async fn check(
     }
 }
 
-/// What becomes of the state of an operator, for people.
+/// What becomes of the state of an operator, in the released wording of the JSON.
 fn fate(fit: &OperatorFit) -> [String; 4] {
+    fate_row(fit, "restored and spread anew", "starts anew")
+}
+
+fn fate_row(fit: &OperatorFit, rescaled: &str, new: &str) -> [String; 4] {
     let count = |count: Option<u32>| count.map_or_else(|| "-".to_owned(), |count| count.to_string());
     let fate = match (fit.taken, fit.wanted) {
         (Some(_), Some(_)) if fit.values == Values::Converted => "restored, with values converted to the new type",
         (Some(_), Some(_)) if fit.values == Values::Unreadable => "cannot be read",
         (Some(taken), Some(wanted)) if taken == wanted => "restored",
-        (Some(_), Some(_)) => "restored and spread anew",
-        (None, _) => "starts anew",
+        (Some(_), Some(_)) => rescaled,
+        (None, _) => new,
         (Some(_), None) => "the job has no such operator",
     };
     [fit.uid.clone(), count(fit.taken), count(fit.wanted), fate.to_owned()]

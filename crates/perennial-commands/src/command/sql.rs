@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use perennial_client::{Ask, Client, DispatcherGateway, Prepared, query};
 use perennial_types::config::options;
+use perennial_types::frozen_text::is_parallelism_warning;
 use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings};
 
 pub use super::deployment::delete::{jobs_of, slots_of_failure, uncommitted_output};
@@ -29,7 +30,7 @@ pub fn job_options(global: &Global, config: &Configuration) -> BTreeMap<String, 
 /// operators change is upgraded instead of rescaled.
 pub fn warning_lines(warnings: &[String], parallelism: u32, config: &Configuration) -> Vec<String> {
     let is_parallel = parallelism > 1 || config.get(&options::AUTOSCALER_ENABLED);
-    let applicable = warnings.iter().filter(|warning| is_parallel || !warning.starts_with("at a parallelism above 1"));
+    let applicable = warnings.iter().filter(|warning| is_parallel || !is_parallelism_warning(warning));
     applicable.map(|warning| format!("warning: {warning}")).collect()
 }
 

@@ -5,14 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use perennial_types::layout::{Definition, Layout, OlderPlan, TypeLayout};
+use perennial_types::layout::{Definition, DefinitionPart, Layout, OlderPlan, TypeLayout};
 use perennial_types::{CheckpointMetadata, JobGraph, OperatorId, OperatorInfo};
 
 use super::declarations;
 use super::fit::Taken;
-
-/// The part that marks the sinks of a SQL job whose plan differs from that of the planner's first version.
-const PLANNER_VERSION: &str = "planner version";
 
 /// The operators that have another uid than in the checkpoint, such as those of swapped branches.
 #[derive(Debug, Default)]
@@ -50,8 +47,8 @@ pub fn older_plan(metadata: &CheckpointMetadata, graph: &JobGraph) -> Option<Old
 
 /// Whether the checkpoint has the state of a plan that the job gets only from the first version of the SQL planner.
 fn needs_first_planner(metadata: &CheckpointMetadata, graph: &JobGraph) -> bool {
-    let is_marked =
-        |operator: &OperatorInfo| operator.definition().is_some_and(|it| it.parts.contains_key(PLANNER_VERSION));
+    let mark = DefinitionPart::PlannerVersion.to_string();
+    let is_marked = |operator: &OperatorInfo| operator.definition().is_some_and(|it| it.parts.contains_key(&mark));
     // Release 0.1.4 has marked only the plans that differ, so its other state may be of either version.
     let is_of_later_version = |operator: &OperatorInfo| {
         is_marked(operator) || operator.definition().is_some_and(|it| it.planner_version > Some(1))
@@ -220,7 +217,9 @@ fn accumulators<'a>(layouts: impl Iterator<Item = &'a Layout>) -> BTreeMap<Strin
 
 fn describe_changes(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> Vec<String> {
     // A table may gain and lose columns, but none may be read from elsewhere.
-    let is_optional = |name: &str| name.starts_with("origin of ") || name == PLANNER_VERSION;
+    let is_optional = |name: &str| {
+        matches!(DefinitionPart::decode(name), DefinitionPart::ColumnOrigin(_) | DefinitionPart::PlannerVersion)
+    };
     let dropped = old.keys().filter(|name| !new.contains_key(*name) && !is_optional(name));
     let dropped = dropped.map(|name| format!("drops its {name}"));
     let others = new.iter().filter_map(|(name, now)| match old.get(name) {

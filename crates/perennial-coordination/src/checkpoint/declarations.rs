@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use perennial_types::layout::Definition;
+use perennial_types::layout::{Definition, DefinitionPart};
 
 use super::changes::Severity;
 
@@ -25,7 +25,10 @@ pub(super) fn changes(old: &Definition, new: &Definition, has_consumer: impl Fn(
         let [from, to] =
             [before, now].map(|it| it.options.get(key).map_or("the default".to_owned(), |it| format!("`{it}`")));
         // A start position may be meant for the first run only.
-        let severity = if key.starts_with("option 'scan.startup.") { Severity::Warning } else { severity };
+        let severity = match DefinitionPart::decode(key) {
+            DefinitionPart::TableOption(option) if option.starts_with("scan.startup.") => Severity::Warning,
+            _ => severity,
+        };
         if from != to {
             found.push((format!("changes its {key} from {from} to {to}, {consequence}"), severity));
         }

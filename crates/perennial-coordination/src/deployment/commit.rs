@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use perennial_types::deployment::record::Version;
 use perennial_types::deployment::{DeploymentState, UpgradeMode};
-use perennial_types::layout::Definition;
+use perennial_types::layout::{Definition, DefinitionPart};
 use perennial_types::{JobId, JobStatus, OperatorInfo, RequestId};
 
 use super::{JobState, Observed, RequestState, Step};
@@ -33,8 +33,8 @@ pub(super) fn successor<'a>(sink: &OperatorInfo, target: &'a Version) -> Option<
 /// A SQL sink keeps its uid when its table gets another path, topic or server.
 fn has_same_output(old: &OperatorInfo, new: &OperatorInfo) -> bool {
     let Some((old, new)) = old.definition().zip(new.definition()) else { return true };
-    let options =
-        |it: &Definition| Vec::from_iter(it.parts.clone().into_iter().filter(|(name, _)| name.starts_with("option ")));
+    let is_option = |name: &str| matches!(DefinitionPart::decode(name), DefinitionPart::TableOption(_));
+    let options = |it: &Definition| Vec::from_iter(it.parts.clone().into_iter().filter(|(name, _)| is_option(name)));
     options(&old) == options(&new) && (old.table.is_none() || old.table == new.table)
 }
 

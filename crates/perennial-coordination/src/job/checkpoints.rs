@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use perennial_types::config::options::CHECKPOINTING_TIMEOUT;
 use perennial_types::{
     CheckpointId, Declined, ExceptionKind, ExecutionAttemptId, ExecutionState, SnapshotRequest, TaskManagerId,
     TaskSnapshot,
@@ -139,7 +140,7 @@ impl Job {
                     (None, Some(first)) => format!("{}{others} did not answer", place(first)),
                     (None, None) => "the checkpoint's files were not all written".to_owned(),
                 };
-                format!("{who} within {waited} (execution.checkpointing.timeout)")
+                format!("{who} within {waited} ({})", CHECKPOINTING_TIMEOUT.key)
             }
             Reason::NotWritten(reason) => format!("the checkpoint cannot be written: {reason}"),
             Reason::Refused => "the checkpoint could not be recorded in the Raft log".to_owned(),

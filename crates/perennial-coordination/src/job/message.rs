@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use perennial_types::frozen_text::FailureCause;
 use perennial_types::{
     CheckpointId, Declined, ExecutionAttemptId, ExecutionState, JobStatus, RequestId, Rescale, RescaleMove,
     SnapshotKind, SnapshotRequest, TaskManagerId, TaskMetrics, TaskSnapshot, VertexSnapshot,
@@ -192,6 +193,8 @@ pub struct ExecutionUpdate {
     pub state: ExecutionState,
     /// Why it failed; with FAILED.
     pub failure: Option<String>,
+    /// The cause in `failure`, if the job reacts to it.
+    pub cause: Option<FailureCause>,
     /// It failed because another executor of the job is gone or cannot be reached.
     pub peer_lost: bool,
     /// The TaskManager whose executor it could not reach.

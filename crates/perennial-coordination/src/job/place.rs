@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use perennial_types::frozen_text::{NEEDS, NEW_PARALLELISM};
 use perennial_types::{AllocationId, ExceptionKind, JobStatus};
 
 use super::{Effect, Host, Intent, Job, Phase, Stage, Step, Timer};
@@ -204,7 +205,7 @@ impl Job {
     pub(super) fn note_shortage(&mut self, reason: String) {
         if self.waits_for_slots && self.phase == Phase::Active {
             self.waiting_for = match self.wanted_for_rescale {
-                true => format!("the new parallelism {reason}"),
+                true => format!("{NEW_PARALLELISM} {reason}"),
                 false => reason,
             };
         }
@@ -214,7 +215,7 @@ impl Job {
         if self.waits_for_slots && self.slot_wait == wait {
             let waited = perennial_types::format_duration(self.patience.slots);
             let missing = match self.waiting_for.as_str() {
-                "" => format!("needs {} slots", self.wanted),
+                "" => format!("{NEEDS} {} slots", self.wanted),
                 shortage => shortage.to_owned(),
             };
             let cause = format!("{missing} (waited {waited}, slot.request.timeout)");

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use perennial_types::frozen_text::FailureCause;
 use perennial_types::{AllocationId, TaskManagerId};
 
 use super::{Effect, ExecutionUpdate, Host, Job, Phase, Stage};
@@ -15,9 +16,6 @@ use crate::slot::Fault;
 
 /// How long a fault is avoided after it was last seen. Nothing reports its end, as no task runs there.
 const REMEMBERED_MS: u64 = 10 * 60 * 1000;
-
-/// `ENOSPC` and `EDQUOT` in the text of a failure. They reach the executor inside errors of any type, also from user code.
-const DISK_FULL: [&str; 2] = ["(os error 28)", "(os error 122)"];
 
 /// How far the request for replacements is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -64,7 +62,7 @@ impl Job {
         let Some(here) = at.map(|at| at.taskmanager.clone()) else { return };
         if let Some(peer) = update.unreachable.clone() {
             self.note_fault(Fault::Link(here.clone().min(peer.clone()), here.max(peer)), now_ms);
-        } else if update.failure.as_ref().is_some_and(|text| DISK_FULL.iter().any(|error| text.contains(error))) {
+        } else if update.cause == Some(FailureCause::DiskFull) {
             self.note_fault(Fault::TaskManager(here), now_ms);
         }
     }

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use perennial_types::frozen_text::FailureCause;
 use perennial_types::{ExceptionKind, ExecutionAttemptId, ExecutionState, TaskManagerId};
 
 use super::exceptions::Failure;
 use super::{Command, Effect, ExecutionUpdate, Job, JobStatus, Phase, Stage, Step};
 use crate::checkpoint;
 use crate::restart_strategy::FailureKind;
-
-/// Part of the error for keyed state of a newer format. Jobs compiled with 0459bb9 do not flag it as unrecoverable.
-const NEWER_STATE: &str = " is a state file of version ";
 
 impl Job {
     /// Takes a report about one execution.
@@ -107,12 +105,11 @@ impl Job {
 
     /// What its TaskManager says of an execution that failed.
     fn failure_of(&self, update: ExecutionUpdate) -> Failure {
-        let ExecutionUpdate { attempt, failure, peer_lost, unrecoverable, .. } = update;
+        let unrecoverable = update.unrecoverable || update.cause == Some(FailureCause::NewerState);
+        let ExecutionUpdate { attempt, failure, peer_lost, .. } = update;
         let at = self.executions.get(attempt).and_then(|execution| execution.assignment());
         let at = at.map_or_else(String::new, |at| format!(" on TaskManager {}", at.taskmanager));
         let failure = failure.unwrap_or_else(|| "no cause was given".to_owned());
-        let unrecoverable =
-            unrecoverable || (failure.starts_with("the state of operator ") && failure.contains(NEWER_STATE));
         let cause = format!("{}{at} failed: {failure}", self.executions.describe(attempt));
         // Those connected to a dead process often tell first.
         let what = if peer_lost { ExceptionKind::ConnectionLost } else { ExceptionKind::TaskFailed };

@@ -2,6 +2,7 @@
 
 use perennial_rpc::dispatcher::query::{Reason, ReasonKind};
 use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
+use perennial_types::frozen_text::{SLOW_CHECKPOINT, WaitCause};
 use perennial_types::sql_result::SINK_UID;
 use perennial_types::{CheckpointProgress, CheckpointStats, ExceptionKind, ExecutionState, JobException, JobStatus};
 
@@ -66,8 +67,8 @@ pub(super) fn stalled(job: &Symptoms<'_>) -> Option<Reason> {
         return None;
     }
     // Earlier failures do not explain a job that now waits for something else than its restart.
-    let waits = &job.summary.waiting_for;
-    let blocked = down(job).filter(|_| !waits.is_empty() && !waits.starts_with("its restart"));
+    let is_blocked = WaitCause::decode(&job.summary.waiting_for).is_some_and(|cause| cause != WaitCause::Restart);
+    let blocked = down(job).filter(|_| is_blocked);
     blocked.or_else(|| restart_loop(job)).or_else(|| down(job)).or_else(|| hung(job)).or_else(|| checkpoints(job))
 }
 
@@ -107,10 +108,11 @@ fn restart_loop(job: &Symptoms<'_>) -> Option<Reason> {
 
 fn down(job: &Symptoms<'_>) -> Option<Reason> {
     let down_ms = job.now_ms.saturating_sub(down_since(job)?);
-    let (limit_ms, detail) = match job.summary.waiting_for.lines().next() {
+    let waits = &job.summary.waiting_for;
+    let (limit_ms, detail) = match WaitCause::decode(waits) {
         None => (START_MAX_MS, "the job's tasks are still starting or stopping".to_owned()),
-        Some(needs) if needs.starts_with("needs") => (WAIT_MAX_MS, format!("it {}", first_line(needs))),
-        Some(waits) => (WAIT_MAX_MS, format!("it waits for {}", first_line(waits))),
+        Some(WaitCause::Slots) => (WAIT_MAX_MS, format!("it {}", first_line(waits))),
+        Some(_) => (WAIT_MAX_MS, format!("it waits for {}", first_line(waits))),
     };
     (down_ms >= limit_ms).then(|| {
         let problem = format!("has been down for {}", span(down_ms));
@@ -177,7 +179,7 @@ fn slow_checkpoint(job: &Symptoms<'_>, pending: &CheckpointStats) -> Option<Reas
     // Without an earlier checkpoint to compare with, a subtask that is not busy may just be uploading large state.
     let holder = Holder::of(job, pending).filter(|holder| median_ms.is_some() || holder.is_busy())?;
     let detail = format!("checkpoint {} has run for {}; {}", pending.checkpoint, span(age_ms), holder.describe());
-    let mut reason = Reason::new(ReasonKind::Checkpoints, &job.summary.name, "has a slow checkpoint");
+    let mut reason = Reason::new(ReasonKind::Checkpoints, &job.summary.name, SLOW_CHECKPOINT);
     reason.job = Some(job.summary.job);
     Some(reason.detail(detail).next_step(holder.advice(&short_id(job.summary.job))))
 }

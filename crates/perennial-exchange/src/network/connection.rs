@@ -13,8 +13,8 @@ use std::time::Duration;
 use mio::net::TcpStream;
 use perennial_security::TlsSession;
 
-use super::Endpoint;
 use super::dialer::Dial;
+use super::{Endpoint, Peer};
 use crate::decoder::Decoder;
 use crate::frame::{self, Greeting, HEARTBEAT_CHANNEL, Header, Kind, invalid};
 use crate::inbound::{Inbound, Wakeups};
@@ -215,7 +215,7 @@ impl Connection {
                 if let Some(refusal) = refusal {
                     return Err(invalid(format!("TaskManager `{}` tried to connect, but {refusal}", greeting.from)));
                 }
-                let peer = format!("{} at {address}", greeting.from);
+                let peer = Peer { name: greeting.from, address: address.to_string() };
                 let decoder = Decoder::new(endpoint.pool.clone());
                 let inbound = Inbound::new(peer, Arc::clone(&self.link), Arc::clone(&endpoint.inputs), decoder);
                 State::Receiving { inbound, answered: now }

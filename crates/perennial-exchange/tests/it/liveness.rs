@@ -86,7 +86,7 @@ fn wait_for(what: &str, condition: impl Fn() -> bool) {
 }
 
 fn unreachable(error: &ExchangeError) -> Option<&str> {
-    ExchangeError::unreachable(&error.peer, &error.reason)
+    error.unreachable.as_deref()
 }
 
 #[test]

@@ -11,6 +11,7 @@ use perennial_rpc::taskmanager::{
     CheckpointReport, CommandAnswer, CommandDone, CommandError, ExecutionReport, ExecutorReport, Finding,
     FromTaskManager, Inquiry, Registration, TaskProgress, ToTaskManager,
 };
+use perennial_types::frozen_text::FailureCause;
 use perennial_types::{CheckpointId, Fence, JobId, TaskManagerId};
 use tokio::sync::mpsc;
 use tracing::{debug, info, warn};
@@ -338,20 +339,18 @@ impl Leader {
 }
 
 fn update(report: ExecutionReport) -> ExecutionUpdate {
-    let ExecutionReport {
-        attempt,
-        state,
-        failure,
-        progress,
-        peer_lost,
-        unreachable,
-        unrecoverable,
-        start_ms,
-        ended,
-        ..
-    } = report;
-    let (metrics, input_ended) = (progress.map(|progress| progress.metrics), ended);
-    ExecutionUpdate { attempt, state, failure, peer_lost, unreachable, unrecoverable, metrics, start_ms, input_ended }
+    ExecutionUpdate {
+        attempt: report.attempt,
+        state: report.state,
+        cause: report.failure.as_deref().and_then(FailureCause::decode),
+        failure: report.failure,
+        peer_lost: report.peer_lost,
+        unreachable: report.unreachable,
+        unrecoverable: report.unrecoverable,
+        metrics: report.progress.map(|progress| progress.metrics),
+        start_ms: report.start_ms,
+        input_ended: report.ended,
+    }
 }
 
 fn snapshot(taskmanager: TaskManagerId, report: CheckpointReport) -> Event {

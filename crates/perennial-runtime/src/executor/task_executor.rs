@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use perennial_exchange::{Barrier, ExchangeError, Guarantee, Network};
+use perennial_exchange::{Barrier, Guarantee, Network};
 use perennial_rpc::executor::{ExecutorAction, FromExecutor};
 use perennial_rpc::taskmanager::{CheckpointReport, CommandError, NotifyCheckpoint, TriggerCheckpoint};
 use perennial_state::Places;
-use perennial_types::{ClusterId, ExecutionAttemptId, ExecutionState, JobId, SlotIndex, TaskManagerId, error_chain};
+use perennial_types::{ClusterId, ExecutionAttemptId, ExecutionState, JobId, SlotIndex, error_chain};
 
 use super::checkpoints::Checkpoints;
 use super::executions::Executions;
@@ -154,7 +154,7 @@ impl TaskExecutor {
 
     /// A slot's thread says how far a task is.
     pub(crate) fn on_task(&mut self, event: &TaskEvent) {
-        let TaskEvent { attempt, state, input_ended, ref error } = *event;
+        let TaskEvent { attempt, state, input_ended, ref error, ref unreachable } = *event;
         let Some(execution) = self.executions.get_mut(attempt) else { return };
         let new_state = execution.state.may_become(state);
         if !new_state && (!input_ended || execution.state.is_terminal()) {
@@ -165,9 +165,7 @@ impl TaskExecutor {
             execution.state = state;
         }
         execution.peer_lost = matches!(error, Some(TaskError::Exchange { .. }));
-        if let Some(TaskError::Exchange { peer, reason }) = error {
-            execution.unreachable = ExchangeError::unreachable(peer, reason).map(|name| TaskManagerId(name.to_owned()));
-        }
+        execution.unreachable.clone_from(unreachable);
         execution.unrecoverable = error.as_ref().is_some_and(TaskError::is_unrecoverable);
         execution.failure = error.as_ref().map(|error| match panics::take_elsewhere() {
             Some(panic) => format!("{}; before that, {panic}", error_chain(error)),

@@ -5,10 +5,11 @@ use perennial_coordination::execution_graph::Placement;
 use perennial_coordination::job::{Command, Event, ExecutionUpdate};
 use perennial_rpc::executor::{ExecutorAction, FromExecutor};
 use perennial_rpc::taskmanager::{
-    CheckpointReport, Deploy, ExecutionReport, ExecutorAddress, NotifyCheckpoint, TaskDeployment, TaskPlacement,
-    TriggerCheckpoint, VertexShape,
+    CheckpointReport, Deploy, ExecutorAddress, NotifyCheckpoint, TaskDeployment, TaskPlacement, TriggerCheckpoint,
+    VertexShape,
 };
 use perennial_types::config::CheckpointingMode;
+use perennial_types::frozen_text::FailureCause;
 use perennial_types::{JobGraph, SnapshotKind, TaskManagerId, TaskRestore};
 
 use super::checkpoints::Checkpoints;
@@ -66,29 +67,17 @@ pub(super) fn action(
 pub(super) fn event(taskmanager: TaskManagerId, said: FromExecutor) -> Option<Event> {
     Some(match said {
         FromExecutor::Execution(report) => {
-            let ExecutionReport {
-                attempt,
-                state,
-                failure,
-                progress,
-                peer_lost,
-                unreachable,
-                unrecoverable,
-                start_ms,
-                ended,
-                ..
-            } = report;
-            let (metrics, input_ended) = (progress.map(|progress| progress.metrics), ended);
             let update = ExecutionUpdate {
-                attempt,
-                state,
-                failure,
-                peer_lost,
-                unreachable,
-                unrecoverable,
-                metrics,
-                start_ms,
-                input_ended,
+                attempt: report.attempt,
+                state: report.state,
+                cause: report.failure.as_deref().and_then(FailureCause::decode),
+                failure: report.failure,
+                peer_lost: report.peer_lost,
+                unreachable: report.unreachable,
+                unrecoverable: report.unrecoverable,
+                metrics: report.progress.map(|progress| progress.metrics),
+                start_ms: report.start_ms,
+                input_ended: report.ended,
             };
             Event::Execution { taskmanager, update }
         }

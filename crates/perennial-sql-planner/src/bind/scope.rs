@@ -105,7 +105,8 @@ impl Scope {
         }
         let tables: Vec<String> = tables.iter().map(|table| format!("`{table}`")).collect();
         let place = if tables.is_empty() { "here".to_owned() } else { format!("in {}", tables.join(" or ")) };
-        let error = SqlError::new(span(name.span), format!("there is no column `{}` {place}", name.value));
+        let mut error = SqlError::new(span(name.span), format!("there is no column `{}` {place}", name.value));
+        error.missing_column = Some(name.value.as_str().into());
         error.suggest(&name.value, columns.iter().map(|column| &column.name))
     }
 }

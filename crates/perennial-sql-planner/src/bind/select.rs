@@ -131,7 +131,7 @@ impl Binder<'_> {
 
 /// Other databases let `WHERE`, `GROUP BY` and `HAVING` use an alias of the select list, so this mistake is common.
 fn explain_alias(error: SqlError, items: &[SelectItem]) -> SqlError {
-    let is_missing = |alias: &Ident| error.message.starts_with(&format!("there is no column `{}` ", alias.value));
+    let is_missing = |alias: &Ident| error.missing_column.as_deref() == Some(&alias.value);
     let is_earlier = |alias: &Ident| {
         (alias.span.start.line, alias.span.start.column) < (error.span.line.into(), error.span.column.into())
     };

@@ -8,7 +8,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{self, Token, TokenWithSpan, Whitespace};
 
-pub(crate) use self::errors::{parser_error, syntax_error};
+pub(crate) use self::errors::{EXPRESSION, NAME, parser_error, syntax_error};
 pub(crate) use self::types::data_type;
 use super::dialect::{FlinkDialect, words};
 use crate::{Span, SqlError};

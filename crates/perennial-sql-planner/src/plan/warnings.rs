@@ -1,6 +1,7 @@
 //! What the author of a query should know before the job runs.
 
 use perennial_sql_expr::{DataType, Expr, ExprKind};
+use perennial_types::frozen_text::IF_PARALLEL;
 
 use crate::calls::JoinKind;
 use crate::physical::{Join, JoinStrategy, Operator, Plan, Source, Step, Time, Usage};
@@ -135,8 +136,8 @@ impl Plan {
         let is_monitored = table.option("source.monitor-interval").is_some();
         (is_monitored && table.watermark.is_some() && !has_timeout && !is_serial).then(|| {
             format!(
-                "at a parallelism above 1, the watermark of `{}` stops while any source subtask has no file to read: \
-                 set 'table.exec.source.idle-timeout'",
+                "{IF_PARALLEL}, the watermark of `{}` stops while any source subtask has no file to read: set \
+                 'table.exec.source.idle-timeout'",
                 table.name
             )
         })

@@ -29,6 +29,7 @@ use perennial_sql_expr::{Field, Row, RowKey, Value, Zone};
 use perennial_sql_planner::physical::{JoinStrategy, Operator, Settings, Step, Time, WindowEnd};
 use perennial_sql_planner::table::Changes;
 use perennial_types::layout::Definition;
+use perennial_types::layout::SQL_SIGNATURE;
 
 /// Stored with all keyed state. Raise it when the encoding of rows or keys, or the meaning of an operator's state, changes.
 const STATE_FORMAT: u32 = 1;
@@ -107,7 +108,7 @@ impl Context<'_> {
         let keys = self.describe(0, keys.iter().copied()) + &lineage::definitions(self, 0, keys.iter().copied());
         let tables = lineage::tables(self);
         let consumers: String = consumers::of(self).into_iter().map(|uid| ", updating ".to_owned() + &uid).collect();
-        let name = format!("SQL state v{STATE_FORMAT} over {tables} by {keys}, {signature}{consumers}");
+        let name = format!("{SQL_SIGNATURE}{STATE_FORMAT} over {tables} by {keys}, {signature}{consumers}");
         let layout = RecordLayout::new().with_field::<()>(&name);
         OperatorSetup::new(&self.name).with_layout::<SIGNATURE>(layout)
     }

@@ -11,6 +11,7 @@ use perennial::{
     Collector, DataStream, DecodeError, Key, KeyContext, KeyState, KeyedProcessFunction, Record, Timer, UserError,
 };
 use perennial_sql_expr::{Row, RowKey, RowKind, Value};
+use perennial_types::layout::SQL_SIGNATURE;
 use perennial_types::{MaxParallelism, key_group};
 
 use super::{Context, SIGNATURE, STATE_FORMAT, StateKey, key_by};
@@ -76,7 +77,8 @@ pub(crate) fn build(upserts: &DataStream<Row>, copy: TableCopy, context: &Contex
     let describe =
         |index: &usize| copy.columns.iter().find(|(column, _)| column == index).map(|(_, text)| text.as_str());
     let key = Vec::from_iter(copy.key.iter().filter_map(describe)).join(", ");
-    let signature = RecordLayout::new().with_field::<()>(&format!("SQL state v{STATE_FORMAT}, table copy by ({key})"));
+    let signature =
+        RecordLayout::new().with_field::<()>(&format!("{SQL_SIGNATURE}{STATE_FORMAT}, table copy by ({key})"));
     let fields = copy.columns.iter().fold(RecordLayout::new(), |fields, (_, name)| fields.with_field::<Value>(name));
     let setup = OperatorSetup::new("TableCopy").with_layout::<0>(fields).with_layout::<SIGNATURE>(signature);
     let keyed = key_by(upserts, &copy.key, None);

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use perennial_types::frozen_text::FailureCause;
 use perennial_types::planted::Bug;
 use perennial_types::{CheckpointId, Declined, JobId, StateFile};
 use tracing::warn;
@@ -45,10 +46,11 @@ impl Courier {
         lock(&self.jobs).get_mut(&job)?.damage.take()
     }
 
-    /// Counts the damage that a task has failed for, if any. Executors report failures only as text, which is that of `perennial-state`.
+    /// Counts the damage that a task has failed for, if any.
     pub(crate) fn task_failed(&self, job: JobId, failure: &str) {
         let is_local = self.dir.parent().is_some_and(|working_dir| failure.contains(&*working_dir.to_string_lossy()));
-        if is_local && [" is damaged", "state cannot be read from "].iter().any(|words| failure.contains(words)) {
+        let cause = FailureCause::decode(failure);
+        if is_local && matches!(cause, Some(FailureCause::DamagedCheckpoint | FailureCause::DamagedFile)) {
             self.distrust(job);
             self.count_damage(failure);
         }
@@ -65,7 +67,7 @@ impl Courier {
     /// Whether a failure that its executor calls final may come from a copy that was damaged after its download. The JobManagers have
     /// the file, so the next attempt can succeed.
     pub(crate) fn can_restore_again(&self, job: JobId, attempt: u32, failure: &str) -> bool {
-        let is_of_file = failure.contains(" cannot be restored: ") && failure.contains(".state is damaged");
+        let is_of_file = FailureCause::decode(failure) == Some(FailureCause::DamagedCheckpoint);
         let count = |job: &mut super::Job| {
             let (_, attempts) = job.restored.as_mut()?;
             attempts.insert(attempt);

@@ -14,6 +14,7 @@ use perennial_base::{Sha256, boxed, next_output, spawn_blocking};
 use perennial_rpc::artifact::ArtifactBytes;
 use perennial_rpc::blob::{Blob, BlobClient, BlobGateway, GetBlobError};
 use perennial_rpc::executor::relay::{BUSY, GIVEN, Question, REFUSED, Upload, decode};
+use perennial_types::frozen_text::IS_DAMAGED;
 use perennial_types::{Declined, FileDigest, MISSING_STATE_HINT};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
@@ -111,7 +112,7 @@ async fn upload_run(courier: &Courier, upload: Upload, keepers: &[String]) -> Re
     let (blob, found_crc) = hash_chunks(read().await?).await?;
     if (blob.bytes, found_crc) != (bytes, crc) {
         return Err(Declined::Failed(format!(
-            "sorted state file {} is damaged: its checksum is wrong",
+            "sorted state file {} {IS_DAMAGED}: its checksum is wrong",
             path.display()
         )));
     }

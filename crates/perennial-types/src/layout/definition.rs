@@ -1,6 +1,7 @@
 //! What an operator computes, in words. Checkpoints store it, so that a restore can tell whether a changed job continues the old one.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +56,50 @@ pub struct TableDeclaration {
     /// For each column or field that a source reads, what its type does to a value.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub types: BTreeMap<String, String>,
+}
+
+/// The name of a part of a [`Definition`], or of an option of a [`TableDeclaration`]. Checkpoints store its displayed form.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DefinitionPart<'a> {
+    /// Marks the sinks of a SQL job whose plan differs from that of the planner's first version.
+    PlannerVersion,
+    /// Where a source reads this column from.
+    ColumnOrigin(&'a str),
+    /// The table option with this key.
+    TableOption(&'a str),
+    /// A part that is only compared.
+    Other(&'a str),
+}
+
+impl<'a> DefinitionPart<'a> {
+    const PLANNER_VERSION: &'static str = "planner version";
+    const COLUMN_ORIGIN: &'static str = "origin of column ";
+    const TABLE_OPTION: &'static str = "option '";
+
+    /// Decodes a stored name.
+    pub fn decode(name: &'a str) -> Self {
+        if name == Self::PLANNER_VERSION {
+            Self::PlannerVersion
+        } else if let Some(column) = name.strip_prefix(Self::COLUMN_ORIGIN) {
+            Self::ColumnOrigin(column)
+        } else if let Some(key) = name.strip_prefix(Self::TABLE_OPTION).and_then(|rest| rest.strip_suffix('\'')) {
+            Self::TableOption(key)
+        } else {
+            Self::Other(name)
+        }
+    }
+}
+
+impl fmt::Display for DefinitionPart<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::PlannerVersion => formatter.write_str(Self::PLANNER_VERSION),
+            Self::ColumnOrigin(column) => write!(formatter, "{}{column}", Self::COLUMN_ORIGIN),
+            Self::TableOption(key) => write!(formatter, "{}{key}'", Self::TABLE_OPTION),
+            Self::Other(name) => formatter.write_str(name),
+        }
+    }
 }
 
 impl Definition {

@@ -12,6 +12,9 @@ use crate::{DecodeError, Key, OperatorId, OperatorInfo, Record};
 /// Name of the state of a sink that shows its output with completed checkpoints: it holds what is not shown yet.
 pub const TRANSACTIONS: &str = "transactions";
 
+/// Starts the stored name of the key field in which a SQL operator describes its part of the query. A format version follows.
+pub const SQL_SIGNATURE: &str = "SQL state v";
+
 /// Name of the state of an async operator: the records that wait for their results.
 pub const REQUESTS: &str = "requests";
 
@@ -85,21 +88,21 @@ enum Why {
 }
 
 impl Why {
-    fn changed_key(written: String, now: String) -> Self {
-        match (sql_signature(&written), sql_signature(&now)) {
-            (Some(old), Some(new)) if old != new => {
-                Self::Query { written: differing_part(old, new), now: differing_part(new, old) }
-            }
-            _ => Self::Key { written, now },
-        }
+    /// `None` unless both keys have SQL signatures, and these differ.
+    fn changed_query(written: Option<&Layout>, now: Option<&Layout>) -> Option<Self> {
+        let (old, new) = (sql_signature(written?)?, sql_signature(now?)?);
+        (old != new).then(|| Self::Query { written: differing_part(old, new), now: differing_part(new, old) })
     }
 }
 
-/// A SQL operator describes its part of the query in a field name of its key. Returns that without the format version.
-fn sql_signature(key: &str) -> Option<&str> {
-    let (_, versioned) = key.split_once("SQL state v")?;
-    let (_, field) = versioned.split_once(' ')?;
-    field.rsplit_once(": ()").map(|(signature, _)| signature)
+/// Decodes the SQL signature of a key, without its format version.
+fn sql_signature(key: &Layout) -> Option<&str> {
+    let structs = key.types.iter().filter_map(|layout| match layout {
+        TypeLayout::Struct { fields, .. } => Some(fields),
+        _ => None,
+    });
+    let versioned = structs.flatten().find_map(|field| field.name.strip_prefix(SQL_SIGNATURE))?;
+    versioned.split_once(' ').map(|(_, signature)| signature)
 }
 
 /// The words of `text` that differ from `other`, with a few words of context.
@@ -265,8 +268,9 @@ impl OperatorInfo {
         };
         let wrong_key = || {
             let of_written = written.layout.and_then(|(key, _)| key);
+            let changed_query = Why::changed_query(of_written, now.key.as_ref());
             let (written, now) = (described(of_written, written.types.0), described(now.key.as_ref(), &now.types.0));
-            unreadable(Why::changed_key(written, now))
+            unreadable(changed_query.unwrap_or(Why::Key { written, now }))
         };
         let wrong_value = |of_written, mismatch| {
             let (value, now) = (described(of_written, written.types.1), described(Some(&now.value), &now.types.1));
@@ -383,17 +387,24 @@ impl Conversion {
 
 #[cfg(test)]
 mod tests {
-    use super::{Why, differing_part};
+    use super::{Code, Layout, Shape, TypeLayout, Why, differing_part};
+    use crate::layout::Field;
 
     #[test]
     fn a_changed_sql_signature_is_reported_as_a_changed_query() {
-        let key = |input: &str| format!("DynamicRecord {{ SQL state v1 over (t) by (k), aggregates of {input}: () }}");
+        let key = |input: &str| {
+            let name = format!("SQL state v1 over (t) by (k), aggregates of {input}");
+            let field =
+                Field { name, aliases: Vec::new(), shape: Shape::U8, required: false, default: Code::default() };
+            let record = TypeLayout::Struct { name: "DynamicRecord".to_owned(), fields: vec![field] };
+            Layout { shape: Shape::Type(0), types: vec![record] }
+        };
         assert_eq!(
-            Why::changed_key(key("updates"), key("updates by key")).to_string(),
+            Why::changed_query(Some(&key("updates")), Some(&key("updates by key"))).unwrap().to_string(),
             "the SQL query has changed. The state was saved for `… aggregates of updates`, but the query now needs \
              `… aggregates of updates by key`. Undo the change, or empty the sink tables and start the job without state"
         );
-        assert!(matches!(Why::changed_key("u64".to_owned(), key("updates")), Why::Key { .. }));
+        assert_eq!(Why::changed_query(Some(&Layout::of::<u64>()), Some(&key("updates"))), None);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! SQL state names its time zone as the user or the machine spelled it. A restore treats the names of UTC as equal.
 
-use super::{Layout, TypeLayout};
+use super::{Layout, SQL_SIGNATURE, TypeLayout};
 
 const UTC: &str = "UTC";
 
@@ -35,7 +35,7 @@ pub(super) fn normalized_key(key: &Layout) -> Layout {
     let mut key = key.clone();
     for layout in &mut key.types {
         let TypeLayout::Struct { fields, .. } = layout else { continue };
-        for field in fields.iter_mut().filter(|field| field.name.starts_with("SQL state v")) {
+        for field in fields.iter_mut().filter(|field| field.name.starts_with(SQL_SIGNATURE)) {
             for (before, after) in SIGNATURE_CONTEXTS {
                 for alias in UTC_ALIASES {
                     field.name = field.name.replace(&[before, alias, after].concat(), &[before, UTC, after].concat());

@@ -55,6 +55,7 @@ pub(super) fn update(attempt: ExecutionAttemptId, state: ExecutionState) -> Exec
         attempt,
         state,
         failure,
+        cause: None,
         peer_lost,
         unreachable: None,
         unrecoverable,
@@ -62,6 +63,12 @@ pub(super) fn update(attempt: ExecutionAttemptId, state: ExecutionState) -> Exec
         start_ms: None,
         input_ended,
     }
+}
+
+/// The report of a failure with this text, as the JobManager decodes it.
+pub(super) fn failed_with(attempt: ExecutionAttemptId, failure: &str) -> ExecutionUpdate {
+    let cause = perennial_types::frozen_text::FailureCause::decode(failure);
+    ExecutionUpdate { failure: Some(failure.to_owned()), cause, ..update(attempt, ExecutionState::Failed) }
 }
 
 /// Losses restart at once, then after 1 s, 1.5 s; failed tasks fail the job.

@@ -71,8 +71,7 @@ fn a_task_leaves_a_full_disk_or_an_unfit_taskmanager_when_it_restarts() {
         if is_unfit {
             assert!(f.apply(Event::TaskManagerWithdrawn { taskmanager: tm("a") }).is_empty(), "what runs continues");
         }
-        let update =
-            ExecutionUpdate { failure: Some(failure.to_owned()), ..update(f.current(0), ExecutionState::Failed) };
+        let update = super::fixture::failed_with(f.current(0), failure);
         f.apply(Event::Execution { taskmanager: tm("a"), update });
         assert_eq!(f.apply(Event::TimerFired(Timer::Restart(1))), [expected], "{failure}");
     }

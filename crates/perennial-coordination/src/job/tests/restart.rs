@@ -202,7 +202,7 @@ fn an_unrecoverable_failure_fails_the_job_whatever_its_strategy() {
 fn a_job_of_the_first_release_is_not_restarted_on_newer_state() {
     let mut f = Fixture::running(Joined, always());
     let failure = "the state of operator `a` cannot be restored: 0.state is a state file of version 4";
-    let failed = ExecutionUpdate { failure: Some(failure.to_owned()), ..update(f.current(0), ExecutionState::Failed) };
+    let failed = super::fixture::failed_with(f.current(0), failure);
     let said = f.apply(Event::Execution { taskmanager: tm("a"), update: failed });
     assert_eq!(said, ["record FAILING", "b@20: cancel #0"]);
 }

@@ -8,13 +8,14 @@ use sqlparser::tokenizer::Token;
 use super::calls::{self, call};
 use super::words::{self, accept, expect};
 use super::{FlinkDialect, Parsed, interval};
+use crate::parse::query::{EXPRESSION, NAME};
 
 /// Parses an operand, or returns `None` to leave it to `sqlparser`.
 pub(super) fn parse(parser: &mut Parser) -> Parsed<Option<Expr>> {
     let first = parser.peek_token();
     // After a period, `sqlparser` tries an operand before a name, which takes exponential time for nested errors.
     if parser.get_current_token().token == Token::Period {
-        return parser.expected("a name", first);
+        return parser.expected(&format!("a {NAME}"), first);
     }
     match &first.token {
         Token::LParen | Token::Plus | Token::Minus => Ok(None),
@@ -23,7 +24,7 @@ pub(super) fn parse(parser: &mut Parser) -> Parsed<Option<Expr>> {
         | Token::UnicodeStringLiteral(_)
         | Token::HexStringLiteral(_) => Ok(Some(Expr::Value(parser.parse_value()?))),
         Token::Word(_) => word(parser).map(Some),
-        _ => parser.expected("an expression", first),
+        _ => parser.expected(&format!("an {EXPRESSION}"), first),
     }
 }
 
@@ -59,7 +60,7 @@ fn word(parser: &mut Parser) -> Parsed<Expr> {
         ("LEFT" | "RIGHT", Token::LParen) => calls::parse(parser, name, &keyword),
         // Flink takes a column of this name without backticks.
         ("USER", next) if next != Token::LParen => Ok(Expr::Identifier(name)),
-        _ if words::is_reserved(&first.token) => parser.expected("an expression", first),
+        _ if words::is_reserved(&first.token) => parser.expected(&format!("an {EXPRESSION}"), first),
         (_, Token::LParen) => calls::parse(parser, name, &keyword),
         _ => Ok(Expr::Identifier(name)),
     }

@@ -9,6 +9,11 @@ use crate::{Span, SqlError};
 
 const HINT_SEPARATOR: &str = "\0hint: ";
 
+/// Words in the errors of `sqlparser` for a place where a name may stand. Our parsers put the first two into its errors, which have no kind.
+pub(crate) const NAME: &str = "name";
+pub(crate) const EXPRESSION: &str = "expression";
+const IDENTIFIER: &str = "identifier";
+
 /// Carries an error through `sqlparser`; [`syntax_error`] restores it.
 pub(crate) fn parser_error(error: SqlError) -> ParserError {
     let hint = error.hint.map(|hint| format!("{HINT_SEPARATOR}{hint}")).unwrap_or_default();
@@ -80,7 +85,7 @@ fn reword(text: &str, span: Span) -> SqlError {
 }
 
 fn advise(error: SqlError, previous: &Token, found: &Token) -> SqlError {
-    let expects_name = ["identifier", "name", "expression"].iter().any(|word| error.message.contains(word));
+    let expects_name = [NAME, EXPRESSION, IDENTIFIER].iter().any(|word| error.message.contains(word));
     match found {
         _ if error.hint.is_some() => error,
         Token::DoubleQuotedString(_) => error.hint("write a string in 'single quotes' and a name in `backticks`"),

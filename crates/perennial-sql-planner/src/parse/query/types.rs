@@ -7,7 +7,7 @@ use perennial_sql_expr::{DataType, Field};
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Token;
 
-use super::{NESTING_MAX, span, syntax_error};
+use super::{NAME, NESTING_MAX, span, syntax_error};
 use crate::SqlError;
 use crate::parse::dialect::FlinkDialect;
 use crate::parse::dialect::words::{self, accept, accept_any};
@@ -167,7 +167,9 @@ impl TypeParser<'_, '_> {
         let mut fields = Vec::new();
         let mut names = HashSet::new();
         while fields.is_empty() || self.parser.consume_token(&Token::Comma) {
-            let Token::Word(name) = self.parser.peek_token().token else { return self.expected("the name of a field") };
+            let Token::Word(name) = self.parser.peek_token().token else {
+                return self.expected(&format!("the {NAME} of a field"));
+            };
             self.parser.advance_token();
             if !names.insert(name.value.clone()) {
                 return Err(self.error(format!("the field `{}` is declared twice", name.value)).hint("rename one"));

@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
 use perennial_runtime::{RuntimeContext, SuppressRestarts, UserError};
+use perennial_types::frozen_text::VERIFIER_UNREACHABLE;
 
 use super::wire::{self, End, Input, Said, Slice, Task};
 
@@ -103,7 +104,7 @@ impl Drop for Link {
 
 /// The job ends with the command, so that a cluster which outlives the command does not restart the job for ever.
 fn lost(error: io::Error) -> UserError {
-    let text = format!("`perennial chaos` is not reached: {error}");
+    let text = format!("{VERIFIER_UNREACHABLE}: {error}");
     match error.kind() {
         ErrorKind::ConnectionRefused => SuppressRestarts::new(text).into(),
         _ => text.into(),

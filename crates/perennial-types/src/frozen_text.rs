@@ -1,0 +1,140 @@
+//! The phrases of messages that are a wire format, and their only decoders.
+//!
+//! A cause normally travels as a type beside its text. The causes here cannot: a released type has only a string for them, or they pass
+//! through a panic or an error of the job's own code. Other releases also read these phrases, so **a constant here must never change**.
+//! A message includes the constant, and the rest of its wording is free. Decisions use the decoded value.
+
+use crate::config::options::CHECKPOINTING_TIMEOUT;
+
+/// Follows the path of a file whose contents are wrong.
+pub const IS_DAMAGED: &str = "is damaged";
+/// Precedes the path of a local state file that the disk does not return.
+pub const STATE_UNREADABLE: &str = "state cannot be read from";
+/// Ends the error of a task that cannot restore an operator; its cause follows.
+pub const NOT_RESTORED: &str = "cannot be restored";
+/// The error of a job that has lost its connection to the verifier of a chaos test.
+pub const VERIFIER_UNREACHABLE: &str = "`perennial chaos` is not reached";
+
+/// Why a task has failed, if the cluster reacts to that cause. Executors report failures as text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FailureCause {
+    /// `ENOSPC` or `EDQUOT`, inside an error of any type.
+    DiskFull,
+    /// A job compiled with 0459bb9 has found state of a newer format. Later releases flag this failure as unrecoverable.
+    NewerState,
+    /// A restore has found a damaged file of keyed state.
+    DamagedCheckpoint,
+    /// Another file is damaged, or a local state file is unreadable.
+    DamagedFile,
+    /// See [`VERIFIER_UNREACHABLE`].
+    VerifierUnreachable,
+}
+
+impl FailureCause {
+    /// Decodes the text of a task's failure.
+    pub fn decode(failure: &str) -> Option<Self> {
+        let has = |phrase: &str| failure.contains(phrase);
+        if has("(os error 28)") || has("(os error 122)") {
+            Some(Self::DiskFull)
+        } else if failure.starts_with("the state of operator ") && has(" is a state file of version ") {
+            Some(Self::NewerState)
+        } else if has(&format!(" {NOT_RESTORED}: ")) && has(&format!(".state {IS_DAMAGED}")) {
+            Some(Self::DamagedCheckpoint)
+        } else if has(&format!(" {IS_DAMAGED}")) || has(STATE_UNREADABLE) {
+            Some(Self::DamagedFile)
+        } else {
+            has(VERIFIER_UNREACHABLE).then_some(Self::VerifierUnreachable)
+        }
+    }
+}
+
+/// Starts the wait of a job whose restart is delayed.
+pub const ITS_RESTART: &str = "its restart";
+/// Starts the wait of a job that lacks slots.
+pub const NEEDS: &str = "needs";
+/// Precedes [`NEEDS`] if only a rescale lacks the slots.
+pub const NEW_PARALLELISM: &str = "the new parallelism";
+
+/// What a job waits for. The released `JobSummary` has only the text `waiting_for`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WaitCause {
+    /// The delay before a restart.
+    Restart,
+    /// Slots for its tasks.
+    Slots,
+    /// Slots for a rescale.
+    RescaleSlots,
+    /// Anything else.
+    Other,
+}
+
+impl WaitCause {
+    /// `None` if the job waits for nothing.
+    pub fn decode(waiting_for: &str) -> Option<Self> {
+        let causes = [(ITS_RESTART, Self::Restart), (NEEDS, Self::Slots), (NEW_PARALLELISM, Self::RescaleSlots)];
+        let known = causes.into_iter().find(|(start, _)| waiting_for.starts_with(start));
+        (!waiting_for.is_empty()).then(|| known.map_or(Self::Other, |(_, cause)| cause))
+    }
+}
+
+/// Whether a checkpoint has failed by its timeout. The released `CheckpointStats` has only a text, which then names the option.
+pub fn is_checkpoint_timeout(failure: &str) -> bool {
+    failure.contains(CHECKPOINTING_TIMEOUT.key)
+}
+
+/// The problem of a job in a health report, if one checkpoint takes long. Other problems with checkpoints have the same released kind.
+pub const SLOW_CHECKPOINT: &str = "has a slow checkpoint";
+/// In the detail of a [`SLOW_CHECKPOINT`] that waits for a busy subtask.
+pub const HOLDS_BARRIER: &str = "holds the barrier";
+/// Starts the problem in a health report if checkpoint files lack replicas.
+pub const CHECKPOINT_FILES: &str = "checkpoints: ";
+
+/// Starts a warning of the SQL planner that applies only to parallel sources. Job graphs store warnings as text.
+pub const IF_PARALLEL: &str = "at a parallelism above 1";
+
+/// Whether a warning of the SQL planner applies only to parallel sources.
+pub fn is_parallelism_warning(warning: &str) -> bool {
+    warning.starts_with(IF_PARALLEL)
+}
+
+/// Whether a leader up to release 0.1.3 has refused a job because it does not find the savepoint. Later leaders can be asked.
+pub fn is_missing_savepoint(refusal: &str) -> bool {
+    refusal.starts_with("there is no checkpoint or savepoint at ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// If this test fails, a format has changed: do not adapt these texts, which released binaries write.
+    #[test]
+    fn the_wording_of_released_texts_is_decoded() {
+        use FailureCause::*;
+        let restore = |cause| format!("the state of operator `a` cannot be restored: {cause}");
+        for (failure, cause) in [
+            (restore("No space left on device (os error 28)"), Some(DiskFull)),
+            (restore("0.state is a state file of version 4"), Some(NewerState)),
+            (restore("0.state is damaged at byte 8"), Some(DamagedCheckpoint)),
+            (restore("0.run is damaged at byte 8"), Some(DamagedFile)),
+            (restore("state cannot be read from /tmp/1: Input/output error"), Some(DamagedFile)),
+            ("operator `a` failed: `perennial chaos` is not reached: timed out".to_owned(), Some(VerifierUnreachable)),
+            (restore("not a position"), None),
+        ] {
+            assert_eq!(FailureCause::decode(&failure), cause, "{failure}");
+        }
+        for (waiting_for, cause) in [
+            ("its restart, delayed by 1 s, after this failure: no slot", Some(WaitCause::Restart)),
+            ("needs 2 slots, 1 is free", Some(WaitCause::Slots)),
+            ("the new parallelism needs 2 slots, 1 is free", Some(WaitCause::RescaleSlots)),
+            ("a check of its checkpoint directory", Some(WaitCause::Other)),
+            ("", None),
+        ] {
+            assert_eq!(WaitCause::decode(waiting_for), cause, "{waiting_for}");
+        }
+        assert!(is_parallelism_warning("at a parallelism above 1, the watermark of `t` stops"));
+        assert!(is_missing_savepoint("there is no checkpoint or savepoint at /s: it has no file _metadata"));
+        assert_eq!([SLOW_CHECKPOINT, HOLDS_BARRIER], ["has a slow checkpoint", "holds the barrier"]);
+    }
+}
