@@ -1,4 +1,4 @@
-# What compose files for Flink do beyond the plain one, each service in its own way. Only the image is another one; `perennial-stress compose`
+# What compose files for Flink do beyond the plain one, each service in its own way. Only the image is another one; `tests/images`
 # runs it. Docker makes ./data and ./out, and they are root's. Nobody says where checkpoints are.
 version: "2.4"
 services:

@@ -1,5 +1,5 @@
 # A user's file: the session cluster of Flink's documentation, with options that such files have. Only the image is another one;
-# `perennial-stress compose` runs it.
+# `tests/images` runs it.
 version: "2.2"
 services:
   jobmanager:

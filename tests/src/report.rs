@@ -58,11 +58,6 @@ impl Report {
         self.rows.push(Row { what, bar, seen, verdict });
     }
 
-    /// Adds the rows of another one.
-    pub fn append(&mut self, mut other: Self) {
-        self.rows.append(&mut other.rows);
-    }
-
     /// Whether every row that has a bar was measured and holds. Times do not count.
     pub fn holds(&self) -> bool {
         self.rows.iter().all(|row| matches!(row.verdict, Verdict::Holds | Verdict::Late | Verdict::Information))

@@ -48,7 +48,7 @@ enum Run {
     Node(node::Options),
     /// Kill the leader of hundreds of jobs: the next one adopts them all within seconds.
     ManyJobs(many_jobs::Options),
-    /// Build the image, run the compose files, cut off their JobManagers and destroy their containers: the job goes on. Needs a Docker engine.
+    /// Test the image and the Compose files with the suite `tests/images`. Needs a Docker engine.
     Compose(compose::Options),
 }
 
@@ -64,7 +64,7 @@ fn main() -> Result<ExitCode> {
         Run::PowerCuts(options) => power_cuts::run(binary, &options)?,
         Run::Node(options) => return node::run(options),
         Run::ManyJobs(options) => many_jobs::run(&binary()?, &options)?,
-        Run::Compose(options) => compose::run(&binary()?, &options)?,
+        Run::Compose(options) => return Err(compose::run(&binary()?, &options)),
     };
     Ok(report.finish())
 }

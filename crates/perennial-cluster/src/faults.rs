@@ -21,7 +21,7 @@ pub struct MemberView {
 
 impl MemberView {
     /// What the answer to `/v1/cluster/members` says.
-    pub fn read(answer: &Value) -> Result<Self> {
+    fn read(answer: &Value) -> Result<Self> {
         let epoch = answer
             .get("epoch")
             .and_then(Value::as_u64)
