@@ -1,16 +1,23 @@
-# For scripts that hold other people's programs against a cluster, which source it: starts a JobManager and a TaskManager of `$binary`, and ends
-# them with the script. `$dir` is a directory for what is written meanwhile, `$rest` the port of REST.
-# shellcheck shell=bash disable=SC2154 # of the binary
+# For scripts that test other programs against a cluster of `$binary`. They source this file from the repository's root. The cluster ends
+# with the script, and so do the programs in `$processes`. `$dir` is a temporary directory.
+# shellcheck shell=bash disable=SC2034,SC2154 # the scripts set `$binary`, and use the other variables
 dir=$(mktemp -d)
 processes=()
+declare -A pids=()
 finish() {
-  local code=$? process executors
-  # Executors outlive their TaskManager. Nothing may write to the directory while it is removed.
-  executors=$(for process in "${processes[@]}"; do cat "/proc/$process"/task/*/children 2>/dev/null || true; done)
-  for process in "${processes[@]}" $executors; do
+  local code=$? process children
+  # Nothing may write to the directory while it is removed.
+  children=$(for process in "${processes[@]}"; do cat "/proc/$process"/task/*/children 2>/dev/null || true; done)
+  for process in "${processes[@]}" $children; do
     kill -KILL "$process" 2>/dev/null || continue
     while grep -qs '^State:\s*[^Z[:space:]]' "/proc/$process"/task/*/status; do sleep 0.01; done
   done
+  # The launcher kills the cluster when its input ends.
+  if [[ -n ${LAUNCHER_PID:-} ]]; then
+    local input=${LAUNCHER[1]} pid=$LAUNCHER_PID
+    exec {input}>&-
+    wait "$pid" || true
+  fi
   if ((code == 0 || code == 77)); then rm -rf "$dir"; else echo "logs are kept in $dir"; fi
 }
 trap finish EXIT
@@ -21,45 +28,30 @@ need() {
   for program; do command -v "$program" >/dev/null || { echo "it needs $program" && exit 77; }; done
 }
 
-# Starts so many JobManagers and TaskManagers with these options. `$rests` are the ports of all
-# JobManagers, whose processes come first in `$processes`.
+# Sends a command to the launcher (crates/perennial-cluster/src/main.rs), and updates `$pids`, which has the processes by name.
+launcher() {
+  local pairs pair
+  echo "$*" >&"${LAUNCHER[1]}"
+  read -r -a pairs <&"${LAUNCHER[0]}"
+  for pair in "${pairs[@]}"; do pids[${pair%=*}]=${pair#*=}; done
+}
+
+# Starts so many JobManagers and TaskManagers, with these options as KEY=VALUE. `$rests` are the REST ports, and `$rest` is the first.
 start_cluster() {
-  local jobmanagers=$1 taskmanagers=$2 ports options peers='' endpoints='' number
-  # None that the system gives to connections: one of the first processes could have it before its owner starts.
-  read -r -a ports < <(python3 -c 'import random, socket, sys
-s = []
-while len(s) < int(sys.argv[1]):
-    try: s.append(socket.create_server(("127.0.0.1", random.randrange(10_000, 32_000))))
-    except OSError: pass
-print(*[x.getsockname()[1] for x in s])' $((2 * jobmanagers)))
-  rests=("${ports[@]:jobmanagers}") rest=${ports[jobmanagers]}
-  for ((number = 1; number <= jobmanagers; number++)); do
-    peers+=,jm-$number=127.0.0.1:${ports[number - 1]} endpoints+=,127.0.0.1:${rests[number - 1]}
-  done
-  options=(-D "jobmanager.raft.peers=${peers:1}" -D "client.endpoints=${endpoints:1}" -D rest.bind-address=127.0.0.1
-    -D jobmanager.bind-host=127.0.0.1 -D taskmanager.bind-host=127.0.0.1
-    -D taskmanager.host=127.0.0.1 -D taskmanager.numberOfTaskSlots=4 "${@:3}")
-  for ((number = 1; number <= jobmanagers; number++)); do
-    start jobmanager "jm-$number" -D "rest.port=${rests[number - 1]}"
-  done
-  for ((number = 1; number <= taskmanagers; number++)); do start taskmanager "tm-$number"; done
-  export PERENNIAL_ENDPOINTS=${endpoints:1}
+  local option
+  coproc LAUNCHER { exec crates/perennial-cluster/launch "$binary" "$dir" "$1" "$2"; }
+  read -r PERENNIAL_ENDPOINTS <&"${LAUNCHER[0]}"
+  export PERENNIAL_ENDPOINTS
+  IFS=, read -r -a rests <<<"${PERENNIAL_ENDPOINTS//127.0.0.1:/}"
+  rest=${rests[0]}
+  # The web UI switches to `client.endpoints` when its JobManager fails.
+  for option in "client.endpoints=$PERENNIAL_ENDPOINTS" taskmanager.numberOfTaskSlots=4 "${@:3}"; do launcher set "$option"; done
+  launcher start-all
   "$binary" status --wait-healthy 30s >/dev/null
   # An artifact is hashed whenever it is planned or run, so the small one that tests/run builds is preferred.
   local artifact=${binary%/*}/perennial-examples
   [[ -x $artifact ]] || artifact=$binary
   strip -o "$dir/perennial" "$artifact"
-}
-
-# Starts a process of the cluster: its role, its name, and options of its own.
-start() {
-  local role=$1 name=$2
-  shift 2
-  mkdir "$dir/$name"
-  "$binary" "$role" "${options[@]}" -D "$role.resource-id=$name" -D "process.working-dir=$dir/$name" "$@" >"$dir/$name.log" 2>&1 &
-  processes+=($!)
-  # The shell says nothing when it is killed.
-  disown
 }
 
 # Submits a job of the binary, with these flags and arguments, and prints its id.

@@ -8,8 +8,6 @@ The cluster is today's, on free ports of 127.0.0.1. Exits with 1 if a round trip
 
 import argparse
 import json
-import os
-import re
 import shutil
 import signal
 import subprocess
@@ -18,10 +16,13 @@ import tempfile
 import time
 import urllib.request
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "crates/perennial-cluster"))
+from local_cluster import LocalCluster
 
 T = TypeVar("T")
 
@@ -68,49 +69,14 @@ def wait_for(what: str, probe: Callable[[], T | None]) -> T:
     raise Failure(f"timed out waiting for {what}")
 
 
-class Cluster:
-    """One JobManager and one TaskManager."""
-
-    def __init__(self, binary: Path, options: list[str]) -> None:
-        self.binary = binary
-        self.options = options
-        self.directory = Path(tempfile.mkdtemp(prefix="round-trip-"))
-        self.processes: list[subprocess.Popen[bytes]] = []
-        self.rest = ""
-
-    def start(self) -> None:
-        self.spawn("jobmanager", "jobmanager.rpc.port=0", "rest.port=0", f"jobmanager.data-dir={self.directory}/jobmanager")
-        self.rest = f"http://{self.address('REST')}"
-        self.spawn("taskmanager", f"taskmanager.jobmanagers={self.address('RPC')}", "taskmanager.numberOfTaskSlots=3")
-        wait_for("the TaskManager", lambda: self.get("/taskmanagers")["taskmanagers"])
-
-    def spawn(self, role: str, *options: str) -> None:
-        hosts = ["jobmanager.rpc.address", "jobmanager.bind-host", "rest.bind-address", "taskmanager.host", "taskmanager.bind-host"]
-        settings = [*(f"{key}=127.0.0.1" for key in hosts), f"process.working-dir={self.directory / role}", *options, *self.options]
-        with (self.directory / f"{role}.log").open("wb") as log:
-            self.processes.append(subprocess.Popen([self.binary, role, *(f"-D{it}" for it in settings)], stdout=log, stderr=log))
-
-    def address(self, protocol: str) -> str:
-        ready = re.compile(rf"^JobManager .* ready: .*{protocol} (?:http://)?([0-9.]+:[0-9]+)", re.MULTILINE)
-        return wait_for("the JobManager", lambda: ready.search((self.directory / "jobmanager.log").read_text()))[1]
-
-    def stop(self) -> None:
-        for process in self.processes:
-            process.kill()
-            process.wait()
-        # Executors outlive their TaskManager.
-        for record in self.directory.glob("taskmanager/executors/*/executor.json"):
-            with suppress(ProcessLookupError):
-                os.kill(json.loads(record.read_text())["pid"], signal.SIGKILL)
-
+class Cluster(LocalCluster):
     def get(self, path: str) -> Any:
-        with urllib.request.urlopen(self.rest + path, timeout=TIMEOUT_SECONDS) as response:
+        with urllib.request.urlopen(f"http://{self.endpoints[0]}{path}", timeout=TIMEOUT_SECONDS) as response:
             return json.load(response)
 
     def command(self, *words: str) -> None:
-        environment = os.environ | {"PERENNIAL_ENDPOINTS": self.rest}
         result = subprocess.run(
-            [self.binary, *words], env=environment, capture_output=True, text=True, timeout=2 * TIMEOUT_SECONDS, check=False
+            [self.binary, *words], env=self.environment, capture_output=True, text=True, timeout=2 * TIMEOUT_SECONDS, check=False
         )
         if result.returncode != 0:
             raise Failure(f"`{words[0]}` exited with {result.returncode}: {result.stderr.strip()[-600:]}")
@@ -245,18 +211,17 @@ def main() -> int:
     parser.add_argument("-D", dest="options", action="append", default=[], metavar="KEY=VALUE", help="an option of the cluster")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    cluster = Cluster(args.today, args.options)
+    directory = Path(tempfile.mkdtemp(prefix="round-trip-"))
     is_exact = False
     try:
-        cluster.start()
-        results = [check_sample(cluster, sample, args) for sample in SAMPLES if not args.job or sample.name in args.job]
+        with closing(Cluster(args.today, directory, 1, 1, ["taskmanager.numberOfTaskSlots=3", *args.options])) as cluster:
+            results = [check_sample(cluster, sample, args) for sample in SAMPLES if not args.job or sample.name in args.job]
         is_exact = all(results)
     finally:
-        cluster.stop()
         if is_exact:
-            shutil.rmtree(cluster.directory)
+            shutil.rmtree(directory)
         else:
-            print(f"logs are kept in {cluster.directory}", file=sys.stderr)
+            print(f"logs are kept in {directory}", file=sys.stderr)
     return 0 if is_exact else 1
 
 

@@ -46,7 +46,6 @@ def main():
         postgres, broker = Postgres(cleanup), start_kafka(home / "kafka", cleanup)
         clusters = queue.Queue()
         for number in range(options.parallel):
-            (home / f"cluster-{number}").mkdir()
             clusters.put(Cluster(options.binary, home / f"cluster-{number}", cleanup))
 
         def run(seed):

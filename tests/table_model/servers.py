@@ -8,11 +8,15 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.error
 import urllib.request
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "crates/perennial-cluster"))
+from local_cluster import LocalCluster
 
 ROOT = Path(__file__).resolve().parents[2]
 START_SECONDS = 120
@@ -20,7 +24,7 @@ STATEMENT_SECONDS = 400
 
 
 def free_port():
-    """Below the range of outgoing connections, so that a restarted server gets its port back."""
+    """Below the range of outgoing connections, which could take the port before the server starts."""
     while True:
         port = 20000 + int.from_bytes(os.urandom(2), "little") % 10000
         with socket.socket() as probe, contextlib.suppress(OSError):
@@ -75,59 +79,25 @@ class Postgres:
         return subprocess.Popen(self.command(sql, "postgres"), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
-class Cluster:
+class Cluster(LocalCluster):
     """One JobManager and one TaskManager, with the default options."""
 
     def __init__(self, binary, home, cleanup):
-        self.binary, self.home, self.rest, self.processes = binary, home, free_port(), {}
-        hosts = "rest.bind-address", "jobmanager.bind-host", "taskmanager.bind-host", "taskmanager.host"
-        self.options = [f"{key}=127.0.0.1" for key in hosts]
-        self.options += [
-            f"jobmanager.raft.peers=jobmanager=127.0.0.1:{free_port()}",
-            f"rest.port={self.rest}",
-            "taskmanager.numberOfTaskSlots=8",
-        ]
-        cleanup.callback(self.stop)
-        self.start("jobmanager")
-        self.start("taskmanager")
-
-    def start(self, role):
-        options = [*self.options, f"{role}.resource-id={role}", f"process.working-dir={self.home / role}"]
-        with (self.home / f"{role}.log").open("a") as log:
-            self.processes[role] = subprocess.Popen([self.binary, role, *(f"-D{option}" for option in options)], stdout=log, stderr=log)
-
-    def executors(self):
-        children = Path(f"/proc/{self.processes['taskmanager'].pid}/task").glob("*/children")
-        found = []
-        for file in children:
-            with contextlib.suppress(OSError):
-                found += map(int, file.read_text().split())
-        return found
+        super().__init__(binary, home, 1, 1, ["taskmanager.numberOfTaskSlots=8"])
+        cleanup.callback(self.close)
 
     def kill_executors(self):
-        for pid in self.executors():
+        for pid in self.executors("tm-1"):
             kill(pid)
 
     def restart_jobmanager(self):
-        self.processes["jobmanager"].kill()
-        self.processes["jobmanager"].wait()
-        self.start("jobmanager")
-
-    def stop(self):
-        executors = self.executors() if "taskmanager" in self.processes else []
-        for process in self.processes.values():
-            process.kill()
-            process.wait()
-        for pid in executors:
-            kill(pid)
+        self.restart("jm-1", signal.SIGKILL)
 
     def request(self, method, path, body=None):
         """The status and the JSON of the response. Waits for a JobManager that starts."""
         data, deadline = None if body is None else json.dumps(body).encode(), time.monotonic() + START_SECONDS
         while True:
-            request = urllib.request.Request(
-                f"http://127.0.0.1:{self.rest}{path}", data, {"Content-Type": "application/json"}, method=method
-            )
+            request = urllib.request.Request(f"http://{self.endpoints[0]}{path}", data, {"Content-Type": "application/json"}, method=method)
             try:
                 response = urllib.request.urlopen(request, timeout=60)
             except urllib.error.HTTPError as refusal:

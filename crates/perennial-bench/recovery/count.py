@@ -63,7 +63,7 @@ FOREGROUND = "JobManagers", "TaskManagers", "survivor's executor", "spare's exec
 BACKGROUND = "survivor's state threads", "spare's state threads"
 USAGE_COLUMNS = "cpu ms", "read MB", "written MB", "sent MB"
 SUMMARY_COLUMNS = "state MB", "first MB", "elapsed s", "pause s", *USAGE_COLUMNS, "all cpu ms", "all written"
-TASKMANAGERS = [f"tm-{index}" for index in range(4)]
+TASKMANAGERS = [f"tm-{number}" for number in range(1, 5)]
 # What a settled cluster uses at most in a second.
 SETTLED_STATE_CPU_NS = 150e6
 SETTLED_SENT_BYTES = 20e6
@@ -135,7 +135,7 @@ class Benchmark:
     def settle(self) -> None:
         """Replaces the lost TaskManagers, and waits until downloads and compactions have died down."""
         for name in TASKMANAGERS:
-            if self.cluster.processes[name].poll() is not None:
+            if name not in self.cluster.pids:
                 self.cluster.start(name)
         self.load.run_until(lambda: self.cluster.get("/overview")["taskmanagers"] == len(TASKMANAGERS))
         self.load.run_for(self.arguments.seconds)

@@ -2,13 +2,14 @@
 
 import contextlib
 import shutil
+import socket
 import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from run import TIMEOUT_SECONDS, fetch, free_ports, subtasks
+from run import TIMEOUT_SECONDS, fetch, subtasks
 
 SOURCES = Path(__file__).resolve().parent
 
@@ -36,6 +37,11 @@ def download_jars(directory: Path) -> None:
     pom = SOURCES.parent / "flink" / "pom.xml"
     goal = ["dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={directory}"]
     subprocess.run(["mvn", "-q", "-B", "-f", str(pom), *goal], check=True, stdout=subprocess.DEVNULL)
+
+
+def free_ports(count: int) -> list[int]:
+    with contextlib.ExitStack() as probes:
+        return [probes.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
 
 
 def wait_until(what: str, is_done: Callable[[], bool]) -> None:

@@ -7,8 +7,8 @@ import itertools
 import json
 import os
 import signal
-import socket
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.request
@@ -16,6 +16,9 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "perennial-cluster"))
+from local_cluster import LocalCluster
 
 TIMEOUT_SECONDS = 300
 KEY_BYTES = 100
@@ -34,22 +37,9 @@ INSERT INTO markers SELECT k FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k O
 WHERE n = 1 AND is_marker;"""
 
 
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as probes:
-        return [probes.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
-
-
 def fetch(address: str, path: str) -> Any:
     with urllib.request.urlopen(f"http://{address}{path}", timeout=TIMEOUT_SECONDS) as response:
         return json.load(response)
-
-
-def children(parent: int) -> list[int]:
-    found: list[int] = []
-    for thread in os.listdir(f"/proc/{parent}/task"):
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{parent}/task/{thread}/children", "rb", 0) as file:
-            found += map(int, file.read().split())
-    return found
 
 
 def running_job(get: Callable[[str], Any]) -> str:
@@ -63,33 +53,17 @@ def subtasks(get: Callable[[str], Any]) -> list[Any]:
     return [subtask for vertex in get(job)["vertices"] for subtask in get(f"{job}/vertices/{vertex['id']}")["subtasks"]]
 
 
-class Cluster:
+class Cluster(LocalCluster):
     """Three JobManagers, and TaskManagers with one slot each, in the working directory."""
 
     def __init__(self, binary: Path, taskmanagers: int, options: list[str], cleanup: contextlib.ExitStack) -> None:
-        ports = free_ports(6)
-        self.binary, self.rest = binary, [f"127.0.0.1:{port}" for port in ports[3:]]
-        self.arguments: dict[str, list[str]] = {}
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
-        hosts = "rest.bind-address", "jobmanager.bind-host", "taskmanager.bind-host", "taskmanager.host"
-        peers = ",".join(f"jm-{index}=127.0.0.1:{ports[index]}" for index in range(3))
-        options = [*options, *(f"{key}=127.0.0.1" for key in hosts), f"jobmanager.raft.peers={peers}"]
-        members = [("jobmanager", f"jm-{index}", f"rest.port={ports[3 + index]}") for index in range(3)]
-        members += [("taskmanager", f"tm-{index}", "taskmanager.numberOfTaskSlots=1") for index in range(taskmanagers)]
-        for role, name, own in members:
-            flags = [f"-D{option}" for option in (*options, own, f"{role}.resource-id={name}", f"process.working-dir={Path.cwd() / name}")]
-            self.arguments[name] = [role, *flags]
-            self.start(name)
-            cleanup.callback(self.kill, name)
+        super().__init__(binary, Path.cwd(), 3, taskmanagers, options)
+        cleanup.callback(self.close)
         self.wait_healthy()
 
-    def start(self, name: str) -> None:
-        self.processes[name] = subprocess.Popen([self.binary, *self.arguments[name]], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-
     def command(self, *arguments: str, check: bool = True) -> str:
-        environment = os.environ | {"PERENNIAL_ENDPOINTS": ",".join(self.rest)}
         command = [str(self.binary), *arguments]
-        return subprocess.run(command, env=environment, stdout=subprocess.PIPE, text=True, check=check, timeout=TIMEOUT_SECONDS).stdout
+        return subprocess.run(command, env=self.environment, stdout=subprocess.PIPE, text=True, check=check, timeout=TIMEOUT_SECONDS).stdout
 
     def wait_healthy(self) -> None:
         self.command("status", "--wait-healthy", f"{TIMEOUT_SECONDS}s")
@@ -101,30 +75,28 @@ class Cluster:
         self.command("deploy", "job.yaml")
 
     def get(self, path: str) -> Any:
-        return fetch(next(address for index, address in enumerate(self.rest) if self.processes[f"jm-{index}"].poll() is None), path)
+        return fetch(next(address for number, address in enumerate(self.endpoints, 1) if f"jm-{number}" in self.pids), path)
 
     def busy_taskmanager(self) -> str:
         return str(next(task for task in reversed(subtasks(self.get)) if task["subtask"] == 0)["taskmanager-id"])
 
     def send(self, name: str, number: signal.Signals) -> None:
         """Signals a process and its executors."""
-        parent = self.processes[name].pid
-        for pid in parent, *children(parent):
+        for pid in self.pids[name], *self.executors(name):
             os.kill(pid, number)
 
     def kill(self, *names: str) -> None:
         """Kills all the processes, and moves their files away. Deleting gigabytes would stall the disk that the other members share."""
-        alive = [name for name in names if self.processes[name].poll() is None]
-        for name in alive:
+        for name in names:
             self.send(name, signal.SIGKILL)
-        for name in alive:
-            self.processes[name].wait()
-            with contextlib.suppress(FileNotFoundError):
-                Path(name).rename(f"lost-{name}-{self.processes[name].pid}")
+        for name in names:
+            lost = f"lost-{name}-{self.pids[name]}"
+            self.wait(name)
+            Path(name).rename(lost)
 
     def jobmanager(self, role: str) -> str:
         rows = [line.split() for line in self.command("member", "list").splitlines()]
-        return next(name for row in rows if role in row for name in row if name in self.processes)
+        return next(name for row in rows if role in row for name in row if name in self.pids)
 
     def replace(self, name: str, seconds: float) -> None:
         """Kills a JobManager with its disk. After `seconds`, replaces it and waits for its repair."""
@@ -137,7 +109,7 @@ class Cluster:
     def slow_down(self, name: str, seconds: float) -> None:
         """Delays each sync of a JobManager by a second, for at least `seconds` and until the health verdict says so."""
         delay = ["-e", "trace=fsync,fdatasync", "-e", "inject=fsync,fdatasync:delay_enter=1s"]
-        with subprocess.Popen(["strace", "-fqq", "-o", os.devnull, *delay, "-p", str(self.processes[name].pid)]) as tracer:
+        with subprocess.Popen(["strace", "-fqq", "-o", os.devnull, *delay, "-p", str(self.pids[name])]) as tracer:
             try:
                 time.sleep(seconds)
                 deadline = time.monotonic() + 30
@@ -150,11 +122,9 @@ class Cluster:
         self.wait_healthy()
 
     def upgrade_jobmanagers(self, binary: Path) -> None:
-        self.binary = binary
-        for name in "jm-0", "jm-1", "jm-2":
-            self.processes[name].terminate()
-            self.processes[name].wait(TIMEOUT_SECONDS)
-            self.start(name)
+        self.use_binary(binary)
+        for name in "jm-1", "jm-2", "jm-3":
+            self.restart(name, signal.SIGTERM)
             self.wait_healthy()
 
 

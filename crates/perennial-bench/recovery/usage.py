@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Literal, NamedTuple
 
-from run import Cluster, children
+from run import Cluster
 
 Metric = Literal["cpu", "read", "written", "sent"]
 
@@ -75,7 +75,8 @@ class Sampler:
     """Records what each account has used between two samples."""
 
     def __init__(self, cluster: Cluster, without: list[str]) -> None:
-        self.members = {name: process.pid for name, process in cluster.processes.items() if name not in without and process.poll() is None}
+        self.cluster = cluster
+        self.members = {name: pid for name, pid in cluster.pids.items() if name not in without}
         self.processes: dict[int, Account] = {}
         self.socket_owners: dict[int, Account | None] = {}
         # By the id of a process or thread, or by the inode of a socket.
@@ -118,9 +119,9 @@ class Sampler:
         """The usage since the previous call."""
         usage = Usage()
         previous, self.processes = self.processes, {pid: Account(name, "member") for name, pid in self.members.items()}
-        for name, pid in self.members.items():
+        for name in self.members:
             if name.startswith("tm-"):
-                self.processes |= dict.fromkeys(children(pid), Account(name, "executor"))
+                self.processes |= dict.fromkeys(self.cluster.executors(name), Account(name, "executor"))
         for pid in previous.keys() - self.processes.keys():
             # The kernel adds all I/O of an ended child to its parent's counters.
             parent = self.members[previous[pid].member]

@@ -1,5 +1,5 @@
 //! Starts real Perennial processes on this machine, breaks their network, disks and clocks, and watches them from outside. The
-//! demonstration, `perennial chaos`, tests and benchmarks use it.
+//! demonstration, `perennial chaos`, tests and benchmarks use it. Scripts do so through the program `perennial-launcher`.
 //!
 //! A [`Cluster`] is a directory with one sub-directory and one log for each process. Ports are free ones of 127.0.0.1. Conditions
 //! are waited for with a text that says what is missing when time runs out; nothing sleeps for "long enough". After a panic the
