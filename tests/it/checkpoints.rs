@@ -385,7 +385,7 @@ fn tasks_without_a_leader_do_not_wait_for_a_checkpoint_it_began() -> Result<()> 
     drop(cluster.take_jobmanager(follower)?);
     more(&mut cluster, 1)?;
 
-    // The second TaskManager answers the roll call, and its trigger is still on the way when the leader dies.
+    // The second TaskManager answers the ping, and its trigger is still on the way when the leader dies.
     let name = format!("jm-{}", leader + 1);
     cluster.proxy()?.set(&name, "tm-2", Flow::Delay(Duration::from_secs(1)));
     write_atomically(points.path().join("triggered"), "1")?;

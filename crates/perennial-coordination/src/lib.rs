@@ -6,14 +6,14 @@
 //!
 //! Start with [`job::Job`] (the core of a JobMaster), then [`execution_graph`] (what it knows of its tasks), [`region`] and
 //! [`restart_strategy`] (what restarts together, and when), [`checkpoint`] (from what) and [`slot`] (how tasks share slots
-//! and jobs share TaskManagers). Beside them stands [`attendance`]: who should lead when the leader does not hear every
-//! TaskManager, and [`suspicion`]: when tasks leave a silent one. [`provisioning`] decides how many TaskManagers should run.
+//! and jobs share TaskManagers). Beside them stands the [`failure_detector`], which decides what follows when a
+//! TaskManager is silent. [`provisioning`] decides how many TaskManagers should run.
 //! [`lease`] decides when a sink may write, and [`replication_slots`] which job may read a slot of PostgreSQL.
 
-pub mod attendance;
 pub mod checkpoint;
 pub mod deployment;
 pub mod execution_graph;
+pub mod failure_detector;
 pub mod job;
 pub mod lease;
 pub mod provisioning;
@@ -21,7 +21,6 @@ pub mod region;
 pub mod replication_slots;
 pub mod restart_strategy;
 pub mod slot;
-pub mod suspicion;
 mod validate;
 
 pub use validate::{GraphError, TASKS_MAX, validate};

@@ -37,7 +37,7 @@ use perennial_types::{
     SnapshotRequest,
 };
 
-use crate::attendance;
+use crate::failure_detector::member_status;
 
 pub(crate) use cluster_places::ClusterPlaces;
 pub(crate) use correction::{Look, newest_complete};
@@ -191,7 +191,7 @@ fn stored(places: &Places, completed: CompletedCheckpoint) -> Result<StoredCheck
 /// older too; it stops at the entry, and reads on when it is upgraded.
 pub(crate) async fn outdated_member(meta: &MetaStore, commands: u32) -> Option<String> {
     for member in meta.members().into_iter().filter(|member| member.id != meta.this()) {
-        let said = attendance::ask(&member.address, MEMBER_DEADLINE).await;
+        let said = member_status(&member.address, MEMBER_DEADLINE).await;
         if said.is_ok_and(|said| said.commands_read < commands) {
             return Some(member.name);
         }

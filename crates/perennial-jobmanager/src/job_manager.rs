@@ -26,13 +26,14 @@ use tonic::service::RoutesBuilder;
 use tracing::{error, info, warn};
 
 use crate::artifacts::{self, ArtifactHandle, ArtifactStore};
-use crate::attendance::{self, Answering, Attendance};
 use crate::backup::{Leases, Schedule, ScheduleStatus};
 use crate::blobs::owner::{self, Owner, OwnerError};
 use crate::blobs::{self, MetaLog};
-use crate::conversation::Attachments;
+use crate::connection::Attachments;
 use crate::dispatcher::{DispatcherHandle, Local};
 use crate::ended::EndedJobs;
+use crate::failure_detector::StatusService;
+use crate::failure_monitor::FailureMonitor;
 use crate::group::GroupHandle;
 use crate::health::Peers;
 use crate::leader::Leader;
@@ -153,13 +154,13 @@ impl JobManager {
                 backups,
             };
             let artifacts = ArtifactHandle::new(this, meta.clone(), watched.clone(), Arc::clone(&store), room, peers);
-            let attendance = Attendance::default();
+            let detector = settings.failure_detector.clone();
             let attachments = Attachments {
                 this,
                 address: address.clone(),
                 meta: meta.clone(),
                 role: watched.clone(),
-                attendance: attendance.clone(),
+                detector: detector.clone(),
                 tracker: TaskTracker::new(),
                 token: tasks.token().clone(),
             };
@@ -182,8 +183,7 @@ impl JobManager {
             BlobServer::new(blobs.clone()).add_to(&mut routes);
             GroupServer::new(group.without_forwarding()).add_to(&mut routes);
             UploadServer::new(artifacts.without_forwarding()).add_to(&mut routes);
-            let answering = Answering { attendance: attendance.clone(), meta: meta.clone() };
-            AttendanceServer::new(answering).add_to(&mut routes);
+            AttendanceServer::new(StatusService { detector: detector.clone(), meta: meta.clone() }).add_to(&mut routes);
             let server = transport::serve(listener, Port::Members, routes.routes(), tasks.token().clone());
             tasks.spawn("rpc-server", OnError::StopProcess, server);
             artifacts::spawn_sweep(&tasks, meta.clone(), Arc::clone(&store));
@@ -194,9 +194,7 @@ impl JobManager {
             perennial_blobs::spawn_sweep(&tasks, MetaLog(meta.clone()), blobs.clone(), leased);
             perennial_blobs::spawn_scrub(&tasks, &blobs);
             blobs::spawn_repair(&tasks, repair.clone(), meta.membership(), watched.clone());
-            let pulses = attendance.pulses.clone();
-            crate::suspicion::spawn(&tasks, pulses, settings.suspicion_timeout, watched.clone(), meta.clone());
-            attendance::spawn_watch(&tasks, attendance, settings.heartbeat_timeout, watched.clone(), meta.clone());
+            FailureMonitor { detector, role: watched.clone(), meta: meta.clone() }.spawn(&tasks);
             let ended = EndedJobs::default();
             let roles = play_roles(this, role, meta.clone(), settings, ended.clone(), tasks.clone());
             tasks.spawn("roles", OnError::StopProcess, roles);

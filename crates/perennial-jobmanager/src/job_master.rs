@@ -4,10 +4,9 @@ mod claiming;
 pub(crate) mod crash_points;
 mod entries;
 mod log_writer;
-mod probe;
-mod roll_call;
 mod statistics;
 mod storage;
+mod triggers;
 mod view;
 pub(crate) mod wire;
 
@@ -32,6 +31,7 @@ use tokio::task::{JoinError, JoinSet};
 use tracing::{debug, error, info, warn};
 
 use crate::checkpoints::{self, CannotClaim, ClusterPlaces, InUse};
+use crate::failure_detector::probe;
 use crate::masters::{JobMasterHandle, JobView, Mail};
 use crate::resource_manager::{GrantedSlot, Offer, ResourceManagerHandle};
 use crate::session::Sessions;
@@ -130,7 +130,7 @@ pub(crate) struct JobMaster {
     claim: storage::Claim,
     /// The changes of the takeover, while the job waits for it.
     awaited_takeover: Option<watch::Receiver<takeover::Phase>>,
-    roll_calls: roll_call::RollCalls,
+    held_triggers: triggers::HeldTriggers,
     /// Deletes the files of checkpoints that do not count any more; ends with those that are gone. One at a time.
     cleaning: JoinSet<Result<Vec<CheckpointId>, CannotClaim>>,
     /// The same of those that lie in other directories than the next one will.
@@ -186,7 +186,7 @@ impl JobMaster {
             awaited_takeover: None,
             cleaning: JoinSet::new(),
             cleaning_elsewhere: JoinSet::new(),
-            roll_calls: roll_call::RollCalls::default(),
+            held_triggers: triggers::HeldTriggers::default(),
             deleted: Vec::new(),
             closed: false,
             view,
@@ -267,8 +267,8 @@ impl JobMaster {
             Some(event) = next_output(&mut self.tasks) => vec![event],
             Some(cleaned) = self.cleaning.join_next() => self.on_cleaned(or_log(cleaned).unwrap_or(Ok(Vec::new()))),
             Some(gone) = self.cleaning_elsewhere.join_next() => self.on_cleaned(Ok(or_log(gone).unwrap_or_default())),
-            () = self.roll_calls.answered() => {
-                self.trigger_after_roll_call();
+            () = self.held_triggers.answered() => {
+                self.release_triggers();
                 Vec::new()
             }
             news = self.claim.news() => self.on_directory_news(news),
@@ -363,7 +363,7 @@ impl JobMaster {
                 index,
                 command: trigger @ JobCommand::TriggerCheckpoint { checkpoint, .. },
             } => {
-                self.call_roll(checkpoint, taskmanager, index, trigger);
+                self.hold_trigger(checkpoint, taskmanager, index, trigger);
             }
             Effect::Send { taskmanager, index, command } => self.send(&taskmanager, index, command),
             Effect::WriteMetadata { snapshot, started_ms, vertices } => {

@@ -6,30 +6,31 @@
 //! ```text
 //!  clients, REST ──> DispatcherHandle ──┬─ this member leads ──> Leader ──> MetaStore (one entry, then the answer)
 //!                                       └─ another one leads ──> DispatcherClient to it
-//!  TaskManagers  ──> Conversation (one per stream) ──> ResourceManager   who is there, who holds which slot
-//!                                                  └─> JobMaster         one per job; the core is coordination::job
+//!  TaskManagers  ──> Connection (one per stream) ──> ResourceManager   who is there, who holds which slot
+//!                                                └─> JobMaster         one per job; the core is coordination::job
 //!  JobMaster ──> Session of a TaskManager: commands, fenced with the epoch and the index of a committed entry
 //! ```
-//! Waiting goes one way, so nothing can wait for itself: conversations wait for JobMasters and the ResourceManager,
+//! Waiting goes one way, so nothing can wait for itself: connections wait for JobMasters and the ResourceManager,
 //! JobMasters for the ResourceManager, and the ResourceManager for nobody. In the other direction nobody waits: a newer
 //! value replaces an older one (a `watch`), or a message is dropped when its receiver does not read.
 //!
 //! A member that loses the leadership drops its `Leader` with all that runs for it, and tells no TaskManager. The tasks
 //! of jobs go on, and the next leader adopts them.
 //!
-//! A leader that does not hear its TaskManagers hands over to a member that does (`attendance.rs`).
+//! A leader that does not hear its TaskManagers hands over to a member that does (`failure_monitor.rs`).
 //!
 //! Start reading in `job_manager.rs`, then `leader.rs` and `job_master.rs`.
 
 mod alignment;
 mod artifacts;
-mod attendance;
 pub mod backup;
 mod blobs;
 mod checkpoints;
-mod conversation;
+mod connection;
 mod dispatcher;
 mod ended;
+mod failure_detector;
+mod failure_monitor;
 mod group;
 mod health;
 mod job_manager;
@@ -39,14 +40,12 @@ mod maintenance;
 mod masters;
 mod metrics;
 mod provisioning;
-mod pulses;
 mod resource_manager;
 mod retention;
 mod role;
 mod room;
 mod session;
 mod settings;
-mod suspicion;
 mod takeover;
 
 pub use artifacts::ArtifactHandle;

@@ -7,12 +7,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use perennial_coordination::attendance::Silences;
 use perennial_coordination::execution_graph::Assignment;
+use perennial_coordination::failure_detector::{self, FailureDetector, should_move};
 use perennial_coordination::job::Event;
 use perennial_coordination::provisioning::{Provisioner, Target};
 use perennial_coordination::slot::{Fault, Ledger, Priority};
-use perennial_coordination::suspicion::should_move;
 use perennial_rpc::dispatcher::TaskManagerSummary;
 use perennial_rpc::taskmanager::ToTaskManager;
 use perennial_types::{AllocationId, ClusterId, Incarnation, JobId, LeaderEpoch, TaskManagerId};
@@ -20,6 +19,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::failure_detector::FailureDetectorHandle;
 use crate::masters::{Mail, Masters};
 use crate::provisioning::Status;
 use crate::session::{Session, Sessions};
@@ -27,9 +27,6 @@ use crate::settings::Settings;
 
 /// Requests waiting: one for each job and stream at a time, with room for a burst after an election.
 const INBOX_CAPACITY: usize = 1024;
-
-/// Checks of the TaskManagers' heartbeats in each `heartbeat.timeout`.
-const CHECKS_PER_TIMEOUT: u32 = 10;
 
 /// What the ResourceManager says to a job that asked for slots.
 #[derive(Debug, Default)]
@@ -64,7 +61,6 @@ enum Request {
     ReleaseOn { job: JobId, taskmanager: TaskManagerId },
     Release { job: JobId },
     Describe { answer: oneshot::Sender<Vec<TaskManagerSummary>> },
-    Silences { answer: oneshot::Sender<Silences> },
     Plan { answer: oneshot::Sender<Target> },
     Abort { target: Target, may_be_stopping: bool },
     Report { status: Status },
@@ -79,10 +75,16 @@ pub(crate) struct ResourceManagerHandle {
 }
 
 impl ResourceManagerHandle {
+    /// Sends a request and waits for its answer; `None` when this leadership is over.
+    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
+        let (sender, answer) = oneshot::channel();
+        self.inbox.send(request(sender)).await.ok()?;
+        answer.await.ok()
+    }
+
     /// Takes a TaskManager in, tells it so, and gives its free slots away. Returns false when this leadership is over.
     pub(crate) async fn register(&self, session: Arc<Session>) -> bool {
-        let (done, is_done) = oneshot::channel();
-        self.inbox.send(Request::Register { session, done }).await.is_ok() && is_done.await.is_ok()
+        self.ask(|done| Request::Register { session, done }).await.is_some()
     }
 
     /// The stream of a session has ended.
@@ -138,23 +140,12 @@ impl ResourceManagerHandle {
 
     /// Every registered TaskManager, by name; none when this leadership is over.
     pub(crate) async fn describe(&self) -> Option<Vec<TaskManagerSummary>> {
-        let (answer, described) = oneshot::channel();
-        self.inbox.send(Request::Describe { answer }).await.ok()?;
-        described.await.ok()
-    }
-
-    /// How long every TaskManager that has registered here, or is to, has been silent; none when this leadership is over.
-    pub(crate) async fn silences(&self) -> Option<Silences> {
-        let (answer, silences) = oneshot::channel();
-        self.inbox.send(Request::Silences { answer }).await.ok()?;
-        silences.await.ok()
+        self.ask(|answer| Request::Describe { answer }).await
     }
 
     /// The next target for the provider; none in a standalone cluster, or when this leadership is over.
     pub(crate) async fn plan(&self) -> Option<Target> {
-        let (answer, target) = oneshot::channel();
-        self.inbox.send(Request::Plan { answer }).await.ok()?;
-        target.await.ok()
+        self.ask(|answer| Request::Plan { answer }).await
     }
 
     /// The provider has not carried out this target.
@@ -169,16 +160,12 @@ impl ResourceManagerHandle {
 
     /// The status that was reported last.
     pub(crate) async fn provider_status(&self) -> Option<Status> {
-        let (answer, status) = oneshot::channel();
-        self.inbox.send(Request::ProviderStatus { answer }).await.ok()?;
-        status.await.ok()?
+        self.ask(|answer| Request::ProviderStatus { answer }).await?
     }
 
     /// How many TaskManagers the last target asked for.
     pub(crate) async fn requested_taskmanagers(&self) -> Option<u32> {
-        let (answer, count) = oneshot::channel();
-        self.inbox.send(Request::Requested { answer }).await.ok()?;
-        count.await.ok()?
+        self.ask(|answer| Request::Requested { answer }).await?
     }
 }
 
@@ -187,8 +174,6 @@ struct Known {
     session: Arc<Session>,
     /// Whether its connection is broken.
     is_detached: bool,
-    /// Its silence at the last check, without the time for which this process was paused.
-    silence: Duration,
 }
 
 /// The owner of the slot ledger. See the [module](self).
@@ -198,14 +183,13 @@ pub(crate) struct ResourceManager {
     /// Slots promised under this leadership.
     promises: u64,
     heartbeat_timeout: Duration,
+    detector: FailureDetectorHandle,
     ledger: Ledger,
     /// `None` in a standalone cluster.
     provisioner: Option<Provisioner>,
     provider_status: Option<Status>,
     requested_taskmanagers: Option<u32>,
     known: BTreeMap<TaskManagerId, Known>,
-    /// TaskManagers that run something by the log and have not come to this leader.
-    expected: BTreeSet<TaskManagerId>,
     started: Instant,
     offers: HashMap<JobId, watch::Sender<Offer>>,
     /// Shared with JobMasters, which send commands through it.
@@ -228,17 +212,18 @@ impl ResourceManager {
     ) -> (Self, ResourceManagerHandle) {
         let (sender, inbox) = mpsc::channel(INBOX_CAPACITY);
         let (known, offers) = (BTreeMap::new(), HashMap::new());
+        settings.failure_detector.apply(failure_detector::Event::Elected { expected });
         let this = Self {
             cluster,
             epoch,
             promises: 0,
             heartbeat_timeout: settings.heartbeat_timeout,
+            detector: settings.failure_detector.clone(),
             provisioner: settings.provisioning.as_ref().map(|options| Provisioner::new(options.policy, &mut ledger)),
             provider_status: None,
             requested_taskmanagers: None,
             ledger,
             known,
-            expected,
             started: Instant::now(),
             offers,
             sessions,
@@ -251,16 +236,14 @@ impl ResourceManager {
 
     /// Serves until the leadership ends.
     pub(crate) async fn run(mut self) -> Result<(), Infallible> {
-        let mut checked = Instant::now();
         loop {
-            let check = tokio::time::Instant::from_std(checked + self.time_to_next_check());
             tokio::select! {
                 () = self.token.cancelled() => return Ok(()),
                 request = self.inbox.recv() => match request {
                     Some(request) => self.take(request),
                     None => return Ok(()),
                 },
-                () = tokio::time::sleep_until(check) => self.lose_silent(std::mem::replace(&mut checked, Instant::now()).elapsed()),
+                () = tokio::time::sleep_until(self.detector.next_check()) => self.lose_silent(),
             }
         }
     }
@@ -314,7 +297,6 @@ impl ResourceManager {
                 self.grant();
             }
             Request::Describe { answer } => _ = answer.send(self.describe()),
-            Request::Silences { answer } => _ = answer.send(self.silences()),
             Request::Plan { answer } => {
                 if let Some(provisioner) = &mut self.provisioner {
                     let target = provisioner.plan(&mut self.ledger, self.started.elapsed());
@@ -374,6 +356,7 @@ impl ResourceManager {
     fn remove_released(&mut self, taskmanager: TaskManagerId) {
         info!(%taskmanager, "idle TaskManager released");
         self.known.remove(&taskmanager);
+        self.detector.apply(failure_detector::Event::Released { taskmanager: taskmanager.clone() });
         self.ledger.lose(&taskmanager);
         self.tell_all(Event::TaskManagerLost { taskmanager, reason: "it was idle and has been released".to_owned() });
     }
@@ -385,6 +368,7 @@ impl ResourceManager {
             warn!(taskmanager = %id, problem, "TaskManager cannot start executor processes, which run the jobs' \
                 tasks, and so offers no slots");
         }
+        self.detector.apply(failure_detector::Event::Registered { taskmanager: id.clone(), session: session.number });
         if let Some(old) = self.sessions.insert(Arc::clone(&session)) {
             if old.incarnation != session.incarnation {
                 warn!(taskmanager = %id, old_pid = old.pid, new_pid = session.pid, "TaskManager registered again from a new process");
@@ -393,8 +377,7 @@ impl ResourceManager {
         }
         session.send(ToTaskManager::Registered { cluster: self.cluster, grants_leases: true });
         self.ledger.register(id.clone(), session.slots);
-        self.expected.remove(&id);
-        self.known.insert(id, Known { session, is_detached: false, silence: Duration::ZERO });
+        self.known.insert(id, Known { session, is_detached: false });
         self.grant();
     }
 
@@ -465,48 +448,25 @@ impl ResourceManager {
         }
     }
 
-    /// TaskManagers that have not said that they follow a newer leader. What becomes of the others is its business.
-    fn followers(&self) -> impl Iterator<Item = (&TaskManagerId, &Known)> {
-        self.known.iter().filter(|(_, known)| !known.session.is_superseded())
-    }
-
-    /// Counted from the last check.
-    fn time_to_next_check(&self) -> Duration {
-        let left = self.followers().map(|(_, known)| self.heartbeat_timeout.saturating_sub(known.silence));
-        left.fold(self.heartbeat_timeout / CHECKS_PER_TIMEOUT, Duration::min)
-    }
-
-    /// Gives up TaskManagers that were silent for too long. A broken connection does not begin the wait anew: a peer that has
-    /// vanished is silent from the start, and its connection breaks for the lack of an answer well after.
-    fn lose_silent(&mut self, since_last_check: Duration) {
-        // A late check means that this process did not run, and could not have read heartbeats.
-        let observed = since_last_check.min(self.heartbeat_timeout / CHECKS_PER_TIMEOUT * 2);
-        for known in self.known.values_mut() {
-            known.silence = known.session.silence().min(known.silence + observed);
-        }
-        let mut lost = Vec::new();
-        for (id, known) in self.followers() {
-            let timeout = perennial_types::format_duration(self.heartbeat_timeout);
-            let reason = match known.is_detached {
-                true => format!("its connection broke, and it sent no heartbeat for {timeout}"),
-                false => format!("no heartbeat for {timeout}"),
-            };
-            if known.silence >= self.heartbeat_timeout {
-                lost.push((id.clone(), format!("{reason} (heartbeat.timeout)")));
-            }
-        }
+    /// Removes the TaskManagers that the detector declares lost.
+    fn lose_silent(&mut self) {
+        let lost = self.detector.with(FailureDetector::take_lost);
         if lost.is_empty() {
             return;
         }
-        for (taskmanager, reason) in lost {
+        let timeout = perennial_types::format_duration(self.heartbeat_timeout);
+        for taskmanager in lost {
+            let Some(Known { session, is_detached }) = self.known.remove(&taskmanager) else { continue };
+            let reason = match is_detached {
+                true => format!("its connection broke, and it sent no heartbeat for {timeout} (heartbeat.timeout)"),
+                false => format!("no heartbeat for {timeout} (heartbeat.timeout)"),
+            };
             warn!(%taskmanager, reason, "TaskManager lost");
             if let Some(provisioner) = &mut self.provisioner {
                 provisioner.mark_lost(taskmanager.clone(), self.started.elapsed());
             }
-            if let Some(known) = self.known.remove(&taskmanager) {
-                known.session.broken.cancel();
-                self.sessions.remove(&taskmanager, known.session.number);
-            }
+            session.broken.cancel();
+            self.sessions.remove(&taskmanager, session.number);
             self.ledger.lose(&taskmanager);
             self.tell_all(Event::TaskManagerLost { taskmanager, reason });
         }
@@ -520,16 +480,6 @@ impl ResourceManager {
         perennial_base::spawn(token.run_until_cancelled_owned(async move { masters.tell_all(|| event.clone()).await }));
     }
 
-    fn silences(&mut self) -> Silences {
-        let since_start = self.started.elapsed();
-        if since_start >= self.heartbeat_timeout {
-            // Their jobs have waited as long and go on without them.
-            self.expected.clear();
-        }
-        let known = self.followers().map(|(id, known)| (id.clone(), known.session.silence()));
-        known.chain(self.expected.iter().map(|id| (id.clone(), since_start))).collect()
-    }
-
     fn describe(&self) -> Vec<TaskManagerSummary> {
         let known = self.known.iter().map(|(id, known)| TaskManagerSummary {
             id: id.clone(),
@@ -537,7 +487,7 @@ impl ResourceManager {
             pid: known.session.pid,
             slots: known.session.slots,
             free_slots: self.ledger.free_on(id),
-            heartbeat_age_ms: known.session.silence().as_millis() as u64,
+            heartbeat_age_ms: self.detector.silence(id).unwrap_or_default().as_millis() as u64,
             stale_commands: known.session.stale_commands(),
             allocated: self.ledger.jobs_on(id).collect(),
             hardware: known.session.hardware,

@@ -63,9 +63,6 @@ pub(crate) struct Session {
     pending: Mutex<BTreeMap<u64, Pending>>,
     /// Who waits for what people want to know.
     inquiries: Mutex<BTreeMap<u64, oneshot::Sender<Finding>>>,
-    started: Instant,
-    /// Milliseconds since `started` at which it was last heard of.
-    heard_ms: AtomicU64,
     /// Commands of deposed leaders it has refused, as it says.
     stale_commands: AtomicU64,
     /// What it uses of its machine, as it says.
@@ -123,8 +120,6 @@ impl Session {
             to: Mutex::new(Some(to)),
             pending: Mutex::default(),
             inquiries: Mutex::default(),
-            started: Instant::now(),
-            heard_ms: AtomicU64::new(0),
             stale_commands: AtomicU64::new(0),
             process: Mutex::default(),
             superseded: AtomicBool::new(false),
@@ -172,17 +167,6 @@ impl Session {
         if let Some(waiting) = waiting {
             _ = waiting.send(finding);
         }
-    }
-
-    /// Notes that the TaskManager lives.
-    pub(crate) fn heard(&self) {
-        self.heard_ms.store(self.started.elapsed().as_millis() as u64, Ordering::Relaxed);
-    }
-
-    /// How long it has been silent.
-    pub(crate) fn silence(&self) -> Duration {
-        let heard = Duration::from_millis(self.heard_ms.load(Ordering::Relaxed));
-        self.started.elapsed().saturating_sub(heard)
     }
 
     /// Notes how many commands of deposed leaders it has refused.

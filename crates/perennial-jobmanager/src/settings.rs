@@ -20,6 +20,7 @@ use perennial_types::{Configuration, Home};
 use tracing::warn;
 
 use crate::checkpoints::InCluster;
+use crate::failure_detector::FailureDetectorHandle;
 use crate::provisioning::Provisioning;
 
 /// Time a TaskManager has for a command beyond `executor.start-timeout`: fetching the artifact is part of starting.
@@ -45,8 +46,7 @@ const PROCESS_OPTIONS: [&str; 7] = [
 pub(crate) struct Settings {
     pub(crate) patience: Patience,
     pub(crate) heartbeat_timeout: Duration,
-    /// `None` if silent TaskManagers are not suspected.
-    pub(crate) suspicion_timeout: Option<Duration>,
+    pub(crate) failure_detector: FailureDetectorHandle,
     /// `None` if the links between TaskManagers are not probed.
     pub(crate) link_probe_interval: Option<Duration>,
     /// `None` for a standalone cluster.
@@ -98,7 +98,7 @@ impl Settings {
                 reconciliation: heartbeat_timeout,
             },
             heartbeat_timeout,
-            suspicion_timeout: suspicion_timeout(config),
+            failure_detector: FailureDetectorHandle::new(heartbeat_timeout, suspicion_timeout(config)),
             link_probe_interval: Some(config.get(&options::LINK_PROBE_INTERVAL)).filter(|interval| !interval.is_zero()),
             provisioning: provisioning.filter(|_| !is_drill),
             is_drill,

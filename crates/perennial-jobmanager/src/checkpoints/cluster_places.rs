@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tracing::info;
 
 use super::MEMBER_DEADLINE;
-use crate::attendance;
+use crate::failure_detector::member_status;
 
 /// Pause before it is asked again whether all members are upgraded.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(1);
@@ -88,7 +88,7 @@ async fn raise(meta: &MetaStore) -> Result<(), String> {
     let mut level = REBUILDS;
     let mut result = Ok(());
     for member in meta.members().into_iter().filter(|member| member.id != meta.this()) {
-        let said = attendance::ask(&member.address, MEMBER_DEADLINE).await.ok().map(|said| said.commands_read);
+        let said = member_status(&member.address, MEMBER_DEADLINE).await.ok().map(|said| said.commands_read);
         if let Some(obstacle) = obstacle(said, member.voter, is_founder) {
             level = level.min(said.unwrap_or_default());
             result = Err(format!("{} {obstacle}", member.name));

@@ -20,7 +20,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::sign;
-use crate::attendance;
+use crate::failure_detector::member_status;
 
 /// Time a member of the other cluster has to answer.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
@@ -182,7 +182,7 @@ async fn ask(known: &Predecessor) -> Vec<Answer> {
                 Ok(Ok(_)) => {}
                 _ => return Answer::Unknown,
             }
-            match attendance::ask(&address, ANSWER_DEADLINE).await.map(|answer| answer.cluster) {
+            match member_status(&address, ANSWER_DEADLINE).await.map(|answer| answer.cluster) {
                 Ok(Some(theirs)) if theirs == cluster => Answer::Lives,
                 Ok(Some(_)) => Answer::Gone,
                 Ok(None) | Err(_) => Answer::Unknown,

@@ -116,7 +116,7 @@ impl Leader {
         let deadline = Instant::now() + END_NOTICED;
         loop {
             let other = self.sessions.get(id).filter(|other| other.incarnation != *incarnation)?;
-            if other.silence() >= self.settings.heartbeat_timeout / 2 {
+            if self.settings.failure_detector.silence(id)? >= self.settings.heartbeat_timeout / 2 {
                 return None;
             }
             if Instant::now() >= deadline {
@@ -132,7 +132,6 @@ impl Leader {
 
     /// Takes one message of a registered TaskManager.
     pub(crate) async fn hear(&self, session: &Arc<Session>, message: FromTaskManager) {
-        session.heard();
         let taskmanager = session.taskmanager.clone();
         match message {
             FromTaskManager::Heartbeat { from: _, stale_commands, process, epoch: _ } => {
@@ -170,7 +169,7 @@ impl Leader {
             FromTaskManager::Lease(request) => _ = self.lease_requests.try_send((Arc::clone(session), request)),
             FromTaskManager::Found { id, finding } => session.found(id, finding),
             FromTaskManager::LinksProbed(results) => self.record_link_probes(&taskmanager, results),
-            // The conversation takes these.
+            // The connection takes these.
             FromTaskManager::Register(_) | FromTaskManager::Pulse(_) => {}
             FromTaskManager::Checkpoint(report) => {
                 self.masters.tell(report.job, Mail::Event(snapshot(taskmanager, report))).await;

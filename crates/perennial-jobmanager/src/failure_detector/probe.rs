@@ -20,7 +20,7 @@ const PAUSES: [Duration; 4] =
     [Duration::ZERO, Duration::from_millis(20), Duration::from_millis(80), Duration::from_millis(200)];
 
 /// Asks several times, until one answer says that the process is gone; else what the last one said.
-pub(super) async fn liveness(address: &str) -> Liveness {
+pub(crate) async fn liveness(address: &str) -> Liveness {
     let mut last = Liveness::Unknown;
     for pause in PAUSES {
         tokio::time::sleep(pause).await;

@@ -2,12 +2,14 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use perennial_base::boxed;
+use perennial_coordination::failure_detector::Event;
 use perennial_meta::{MembershipWatch, MetaStore};
 use perennial_rpc::taskmanager::{
-    AttachError, FromTaskManager, Incoming, Leadership, Registration, STREAM_CAPACITY, TaskManagerGateway,
+    AttachError, FromTaskManager, Incoming, Leadership, Pulse, Registration, STREAM_CAPACITY, TaskManagerGateway,
     ToTaskManager,
 };
 use perennial_types::JobManagerId;
@@ -16,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
-use crate::attendance::{Attendance, Seat};
+use crate::failure_detector::FailureDetectorHandle;
 use crate::leader::{Leader, NotRegistered};
 use crate::role::{Role, RoleWatch};
 use crate::session::Session;
@@ -24,13 +26,16 @@ use crate::session::Session;
 /// How often commands are looked through for overdue answers; their deadline is a minute and more.
 const OVERDUE_CHECK: Duration = Duration::from_secs(1);
 
+/// Tells the streams of one TaskManager apart in the failure detector.
+static NEXT_STREAM: AtomicU64 = AtomicU64::new(1);
+
 /// Answers TaskManagers that attach to this member.
 pub(crate) struct Attachments {
     pub(crate) this: JobManagerId,
     pub(crate) address: String,
     pub(crate) meta: MetaStore,
     pub(crate) role: RoleWatch,
-    pub(crate) attendance: Attendance,
+    pub(crate) detector: FailureDetectorHandle,
     pub(crate) tracker: TaskTracker,
     pub(crate) token: CancellationToken,
 }
@@ -38,19 +43,20 @@ pub(crate) struct Attachments {
 impl TaskManagerGateway for Attachments {
     fn attach(&self, peer: Option<SocketAddr>, from: Incoming<FromTaskManager>) -> mpsc::Receiver<ToTaskManager> {
         let (to, receiver) = mpsc::channel(STREAM_CAPACITY);
-        let conversation = Conversation {
+        let connection = Connection {
             this: self.this,
             address: self.address.clone(),
             meta: self.meta.clone(),
             members: self.meta.membership(),
             role: self.role.clone(),
-            seat: self.attendance.seat(),
+            detector: self.detector.clone(),
+            stream: NEXT_STREAM.fetch_add(1, Ordering::Relaxed),
             peer,
             to,
             listening: None,
         };
         let token = self.token.clone();
-        self.tracker.spawn(boxed(async move { token.run_until_cancelled(conversation.run(from)).await }));
+        self.tracker.spawn(boxed(async move { token.run_until_cancelled(connection.run(from)).await }));
         receiver
     }
 }
@@ -61,63 +67,39 @@ struct Listening {
     session: Arc<Session>,
 }
 
-struct Conversation {
+struct Connection {
     this: JobManagerId,
     address: String,
     meta: MetaStore,
     members: MembershipWatch,
     role: RoleWatch,
-    seat: Seat,
+    detector: FailureDetectorHandle,
+    stream: u64,
     peer: Option<SocketAddr>,
     to: mpsc::Sender<ToTaskManager>,
     listening: Option<Listening>,
 }
 
-/// What a conversation goes on with.
-#[expect(clippy::large_enum_variant, reason = "it is matched at once, and nearly always a message")]
-enum Next {
-    Message(Option<Result<FromTaskManager, AttachError>>),
-    RoleChanged,
-    MembersChanged,
-    OverdueCheck,
-    End,
-}
-
-impl Conversation {
+impl Connection {
     async fn run(mut self, mut from: Incoming<FromTaskManager>) {
         let mut check = tokio::time::interval(OVERDUE_CHECK);
         check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut goes_on = self.tell_leadership();
-        while goes_on {
-            let broken = self.listening.as_ref().map(|listening| listening.session.broken.clone());
-            let next = tokio::select! {
-                message = from.next() => Next::Message(message),
-                changed = self.role.changed() => if changed.is_ok() { Next::RoleChanged } else { Next::End },
-                () = self.members.changed() => Next::MembersChanged,
-                _ = check.tick() => Next::OverdueCheck,
-                () = cancelled(broken) => Next::End,
-            };
-            goes_on = match next {
-                Next::Message(Some(Ok(message))) => self.hear(message).await,
-                Next::Message(Some(Err(error))) => {
-                    debug!(peer = ?self.peer, %error, "stream of a TaskManager ended");
-                    false
-                }
-                Next::Message(None) | Next::End => false,
-                Next::RoleChanged => self.tell_leadership(),
-                Next::MembersChanged => self.tell_members(),
-                Next::OverdueCheck => {
-                    if let Some(listening) = &self.listening {
-                        listening.leader.fail_overdue(&listening.session).await;
+        let mut is_open = self.tell_leadership();
+        while is_open {
+            let broken = self.listening.as_ref().map(|listening| listening.session.broken.clone()).unwrap_or_default();
+            is_open = tokio::select! {
+                message = from.next() => self.receive(message).await,
+                changed = self.role.changed() => changed.is_ok() && self.tell_leadership(),
+                () = self.members.changed() => self.tell_members(),
+                _ = check.tick() => {
+                    if let Some(Listening { leader, session }) = &self.listening {
+                        leader.fail_overdue(session).await;
                     }
                     true
                 }
+                () = broken.cancelled() => false,
             };
         }
-        self.stop_listening().await;
-    }
-
-    async fn stop_listening(&mut self) {
         if let Some(Listening { leader, session }) = self.listening.take() {
             leader.resources.detached(session.taskmanager.clone(), session.number).await;
         }
@@ -183,27 +165,39 @@ impl Conversation {
         new_role || self.to.try_send(ToTaskManager::Leadership(leadership)).is_ok()
     }
 
-    /// Takes a message. Returns false when the conversation is over.
-    async fn hear(&mut self, message: FromTaskManager) -> bool {
+    /// Takes the next item of the stream. Returns false when the connection is to be closed.
+    async fn receive(&mut self, item: Option<Result<FromTaskManager, AttachError>>) -> bool {
+        let message = match item {
+            Some(Ok(message)) => message,
+            Some(Err(error)) => {
+                debug!(peer = ?self.peer, %error, "stream of a TaskManager ended");
+                return false;
+            }
+            None => return false,
+        };
         if let FromTaskManager::Heartbeat { from: Some(id), epoch, .. } = &message {
-            self.seat.heard(id.clone());
+            self.detector.apply(Event::Heartbeat { from: id.clone(), stream: self.stream });
             if matches!(&*self.role.borrow(), Role::Leader(leader) if leader.epoch < *epoch) {
                 self.meta.lead_after(*epoch).await;
             }
         }
         match (message, &self.listening) {
-            (FromTaskManager::Register(registration), _) => self.register(registration).await,
-            (FromTaskManager::Pulse(pulse), _) => {
-                self.seat.pulse(pulse);
-                true
+            (FromTaskManager::Register(registration), _) => return self.register(registration).await,
+            (FromTaskManager::Pulse(Pulse { from, executors, jobs_with_leases }), _) => {
+                self.detector.apply(Event::Pulse { from, stream: self.stream, executors, jobs_with_leases });
             }
-            (message, Some(listening)) => {
-                listening.leader.hear(&listening.session, message).await;
-                true
+            (message, Some(Listening { leader, session })) => {
+                let (id, number) = (&session.taskmanager, session.number);
+                self.detector.apply(Event::Message { from: id.clone(), session: number });
+                leader.hear(session, message).await;
+                if session.is_superseded() {
+                    self.detector.apply(Event::Superseded { taskmanager: id.clone(), session: number });
+                }
             }
             // Meant for a leadership that is over; the next leader gets it with the registration.
-            (_, None) => true,
+            (_, None) => {}
         }
+        true
     }
 
     async fn register(&mut self, registration: Registration) -> bool {
@@ -235,10 +229,8 @@ impl Conversation {
     }
 }
 
-/// Resolves when the token is cancelled; never without one.
-async fn cancelled(token: Option<CancellationToken>) {
-    match token {
-        Some(token) => token.cancelled().await,
-        None => std::future::pending().await,
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.detector.apply(Event::StreamClosed { stream: self.stream });
     }
 }

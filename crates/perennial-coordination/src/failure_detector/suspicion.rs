@@ -3,12 +3,11 @@
 //! A suspicion moves tasks to free slots. That is not free, so it takes a majority of the JobManagers as
 //! witnesses, and a TaskManager that was suspected gets twice the time afterwards.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use perennial_types::TaskManagerId;
 
-use crate::attendance::Silences;
+use super::{FailureDetector, Silences};
 
 /// A suspicion doubles the timeout of its TaskManager for this long.
 const REMEMBERED: Duration = Duration::from_secs(10 * 60);
@@ -37,61 +36,48 @@ pub fn should_move(
         && checkpoint_age.is_some_and(|age| age < heartbeat_timeout)
 }
 
-/// The suspicions of one JobManager. Times are since any fixed moment, and do not go back.
-#[derive(Debug)]
-pub struct Suspicions {
-    timeout: Duration,
-    /// How often each TaskManager was suspected, and when last.
-    earlier: BTreeMap<TaskManagerId, (u32, Duration)>,
-}
-
-impl Suspicions {
-    /// With the silence after which a TaskManager is suspected for the first time.
-    pub fn new(timeout: Duration) -> Self {
-        Self { timeout, earlier: BTreeMap::new() }
+impl FailureDetector {
+    /// The time until the next TaskManager has been silent for its suspicion timeout.
+    pub fn time_to_suspicion(&self, now: Duration) -> Option<Duration> {
+        self.pulse_silences(now).iter().map(|(id, silence)| self.timeout_of(id).saturating_sub(*silence)).min()
     }
 
-    /// The time until the next of these TaskManagers has been silent for too long.
-    pub fn next_timeout(&self, own: &Silences) -> Option<Duration> {
-        own.iter().map(|(id, silence)| self.timeout_of(id).saturating_sub(*silence)).min()
-    }
-
-    /// The TaskManagers about which the leader asks the other JobManagers. `own` has all that send it pulses.
-    pub fn candidates(&mut self, now: Duration, own: &Silences) -> Vec<TaskManagerId> {
-        self.earlier.retain(|_, (_, at)| now.saturating_sub(*at) < REMEMBERED);
-        let silent = own.iter().filter(|(id, silence)| **silence >= self.timeout_of(id));
-        let silent: Vec<TaskManagerId> = silent.map(|(id, _)| id.clone()).collect();
-        // The leader has closed their streams.
-        let is_away = |(id, (_, at)): &(&TaskManagerId, &(u32, Duration))| {
-            now.saturating_sub(*at) < SIMULTANEOUS && !own.contains_key(id)
-        };
-        let away = self.earlier.iter().filter(is_away).count();
-        if silent.len() + away <= ((own.len() + away) / SUSPECTED_PART).max(1) { silent } else { Vec::new() }
+    /// The TaskManagers about which the leader polls the other voters.
+    pub fn suspicion_candidates(&mut self, now: Duration) -> Silences {
+        self.suspected.retain(|_, (_, at)| now - *at < REMEMBERED);
+        let mut silent = self.pulse_silences(now);
+        // The leader has closed the streams of recent suspects.
+        let away = self.suspected.iter().filter(|(id, (_, at))| now - *at < SIMULTANEOUS && !silent.contains_key(id));
+        let away = away.count();
+        let limit = ((silent.len() + away) / SUSPECTED_PART).max(1);
+        silent.retain(|id, silence| *silence >= self.timeout_of(id));
+        if silent.len() + away <= limit { silent } else { Silences::new() }
     }
 
     /// The candidates that a majority of `voters` does not hear, with what `others` have answered so far. They count as suspected.
-    pub fn confirm(&mut self, now: Duration, own: &Silences, others: &[Silences], voters: usize) -> Vec<TaskManagerId> {
-        let mut suspects = self.candidates(now, own);
-        suspects.retain(|id| {
+    pub fn confirm_suspects(&mut self, now: Duration, others: &[Silences], voters: usize) -> Silences {
+        let mut suspects = self.suspicion_candidates(now);
+        suspects.retain(|id, _| {
             let is_silent = |theirs: &&Silences| theirs.get(id).is_some_and(|silence| *silence >= self.timeout_of(id));
             1 + others.iter().filter(is_silent).count() > voters / 2
         });
-        for id in &suspects {
-            let (count, at) = self.earlier.entry(id.clone()).or_default();
+        for id in suspects.keys() {
+            let (count, at) = self.suspected.entry(id.clone()).or_default();
             (*count, *at) = (*count + 1, now);
         }
         suspects
     }
 
     fn timeout_of(&self, taskmanager: &TaskManagerId) -> Duration {
-        let count = self.earlier.get(taskmanager).map_or(0, |(count, _)| *count);
-        self.timeout.saturating_mul(2_u32.saturating_pow(count))
+        let count = self.suspected.get(taskmanager).map_or(0, |(count, _)| *count);
+        self.suspicion_timeout.saturating_mul(2_u32.saturating_pow(count))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::failure_detector::Event;
 
     const TIMEOUT: Duration = Duration::from_millis(400);
 
@@ -100,10 +86,25 @@ mod tests {
         of.iter().enumerate().map(|(at, ms)| (TaskManagerId(format!("tm-{at}")), Duration::from_millis(*ms))).collect()
     }
 
-    fn suspected(suspicions: &mut Suspicions, now_s: u64, own: &[u64], others: &[&[u64]], voters: usize) -> String {
+    fn detector() -> FailureDetector {
+        FailureDetector::new(Duration::from_secs(5), Some(TIMEOUT))
+    }
+
+    /// Puts these silences of pulses into the table, and returns the time at which they hold.
+    fn with_silences(detector: &mut FailureDetector, now_s: u64, own: &[u64]) -> Duration {
+        let now = Duration::from_secs(10 + now_s);
+        detector.taskmanagers.clear();
+        detector.last_tick = now;
+        for (stream, (from, silence)) in (1..).zip(silences(own)) {
+            detector.apply(now - silence, Event::Pulse { from, stream, executors: None, jobs_with_leases: Vec::new() });
+        }
+        now
+    }
+
+    fn suspected(detector: &mut FailureDetector, now_s: u64, own: &[u64], others: &[&[u64]], voters: usize) -> String {
         let others: Vec<Silences> = others.iter().map(|theirs| silences(theirs)).collect();
-        let suspects = suspicions.confirm(Duration::from_secs(now_s), &silences(own), &others, voters);
-        suspects.into_iter().map(|id| id.0).collect::<Vec<_>>().join(" ")
+        let now = with_silences(detector, now_s, own);
+        detector.confirm_suspects(now, &others, voters).into_keys().map(|id| id.0).collect::<Vec<_>>().join(" ")
     }
 
     #[test]
@@ -121,7 +122,7 @@ mod tests {
             (&[400, 400, 0, 0, 0, 0], &[], 1, "tm-0 tm-1"),
         ];
         for (own, others, voters, expected) in rows {
-            let found = suspected(&mut Suspicions::new(TIMEOUT), 0, own, others, voters);
+            let found = suspected(&mut detector(), 0, own, others, voters);
             assert_eq!(found, expected, "{own:?} {others:?} {voters}");
         }
     }
@@ -143,19 +144,20 @@ mod tests {
 
     #[test]
     fn each_suspicion_doubles_the_timeout_for_ten_minutes() {
-        let mut suspicions = Suspicions::new(TIMEOUT);
+        let mut detector = detector();
         let steps = [(0, 400, true), (10, 799, false), (20, 800, true), (619, 1599, false), (620, 400, true)];
         for (now_s, silence, is_suspected) in steps {
-            assert_eq!(!suspected(&mut suspicions, now_s, &[silence], &[], 1).is_empty(), is_suspected, "at {now_s} s");
+            assert_eq!(!suspected(&mut detector, now_s, &[silence], &[], 1).is_empty(), is_suspected, "at {now_s} s");
         }
-        assert_eq!(suspicions.next_timeout(&silences(&[100, 150])), Some(Duration::from_millis(250)));
+        let now = with_silences(&mut detector, 620, &[100, 150]);
+        assert_eq!(detector.time_to_suspicion(now), Some(Duration::from_millis(250)));
     }
 
     #[test]
     fn suspects_that_are_still_away_count_against_the_limit() {
-        let mut suspicions = Suspicions::new(TIMEOUT);
-        assert_eq!(suspected(&mut suspicions, 0, &[0, 0, 400], &[], 1), "tm-2");
-        assert_eq!(suspected(&mut suspicions, 1, &[400, 0], &[], 1), "");
-        assert_eq!(suspected(&mut suspicions, 5, &[400, 0], &[], 1), "tm-0");
+        let mut detector = detector();
+        assert_eq!(suspected(&mut detector, 0, &[0, 0, 400], &[], 1), "tm-2");
+        assert_eq!(suspected(&mut detector, 1, &[400, 0], &[], 1), "");
+        assert_eq!(suspected(&mut detector, 5, &[400, 0], &[], 1), "tm-0");
     }
 }
