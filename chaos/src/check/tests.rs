@@ -281,6 +281,16 @@ fn restored() -> Evidence {
 }
 
 #[test]
+fn only_a_finished_run_is_inconclusive_for_an_untested_rule() {
+    let mut evidence = passing();
+    assert!(!judged(&evidence).is_untested);
+    remove(&mut evidence, 1040);
+    assert!(judged(&evidence).is_untested);
+    add(&mut evidence, 2400, What::Stopped(Stop::Inconclusive("interrupted".into())));
+    assert!(!judged(&evidence).is_untested);
+}
+
+#[test]
 fn a_pass_says_what_it_has_exercised() {
     let mut evidence = Evidence { sink: Some("a\nb\nc\n".into()), ..restored() };
     let notes = [

@@ -418,3 +418,32 @@ fn poll_or_cancel(task: &mut Task, now: Instant, must_flush: bool) -> Result<Opt
     }
     Ok(Some(polled))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use perennial_exchange::{ChannelKey, Network, Peer};
+    use perennial_types::JobId;
+
+    use super::*;
+
+    #[test]
+    fn a_task_names_the_peer_that_its_channel_cannot_reach() {
+        let [own, silent] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let network =
+            Network::start(own, JobId::random(), "a".to_owned(), 2, None, Duration::from_millis(100)).unwrap();
+        let peer = Peer { name: "b".to_owned(), address: silent.local_addr().unwrap().to_string() };
+        let (room, input) = (Arc::new(Room::new(Arc::default())), Input::Source(None));
+        let key = ChannelKey { edge: 0, producer: (0, 0), consumer: (0, 0) };
+        let _sender = network.open(&peer, &key, Arc::clone(&room)).unwrap();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while room.failure().is_none() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        let error = TaskError::from(room.failure().unwrap().clone());
+        assert_eq!(unreachable_peer(&error, &room, &input), Some(TaskManagerId("b".to_owned())));
+        let other = TaskError::Exchange { peer: "c".to_owned(), reason: "closed".to_owned() };
+        assert_eq!(unreachable_peer(&other, &room, &input), None);
+    }
+}

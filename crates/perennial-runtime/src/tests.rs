@@ -441,6 +441,30 @@ fn tasks_without_a_leader_wait_for_no_barriers() {
 }
 
 #[test]
+fn a_damaged_state_file_is_decoded_from_the_failure_of_a_restore() {
+    use perennial_types::frozen_text::FailureCause;
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path().to_str().unwrap();
+    let running = start(&job(u64::MAX, &Arc::default()), &BTreeMap::new());
+    let taken = running.checkpoint(1);
+    let of_consumer = taken.into_iter().find(|one| one.of.attempt.vertex == VertexId::from_bytes([2; 16])).unwrap();
+    let attempt = of_consumer.of.attempt;
+    let restore = restore_of(&upload(&Default::default(), of_consumer, directory).unwrap(), directory);
+    running.cancel();
+    for (_, file) in restore.operators.iter().flat_map(|operator| &operator.keyed) {
+        std::fs::write(format!("{directory}/{}", file.name), vec![0; file.bytes as usize]).unwrap();
+    }
+    let running = start(&job(u64::MAX, &Arc::default()), &BTreeMap::from([(attempt, restore)]));
+    let failure = loop {
+        if let Heard::Task(TaskEvent { error: Some(error), .. }) = running.heard.recv_timeout(PATIENCE).unwrap() {
+            break perennial_types::error_chain(&error);
+        }
+    };
+    assert_eq!(FailureCause::decode(&failure), Some(FailureCause::DamagedCheckpoint), "{failure}");
+    running.cancelled.request();
+}
+
+#[test]
 fn a_state_file_that_is_gone_fails_the_task() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path().to_str().unwrap();

@@ -172,6 +172,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_causes_of_disk_errors_are_decoded_from_their_texts() {
+        use perennial_types::frozen_text::FailureCause;
+        let parent = tempfile::tempdir().unwrap();
+        let file = SpillDirectory::below(parent.path()).new_file().unwrap();
+        let [full, unreadable] = [rustix::io::Errno::NOSPC, rustix::io::Errno::IO].map(io::Error::from);
+        assert_eq!(FailureCause::decode(&file.cannot_write(full).to_string()), Some(FailureCause::DiskFull));
+        assert_eq!(FailureCause::decode(&file.cannot_read(unreadable).to_string()), Some(FailureCause::DamagedFile));
+    }
+
+    #[test]
     fn only_the_directories_of_dead_processes_are_deleted() {
         let parent = tempfile::tempdir().unwrap();
         let [live, dead] = [(); 2].map(|()| SpillDirectory::below(parent.path()).new_file().unwrap());

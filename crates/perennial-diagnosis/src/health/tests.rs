@@ -397,6 +397,20 @@ fn a_checkpoint_that_takes_much_longer_than_usual_degrades_the_cluster() {
     ]);
 }
 
+/// `perennial chaos` excuses a stall by these phrases.
+#[test]
+fn a_checkpoint_that_waits_for_a_busy_subtask_has_the_frozen_phrases() {
+    use perennial_types::frozen_text::{HOLDS_BARRIER, SLOW_CHECKPOINT};
+    for is_busy in [false, true] {
+        let mut cluster = Cluster::new();
+        cluster.checkpoint(CheckpointProgress::Completed, 900, 1);
+        cluster.pending(12, &[1, 2, 3]);
+        cluster.busy(if is_busy { 3 } else { 0 });
+        let reason = &cluster.health().reasons[0];
+        assert_eq!((reason.problem.as_str(), reason.detail.contains(HOLDS_BARRIER)), (SLOW_CHECKPOINT, is_busy));
+    }
+}
+
 #[test]
 fn a_slow_checkpoint_names_the_subtask_that_holds_the_barrier() {
     const BUSY: &str = "subtask 1 of `Count` holds the barrier and is busy 98 % of the time";

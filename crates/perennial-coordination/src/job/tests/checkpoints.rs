@@ -112,6 +112,15 @@ fn a_checkpoint_that_fails_names_the_task_and_its_place() {
     );
 }
 
+#[test]
+fn a_timeout_is_decoded_from_the_failure_of_a_checkpoint() {
+    let mut f = Fixture::reserving(Joined);
+    f.recorded(IntentKind::ReserveCheckpoint(CheckpointId(1)), 30);
+    let effects = f.job.apply(9, Event::TimerFired(Timer::Checkpoint(CheckpointTimer::Timeout(CheckpointId(1)))));
+    let [Effect::Record(Intent::AbortCheckpoint { reason, .. })] = effects.as_slice() else { panic!("{effects:?}") };
+    assert!(perennial_types::frozen_text::is_checkpoint_timeout(reason), "{reason}");
+}
+
 /// Of those that have not answered the one is named that waits for the storage, and that it does.
 #[test]
 fn a_checkpoint_that_a_storage_holds_up_says_so() {

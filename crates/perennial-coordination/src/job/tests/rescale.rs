@@ -44,6 +44,17 @@ impl Fixture {
     }
 }
 
+#[test]
+fn a_rescale_that_lacks_slots_is_decoded_from_its_wait() {
+    use perennial_types::frozen_text::WaitCause;
+    let mut f = Fixture::with_checkpoint();
+    f.want(3);
+    f.apply(Event::SlotsMissing(crate::slot::Shortage { needed: 1, taskmanagers: Vec::new() }.to_string()));
+    assert_eq!(WaitCause::decode(f.job.waiting_for()), Some(WaitCause::RescaleSlots));
+    f.apply(Event::SlotsGranted(vec![at("c", 0)]));
+    assert_eq!(WaitCause::decode(f.job.waiting_for()), Some(WaitCause::Other));
+}
+
 /// What takes long comes first: slots and executors, then a checkpoint. Only then the tasks stop.
 #[test]
 fn a_job_runs_until_slots_and_a_checkpoint_are_there() {

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use perennial_types::frozen_text::WaitCause;
 use perennial_types::{ExecutionState, JobStatus, RestartMemory};
 
 use super::fixture::Shape::{Apart, Joined};
 use super::fixture::*;
 use crate::job::*;
 use crate::restart_strategy::{Policy, RestartStrategy};
+use crate::slot::Shortage;
 
 /// The whole way: cancel, wait, new attempts in the same slots, executors reused, RUNNING.
 #[test]
@@ -278,4 +280,18 @@ fn a_loss_before_anything_was_told_to_run_is_no_restart() {
     let mut f = Fixture::placed(Joined, losses_only());
     assert_eq!(f.lose("a"), ["release a", "want 1", "timer Slots"]);
     assert_eq!((f.job.status(), f.job.restarts(), f.attempts()), (JobStatus::Created, 0, [1, 1]));
+}
+
+#[test]
+fn the_cause_of_each_wait_is_decoded_from_its_text() {
+    let cause = |f: &Fixture| WaitCause::decode(f.job.waiting_for());
+    let mut f = Fixture::running(Joined, always());
+    assert_eq!(cause(&f), None);
+    f.report("a", 0, ExecutionState::Failed);
+    assert_eq!(cause(&f), Some(WaitCause::Restart));
+
+    let mut f = Fixture::new(Joined, always());
+    f.apply(Event::Start);
+    f.apply(Event::SlotsMissing(Shortage { needed: 2, taskmanagers: Vec::new() }.to_string()));
+    assert_eq!(cause(&f), Some(WaitCause::Slots));
 }

@@ -223,3 +223,24 @@ fn columns_have_to_fit_the_connector() {
         assert_fails(&format!("CREATE TABLE t (n INT, {column}) WITH ({options}); EXPLAIN {statement}"), expected);
     }
 }
+
+#[test]
+fn the_warning_about_idle_file_readers_applies_only_to_parallel_sources() {
+    let table = format!("(ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH ({FILES}, 'source.monitor-interval' = '1 s')");
+    let warnings = explained(&format!("CREATE TABLE t {table}; EXPLAIN {READ}")).plan.warnings();
+    assert!(
+        matches!(&warnings[..], [only] if perennial_types::frozen_text::is_parallelism_warning(only)),
+        "{warnings:?}"
+    );
+}
+
+#[test]
+fn a_missing_column_gets_another_hint_if_it_is_an_alias() {
+    let hint = |alias: &str| {
+        let mut session = Session::new();
+        let script = format!("SELECT n + 1 AS {alias} FROM (VALUES (1)) AS t (n) WHERE total > 1");
+        let statements = session.load("test.sql", &script).unwrap();
+        execute(&mut session, statements.first().unwrap()).map(drop).unwrap_err().hint
+    };
+    assert!(hint("total").is_some() && hint("total") != hint("other"));
+}

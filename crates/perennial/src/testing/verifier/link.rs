@@ -110,3 +110,18 @@ fn lost(error: io::Error) -> UserError {
         _ => text.into(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use perennial_types::frozen_text::FailureCause;
+
+    use super::*;
+
+    #[test]
+    fn a_lost_verifier_is_decoded_from_the_failure() {
+        for kind in [ErrorKind::ConnectionRefused, ErrorKind::TimedOut] {
+            let failure = perennial_types::error_chain(&*lost(kind.into()));
+            assert_eq!(FailureCause::decode(&failure), Some(FailureCause::VerifierUnreachable), "{failure}");
+        }
+    }
+}
