@@ -56,6 +56,12 @@ pub enum CannotRestore {
     /// A state is of another type than the job's.
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
+    /// The advice of this cause is to change uids, which the author of a query cannot do.
+    #[error(
+        "{0}. SQL sets uids itself, so you cannot change them. This query no longer matches the savepoint: undo the \
+         change to the query, or empty the sink tables and start without the savepoint"
+    )]
+    FixedUids(Box<CannotRestore>),
     /// The key groups are fewer than the subtasks.
     #[error(
         "the vertex `{vertex}` has parallelism {parallelism}, but its state was taken with max parallelism \
@@ -153,6 +159,7 @@ impl CannotRestore {
         let accept = format!("SET '{}' = 'true' until you RESET it", STATE_RECOVERY_IGNORE_UNCLAIMED.key);
         let again = "add REBUILD before AS, or REBUILD CASCADE if other tables read it";
         let (problem, remedy) = match self {
+            Self::FixedUids(cause) => return cause.for_table(),
             Self::Changed { differences } => (
                 format!("its rows would differ from those of the new query: {}", listed(differences)),
                 format!("to accept this, {accept}. To compute everything again, {again}"),
@@ -172,6 +179,15 @@ impl CannotRestore {
             other => (other.to_string(), format!("to compute everything again, {again}")),
         };
         format!("{problem}\nhint: nothing was changed; {remedy}")
+    }
+
+    /// Corrects the advice about uids if the job is a SQL query.
+    fn for_job(self, is_query: bool) -> Self {
+        match &self {
+            Self::Unreadable(error) if error.is_changed_query() => self,
+            _ if is_query => Self::FixedUids(Box::new(self)),
+            _ => self,
+        }
     }
 }
 
@@ -352,13 +368,17 @@ pub fn adapt(taken: &Taken<'_>, graph: &mut JobGraph, allow_non_restored: bool) 
         let differences = changed.into_iter().filter(|it| it.severity == Severity::Unsound).map(|it| it.text).collect();
         return Err(CannotRestore::Unsound { differences });
     }
+    let is_query = is_query(graph);
     if !left_out.is_empty() && !allow_non_restored && changed.is_empty() {
-        return Err(CannotRestore::NoSuchOperators { operators: left_out.into_iter().map(|fit| fit.uid).collect() });
+        let operators = left_out.into_iter().map(|fit| fit.uid).collect();
+        return Err(CannotRestore::NoSuchOperators { operators }.for_job(is_query));
     }
     let moves = Moves::new(taken.metadata, graph);
     for vertex in &mut graph.vertices {
         for operator in &vertex.operators {
-            taken.read(operator, &moves, allow_non_restored)?;
+            taken
+                .read(operator, &moves, allow_non_restored)
+                .map_err(|error| CannotRestore::from(error).for_job(is_query))?;
         }
         adapt_vertex(taken.metadata, &moves, vertex)?;
     }
@@ -372,10 +392,14 @@ pub fn adapt(taken: &Taken<'_>, graph: &mut JobGraph, allow_non_restored: bool) 
     check_pending_records(taken, graph)
 }
 
+fn is_query(graph: &JobGraph) -> bool {
+    graph.vertices.iter().flat_map(|vertex| &vertex.operators).any(|operator| operator.definition_text().is_some())
+}
+
 /// The author of a program decides which of its operators may be dropped. The author of a query does not see them.
 fn check_pending_records(taken: &Taken<'_>, graph: &JobGraph) -> Result<(), CannotRestore> {
     let operators = || graph.vertices.iter().flat_map(|vertex| &vertex.operators);
-    if operators().all(|it| it.definition_text().is_none()) {
+    if !is_query(graph) {
         return Ok(());
     }
     let has = |operator: &OperatorInfo, name| operator.states.iter().any(|state| state.name == name);
@@ -574,6 +598,26 @@ mod tests {
             match (goes_on(&metadata, &after, true), refusal) {
                 (Err(error), Some(refusal)) => assert!(error.contains(refusal), "{error}"),
                 (result, _) => assert_eq!(result.is_ok(), refusal.is_none(), "{state} of {kind:?}: {result:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_query_is_told_that_its_uids_are_fixed() {
+        let (number, text) = (StateLayout::plain::<u32>("state"), StateLayout::plain::<String>("state"));
+        for is_query in [false, true] {
+            let graph = |uid: &str, state: &StateLayout| {
+                let (mut graph, mut definition) = (job(&[(uid, None)]), Definition::default());
+                definition.scope = uid.to_owned();
+                let states = &mut graph.vertices[0].operators[0].states;
+                *states = vec![state.clone()];
+                states.extend(is_query.then(|| definition.to_state()));
+                graph
+            };
+            let metadata = savepoint(&graph("count", &number), false);
+            for mut changed in [graph("sum", &number), graph("count", &text)] {
+                let refusal = adapt(&Taken { metadata: &metadata, keyed: &[] }, &mut changed, false).unwrap_err();
+                assert_eq!(matches!(refusal, CannotRestore::FixedUids(_)), is_query, "{refusal}");
             }
         }
     }

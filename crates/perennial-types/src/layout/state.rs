@@ -160,6 +160,11 @@ impl Unreadable {
     pub fn is_of_nobody(&self) -> bool {
         matches!(*self.why, Why::NotKept { .. })
     }
+
+    /// Whether the state is that of another SQL query.
+    pub fn is_changed_query(&self) -> bool {
+        matches!(*self.why, Why::Query { .. })
+    }
 }
 
 impl StateLayout {
