@@ -29,6 +29,7 @@ impl StatementRunner for Runner {
     fn poll<'a>(
         &'a self,
         _: &'a dyn DispatcherGateway,
+        _: &'a SessionState,
         _: &'a Wait,
     ) -> BoxFuture<'a, Result<Option<Output>, RequestError>> {
         refusal()

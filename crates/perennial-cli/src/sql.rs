@@ -3,12 +3,14 @@
 mod catalog;
 mod cluster;
 mod completion;
+mod executor;
 pub(crate) mod gateway;
 mod local;
 pub(crate) mod planner;
 mod runner;
 mod shell;
 pub(crate) mod slots;
+mod statement;
 mod warnings;
 
 use std::collections::BTreeMap;
@@ -16,23 +18,19 @@ use std::fs::File;
 use std::io::{IsTerminal, stdin};
 use std::path::Path;
 
-use anyhow::Context;
 use perennial_commands::args::{Global, Sql};
 use perennial_commands::{Exit, Failure, restore_settings, settings};
 use perennial_sql::{Error, read_script};
 use perennial_sql_planner::Session;
 use perennial_sql_planner::session::options::{Options, TIME_ZONE};
 use perennial_types::Configuration;
-use perennial_types::config::{Origin, SetError, options};
+use perennial_types::config::{Origin, options};
 use runner::{Flow, Runner};
 
 pub(crate) fn run(arguments: &Sql, mut global: Global) -> Result<Exit, Failure> {
     let mut session = session(&mut global)?;
-    let mut config = settings::load(&global)?;
-    apply_restore_flags(arguments, &mut config)?;
-    if config.get(&options::STATE_RECOVERY_PATH).is_some() {
-        session.expect_restore();
-    }
+    let config = settings::load(&global)?;
+    apply_restore_flags(arguments, &config, &mut session)?;
 
     let file = arguments.script.as_ref().or(arguments.file.as_ref());
     let mut scripts = arguments.init.iter().chain(file).map(|path| read(path)).collect::<Result<Vec<_>, _>>()?;
@@ -101,8 +99,8 @@ fn system_zone() -> Option<String> {
     Some(file.to_str()?.rsplit_once("zoneinfo/")?.1.to_owned())
 }
 
-/// Turns `-s` and its companions into options, which `SET` can override and local jobs read.
-fn apply_restore_flags(arguments: &Sql, config: &mut Configuration) -> Result<(), Failure> {
+/// Turns `-s` and its companions into options of the session, which `SET` can override.
+fn apply_restore_flags(arguments: &Sql, config: &Configuration, session: &mut Session) -> Result<(), Failure> {
     let Some(restore) = restore_settings(&arguments.restore, config)? else { return Ok(()) };
     let values = [
         (options::STATE_RECOVERY_PATH.key, restore.path),
@@ -110,12 +108,13 @@ fn apply_restore_flags(arguments: &Sql, config: &mut Configuration) -> Result<()
         (options::STATE_RECOVERY_CLAIM_MODE.key, restore.claim.to_string()),
     ];
     for (key, value) in values {
-        config.set(key, &value, Origin::Flag("--fromSavepoint".to_owned())).context("cannot apply --fromSavepoint")?;
+        session.configure(key, &value).map_err(|error| Failure::new(Exit::Usage, error))?;
     }
     Ok(())
 }
 
-/// Applies the job options that `SET` statements have given.
-fn set_job_options(config: &mut Configuration, options: &BTreeMap<String, String>) -> Result<(), SetError> {
-    options.iter().try_for_each(|(key, value)| config.set(key, value, Origin::Flag("SET".to_owned())))
+/// Adds the options of a session or a job. The session has checked their values.
+fn with_options(mut config: Configuration, options: &BTreeMap<String, String>) -> Configuration {
+    options.iter().for_each(|(key, value)| _ = config.set(key, value, Origin::Flag("SET".to_owned())));
+    config
 }

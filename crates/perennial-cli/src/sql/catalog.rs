@@ -1,23 +1,27 @@
-//! Changes of the cluster's catalog, as the shell and the SQL gateway both make them.
+//! What the executor asks of the cluster's catalog and jobs, and how it reports their changes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use perennial_client::Prepared;
 use perennial_client::tables::Observed;
-use perennial_client::{ApplyDeployment, PlannedRestore, Prepared};
+use perennial_commands::args::Format;
 use perennial_commands::sql::{jobs_of, slots_of_failure, uncommitted_output};
+use perennial_commands::{Failure, output};
 use perennial_rpc::dispatcher::request::{self, SendRequest};
 use perennial_rpc::dispatcher::sql::CatalogOutcome;
 use perennial_rpc::dispatcher::{Ask, DispatcherGateway, ErrorCode, RequestError, query};
 use perennial_sql_planner::session::Rows;
-use perennial_types::config::ConfigValue;
 use perennial_types::config::options::{STATE_RECOVERY_IGNORE_UNCLAIMED, STATE_RECOVERY_PATH};
 use perennial_types::deployment::{
     DeploymentAction, DeploymentSpec, DeploymentStatus, Revision, RevisionOutcome, StateFit,
 };
 use perennial_types::sql_catalog::{Catalog, Change, Entry, Kind, Name};
-use perennial_types::{JobId, PlanRequest, format_duration};
+use perennial_types::{Configuration, JobId, format_duration};
 use tokio::time::{Instant, sleep};
+
+use super::statement::restore_of;
+use super::with_options;
 
 /// Prefixes of the options that `ALTER MATERIALIZED TABLE` does not keep: derived ones, and permissions for one change.
 const NOT_KEPT: [&str; 2] = ["pipeline.sql.", "execution.state-recovery."];
@@ -34,32 +38,18 @@ pub(super) fn refused(message: impl ToString) -> RequestError {
 }
 
 /// The spec that deploys a materialized table with its planned job.
-pub(super) fn table_spec(mut entry: Box<Entry>, prepared: &Prepared) -> Box<DeploymentSpec> {
+pub(super) fn table_spec(mut entry: Box<Entry>, prepared: &Prepared) -> Result<Box<DeploymentSpec>, Failure> {
     let mut spec =
         DeploymentSpec::new(prepared.artifact.digest(), prepared.request.clone(), prepared.plan.graph.clone());
-    let PlanRequest { config, .. } = &mut spec.plan;
-    // The spec has fields for these, and a statement that differs only in them must not restart the job.
-    spec.initial_savepoint = config.remove(STATE_RECOVERY_PATH.key);
-    spec.allow_non_restored_state =
-        config.remove(STATE_RECOVERY_IGNORE_UNCLAIMED.key).and_then(|it| bool::parse(&it)) == Some(true);
+    let config = with_options(Configuration::new(), &spec.plan.config);
+    spec.initial_savepoint = restore_of(&config)?.map(|restore| restore.path);
+    spec.allow_non_restored_state = config.get(&STATE_RECOVERY_IGNORE_UNCLAIMED);
+    // A statement that differs only in these two must not restart the job.
+    let config = &mut spec.plan.config;
+    config.retain(|key, _| key != STATE_RECOVERY_PATH.key && key != STATE_RECOVERY_IGNORE_UNCLAIMED.key);
     entry.options.extend(config.clone().into_iter().filter(|(key, _)| !NOT_KEPT.iter().any(|it| key.starts_with(it))));
     spec.table = Some(entry);
-    Box::new(spec)
-}
-
-/// The request to plan a materialized table again, if the leader has refused it because its state needs an older plan.
-pub(super) async fn older_plan(
-    dispatcher: &dyn DispatcherGateway,
-    prepared: &Prepared,
-    change: &Change,
-    response: &Result<CatalogOutcome, RequestError>,
-) -> Result<Option<PlanRequest>, RequestError> {
-    let (Change::Materialize(spec), Err(RequestError::Refused { message, .. })) = (change, response) else {
-        return Ok(None);
-    };
-    let Some(table) = &spec.table else { return Ok(None) };
-    let apply = ApplyDeployment::new(table.name.to_string(), (**spec).clone());
-    Ok(prepared.request_for_state(dispatcher, PlannedRestore::Deployment(Box::new(apply)), message).await?)
+    Ok(Box::new(spec))
 }
 
 /// The lines that report an accepted change, or `None` while it is rolled out. A rollback is a refusal.
@@ -172,6 +162,17 @@ impl Dropping {
         };
         warnings.iter().map(|warning| format!("warning: `{name}` is dropped, but {warning}")).collect()
     }
+}
+
+/// The result of `SHOW JOBS`.
+pub(super) async fn job_rows(dispatcher: &dyn DispatcherGateway, format: Format) -> Result<Rows, RequestError> {
+    let mut jobs = dispatcher.ask(query::Jobs).await?;
+    jobs.sort_by_key(|job| job.start_ms);
+    let date = if format == Format::Json { output::flink_date } else { output::date };
+    let rows = jobs
+        .into_iter()
+        .map(|job| [job.job.to_string(), job.name, job.status.to_string(), date(job.start_ms) + " UTC"]);
+    Ok(Rows::new(["job id", "job name", "status", "start time"], rows))
 }
 
 /// The result of `SHOW MATERIALIZED TABLES`.

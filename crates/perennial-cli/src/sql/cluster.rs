@@ -1,26 +1,25 @@
-//! The statements that need a cluster.
+//! The shell's [`Frontend`]: it reaches the cluster as a client, prints results to standard output, and warnings to standard error.
 
-use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::anyhow;
-use perennial_client::{Ask, Client, JobSummary, Prepared, Unavailable, query};
-use perennial_commands::args::{Format, Global, Restore};
-use perennial_commands::{Exit, Failure, output, restore_settings, settings, sql};
+use perennial_base::{BoxFuture, boxed};
+use perennial_client::{Client, Prepared, Unavailable};
+use perennial_commands::args::{Format, Global, Sql};
+use perennial_commands::{Exit, Failure, output, settings, sql};
+use perennial_jobmanager::sql::{Started, Wait};
 use perennial_rpc::dispatcher::request::{self, SendRequest};
-use perennial_rpc::dispatcher::sql::{CatalogChange, CatalogOutcome};
-use perennial_rpc::dispatcher::{ErrorCode, RequestError};
-use perennial_sql::Error;
-use perennial_sql_planner::session::Rows;
-use perennial_sql_planner::{Job, Session};
-use perennial_types::config::options;
-use perennial_types::sql_catalog::{Catalog, Change, Entry, Name};
-use perennial_types::{Configuration, PlanRequest, RequestId, RestoreSettings};
-use tokio::time::{Instant, sleep};
+use perennial_rpc::dispatcher::sql::Output;
+use perennial_rpc::dispatcher::{DispatcherGateway, ErrorCode, RequestError};
+use perennial_types::sql_catalog::Catalog;
+use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings};
+use tokio::time::sleep;
 
-use super::catalog::{Dropping, older_plan, report, table_rows, table_spec};
-use super::runner::print_rows;
-use super::warnings;
+use super::catalog::report;
+use super::executor::{ExecuteError, Frontend, Result, StatementExecutor};
+use super::runner::{Flow, print_output};
+use super::statement::{PlannedStatement, StopJob};
 
 /// How often the leader is asked about a rollout.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -28,178 +27,115 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a change waits for an earlier one, each of whose phases may take five minutes.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// A change of the catalog as the planner gives it.
-pub(super) enum Planned<'a> {
-    Change(Change),
-    Materialize(Box<Entry>, &'a Job),
-    Rebuild { tables: &'a [(Box<Entry>, Job)], is_forced: bool },
-}
-
+/// The cluster as one statement sees it.
 pub(super) struct Cluster<'a> {
-    session: &'a Session,
-    global: &'a Global,
-    /// The job options of the command line and the configuration. A planned job has those of the session.
-    job_options: BTreeMap<String, String>,
+    pub(super) arguments: &'a Sql,
+    pub(super) global: &'a Global,
     /// With what the session has set.
-    config: Configuration,
-    format: Format,
+    pub(super) config: Configuration,
+    /// Most statements need none.
+    pub(super) client: OnceLock<Client>,
 }
 
-impl<'a> Cluster<'a> {
-    pub(super) fn new(
-        session: &'a Session,
-        global: &'a Global,
-        mut config: Configuration,
-        format: Format,
-    ) -> anyhow::Result<Self> {
-        let job_options = sql::job_options(global, &config);
-        super::set_job_options(&mut config, &session.options().of_job())?;
-        Ok(Self { session, global, job_options, config, format })
-    }
-
-    fn request(&self, job: &Job) -> Result<PlanRequest, Failure> {
-        perennial_sql::job::request(sql::JOB, job, self.job_options.clone())
-            .map_err(|error| Failure::new(Exit::Failed, Error::rendered(self.session, &error)))
-    }
-
-    pub(super) fn restore(&self) -> Result<Option<RestoreSettings>, Failure> {
-        restore_settings(&Restore { from: None, allow_non_restored: false, claim: None }, &self.config)
-    }
-
-    pub(super) async fn insert(&self, job: &Job, waits: bool) -> Result<Exit, Failure> {
-        if self.config.is_set(&options::CHECKPOINTING_INTERVAL) && self.config.checkpointing_interval().is_none() {
-            eprintln!(
-                "warning: execution.checkpointing.interval is 0, so the job cannot recover its state, and files and \
-                 transactions are committed only when its input ends"
-            );
-        }
-        let id = sql::submit(self.request(job)?, self.restore()?, self.global, &self.config).await?;
-        match self.format {
-            Format::Json => output::line(serde_json::json!({ "job": id }))?,
-            _ => output::line(format_args!("Job has been submitted with JobID {id}"))?,
-        }
-        if waits {
-            sql::wait(id, self.global, &self.config).await
-        } else {
-            sql::detach(id, self.global, &self.config).await
-        }
-    }
-
-    /// Shows what an `INSERT` would restore, if the session has a savepoint.
-    pub(super) async fn check_savepoint(&self, job: &Job) -> Result<Exit, Failure> {
-        let Some(restore) = self.restore()?.filter(|_| job.result_columns().is_none()) else { return Ok(Exit::Done) };
-        sql::check_savepoint(self.request(job)?, restore, self.format, self.global, &self.config).await
-    }
-
-    /// The catalog `cluster`. A viewer gets it without its secrets.
-    pub(super) async fn catalog(&self, client: &Client) -> Result<Catalog, Failure> {
-        let catalog = match client.request(request::Catalog).await {
-            Err(RequestError::Unavailable(Unavailable::Denied { .. })) => client.request(request::MaskedCatalog).await,
-            read => read,
+impl Cluster<'_> {
+    /// Carries out a statement, waits for its result, and prints that.
+    pub(super) async fn execute(&self, statement: PlannedStatement) -> Result<Flow, Failure> {
+        let format = self.arguments.output;
+        let executor = StatementExecutor { frontend: self, request: RequestId::random(), format };
+        let started = match executor.execute(statement).await {
+            Ok(started) => started,
+            Err(ExecuteError::Outdated) => return Ok(Flow::Repeat),
+            Err(ExecuteError::Request(error)) => return Err(failure(error)),
+            Err(ExecuteError::Command(failure)) => return Err(failure),
         };
-        catalog.map_err(failure)
-    }
-
-    async fn plan_table(&self, entry: Box<Entry>, request: PlanRequest) -> Result<(Change, Prepared), Failure> {
-        let prepared = sql::prepare(request, &self.config).await?;
-        let mut spec = table_spec(entry, &prepared);
-        if let Some(restore) = self.restore()? {
-            (spec.initial_savepoint, spec.allow_non_restored_state) = (Some(restore.path), restore.allow_non_restored);
-        }
-        Ok((Change::Materialize(spec), prepared))
-    }
-
-    /// Applies a change and waits for its rollout. Returns false if the statement has to be planned again.
-    pub(super) async fn change_catalog(
-        &self,
-        client: &Client,
-        version: u64,
-        planned: Planned<'_>,
-    ) -> Result<bool, Failure> {
-        let (change, mut table) = match planned {
-            Planned::Change(change) => (change, None),
-            Planned::Materialize(entry, job) => {
-                let (change, prepared) = self.plan_table(entry.clone(), self.request(job)?).await?;
-                (change, Some((entry, prepared)))
-            }
-            Planned::Rebuild { tables, is_forced } => {
-                let (mut specs, mut last) = (Vec::new(), None::<(Box<Entry>, Prepared)>);
-                for (entry, job) in tables {
-                    let prepared = match &last {
-                        // The executable is hashed only once.
-                        Some((_, last)) => {
-                            last.with_request(self.request(job)?, self.config.get(&options::JOBMANAGER_PLAN_TIMEOUT))
-                                .await?
-                        }
-                        None => sql::prepare(self.request(job)?, &self.config).await?,
-                    };
-                    specs.push(*table_spec(entry.clone(), &prepared));
-                    last = Some((entry.clone(), prepared));
+        match started {
+            Started::Finished(Output { job: Some(job), .. }) => self.follow(job, self.arguments.wait).await,
+            Started::Finished(output) => print_output(output, format),
+            Started::Waiting(Wait::Job(job)) => self.follow(job, true).await,
+            // The leader times out each phase of the rollout.
+            Started::Waiting(Wait::Change(outcome, warnings)) => loop {
+                let reported = report(self.client()?, &outcome).await.map_err(failure);
+                let reported = reported.map_err(|it| if it.is_unavailable() { it } else { it.with_exit(Exit::Failed) });
+                if let Some(lines) = reported? {
+                    lines.iter().chain(&warnings).for_each(|line| eprintln!("{line}"));
+                    return Ok(Flow::Continue);
                 }
-                (Change::Rebuild { specs, is_forced }, last)
-            }
-        };
-        let dropping = Dropping::of(client, &change).await.map_err(failure)?;
-        let mut change = CatalogChange { request: RequestId::random(), version, change };
-        let (mut busy_since, mut is_uploaded) = (None, false);
-        let outcome = loop {
-            let response = client.request(request::ChangeCatalog(change.clone())).await;
-            if let Some((entry, prepared)) = &mut table
-                && let Some(older) = older_plan(client, prepared, &change.change, &response).await.map_err(failure)?
-            {
-                (change.change, *prepared) = self.plan_table(entry.clone(), older).await?;
-                continue;
-            }
-            match response.map_err(failure)? {
-                CatalogOutcome::Outdated => return Ok(false),
-                CatalogOutcome::UnknownArtifact if !is_uploaded && let Some((_, prepared)) = &table => {
-                    is_uploaded = true;
-                    client.upload_for_job(&prepared.artifact).await?
-                }
-                CatalogOutcome::Busy if busy_since.is_none() => {
-                    eprintln!("waiting for another change of the materialized table to finish");
-                    busy_since = Some(Instant::now());
-                }
-                CatalogOutcome::Busy if busy_since.is_some_and(|it| it.elapsed() < BUSY_TIMEOUT) => {
-                    sleep(POLL_INTERVAL).await
-                }
-                outcome => break outcome,
-            }
-        };
-        let of_rollout =
-            |failure: Failure| if failure.is_unavailable() { failure } else { failure.with_exit(Exit::Failed) };
-        // The leader times out each phase of the rollout.
-        loop {
-            if let Some(lines) = report(client, &outcome).await.map_err(failure).map_err(of_rollout)? {
-                lines.iter().chain(&warnings::of_catalog(self.session)).for_each(|line| eprintln!("{line}"));
-                if let Some(dropping) = dropping {
-                    dropping.warnings(client).await.iter().for_each(|line| eprintln!("{line}"));
-                }
-                return Ok(true);
-            }
-            sleep(POLL_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
+            },
+            // The shell runs its queries itself, and `stop_job` has waited for its savepoint.
+            Started::Query(_) | Started::Waiting(Wait::Savepoint(..)) => Ok(Flow::Continue),
         }
     }
 
-    pub(super) async fn show_jobs(&self) -> Result<Exit, Failure> {
-        let jobs = settings::client(self.global, &self.config)?.ask(query::Jobs).await?;
-        print_rows(job_rows(jobs, self.format), self.format)?;
-        Ok(Exit::Done)
+    async fn follow(&self, job: JobId, waits: bool) -> Result<Flow, Failure> {
+        match self.arguments.output {
+            Format::Json => output::line(serde_json::json!({ "job": job }))?,
+            _ => output::line(format_args!("Job has been submitted with JobID {job}"))?,
+        }
+        let client = self.client()?;
+        Ok(Flow::from(if waits { sql::wait(client, job).await? } else { sql::detach(client, job).await? }))
     }
 
-    pub(super) async fn show_tables(&self, names: &[Name]) -> Result<Exit, Failure> {
+    fn client(&self) -> Result<&Client, Failure> {
+        if let Some(client) = self.client.get() {
+            return Ok(client);
+        }
         let client = settings::client(self.global, &self.config)?;
-        print_rows(table_rows(&client, names).await.map_err(failure)?, self.format)?;
-        Ok(Exit::Done)
+        Ok(self.client.get_or_init(|| client))
+    }
+}
+
+impl Frontend for Cluster<'_> {
+    fn warn(&self, line: String) {
+        eprintln!("{line}");
     }
 
-    pub(super) async fn stop(&self, job: String, savepoint: bool, drain: bool) -> Result<Exit, Failure> {
-        if savepoint {
-            sql::stop(job, drain, self.format, self.global, &self.config).await
-        } else {
-            sql::cancel(job, self.global, &self.config).await
-        }
+    fn dispatcher(&self) -> Result<&dyn DispatcherGateway> {
+        Ok(self.client()?)
     }
+
+    fn prepare(&self, request: PlanRequest) -> BoxFuture<'_, Result<Arc<Prepared>>> {
+        boxed(async { Ok(Arc::new(sql::prepare(self.client()?, request, &self.config).await?)) })
+    }
+
+    fn upload<'a>(&'a self, prepared: &'a Prepared) -> BoxFuture<'a, Result<()>> {
+        boxed(async { Ok(self.client()?.upload_for_job(&prepared.artifact).await.map_err(Failure::from)?) })
+    }
+
+    fn submit(&self, prepared: Arc<Prepared>, restore: Option<RestoreSettings>) -> BoxFuture<'_, Result<JobId>> {
+        boxed(async move { Ok(sql::submit(self.client()?, &prepared, restore, self.global, &self.config).await?) })
+    }
+
+    /// Scripts read the same output as from `perennial stop`.
+    fn stop_job(&self, StopJob { job, savepoint, drain, directory }: StopJob) -> BoxFuture<'_, Result<Started>> {
+        boxed(async move {
+            if savepoint {
+                sql::stop(job, drain, directory, self.arguments.output, self.global, &self.config).await?;
+            } else {
+                sql::cancel(self.client()?, job).await?;
+            }
+            Ok(Started::Finished(Output::default()))
+        })
+    }
+
+    fn check_change(&self, busy_for: Option<Duration>) -> Result<()> {
+        if busy_for == Some(Duration::ZERO) {
+            eprintln!("waiting for another change of the materialized table to finish");
+        }
+        if busy_for > Some(BUSY_TIMEOUT) {
+            return Err(Failure::from(anyhow!("the catalog change was not accepted; try again")).into());
+        }
+        Ok(())
+    }
+}
+
+/// The catalog `cluster`. A viewer gets it without its secrets.
+pub(super) async fn catalog(client: &Client) -> Result<Catalog, Failure> {
+    let catalog = match client.request(request::Catalog).await {
+        Err(RequestError::Unavailable(Unavailable::Denied { .. })) => client.request(request::MaskedCatalog).await,
+        read => read,
+    };
+    catalog.map_err(failure)
 }
 
 fn failure(error: RequestError) -> Failure {
@@ -211,14 +147,4 @@ fn failure(error: RequestError) -> Failure {
         ),
         error => Failure::new(Exit::Refused, error),
     }
-}
-
-/// The result of `SHOW JOBS`.
-pub(super) fn job_rows(mut jobs: Vec<JobSummary>, format: Format) -> Rows {
-    jobs.sort_by_key(|job| job.start_ms);
-    let date = if format == Format::Json { output::flink_date } else { output::date };
-    let rows = jobs
-        .into_iter()
-        .map(|job| [job.job.to_string(), job.name, job.status.to_string(), date(job.start_ms) + " UTC"]);
-    Rows::new(["job id", "job name", "status", "start time"], rows)
 }

@@ -1,42 +1,42 @@
-//! Carries out the statements of the SQL gateway on the leader: a [child process](super::planner) plans each, and this sends its requests.
+//! The SQL gateway's [`Frontend`], on the leader: a [child process](super::planner) plans each statement, and its warnings become part of its result.
 
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use perennial_base::{BoxFuture, boxed};
-use perennial_client::Prepared;
-use perennial_commands::args::{Format, Restore};
-use perennial_commands::restore_settings;
+use perennial_client::{PlannedRestore, Prepared};
+use perennial_commands::args::Format;
 use perennial_commands::sql::JOB;
 use perennial_jobmanager::ArtifactHandle;
 use perennial_jobmanager::sql::{SessionState, Started, StatementRunner, SubmittedJob, Task, Wait};
 use perennial_rpc::dispatcher::request::{self, SendRequest};
-use perennial_rpc::dispatcher::sql::{CatalogChange, CatalogOutcome, Output};
+use perennial_rpc::dispatcher::sql::Output;
 use perennial_rpc::dispatcher::{
     Ask, DispatcherGateway, MaybeUnavailable, RequestError, SnapshotStatus, SubmitJob, SubmitJobError, TakeSnapshot,
     Unavailable, query,
 };
 use perennial_types::config::options;
-use perennial_types::sql_catalog::{Change, Name};
-use perennial_types::{Configuration, JobId, JobStatus, PlanRequest, ReplicationSlot, SnapshotKind, error_chain};
+use perennial_types::{
+    Configuration, JobId, JobStatus, PlanRequest, ReplicationSlot, RestoreSettings, SnapshotKind, error_chain,
+};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
-use super::catalog::{Dropping, older_plan, refused, report, table_rows, table_spec};
-use super::cluster::job_rows;
-use super::planner::{Effect, Input, Planned, ROLE, output};
+use super::catalog::{refused, report};
+use super::executor::{ExecuteError, Frontend, Result, StatementExecutor};
+use super::planner::{Input, Planned, ROLE};
 use super::slots;
+use super::statement::{Effect, StopJob, TEXT_COLUMN};
 
 /// Statements that are planned at a time: each is a process that may use a whole core.
 const PLANS_MAX: usize = 2;
 
-/// How long a change waits for an earlier one before the session's driver gets control back, and how often it looks.
+/// How long a change waits for an earlier one before the session's driver gets control back.
 const BUSY_WAIT: Duration = Duration::from_secs(3);
-const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Runner {
     artifacts: ArtifactHandle,
@@ -75,8 +75,8 @@ fn request_error(error: impl MaybeUnavailable) -> RequestError {
 }
 
 /// Makes the driver start the statement again.
-fn retry(reason: &str) -> RequestError {
-    Unavailable::Store { reason: reason.to_owned() }.into()
+fn retry() -> RequestError {
+    Unavailable::Store { reason: "the catalog is being changed by another statement".to_owned() }.into()
 }
 
 impl Runner {
@@ -96,68 +96,24 @@ impl Runner {
         dispatcher: &dyn DispatcherGateway,
         task: Task<'_>,
     ) -> Result<(SessionState, Started), RequestError> {
-        let (id, statement, state) = (task.request, task.statement.clone(), task.state.clone());
+        let (statement, state) = (task.statement.clone(), task.state.clone());
         let catalog = dispatcher.request(request::Catalog).await?;
-        let version = catalog.version;
         let catalog = if statement.restriction.is_some() { catalog.masked() } else { catalog };
-        let (state, effect) = self.plan(&Input { statement, state, catalog, memory_max: self.memory_max }).await?;
+        let (mut state, planned) = self.plan(&Input { statement, state, catalog, memory_max: self.memory_max }).await?;
         (task.check_cancelled)()?;
-        let change = |change: Change| CatalogChange { request: id, version, change };
-        // After a failover, a name could stand for another job.
-        let find = |job: String| job.parse().map_err(|_| refused("STOP JOB needs the job's id, which SHOW JOBS lists"));
-        let started = match effect {
-            Effect::Output(output) => Started::Finished(output),
-            Effect::ShowJobs => Started::Finished(output(&job_rows(dispatcher.ask(query::Jobs).await?, Format::Table))),
-            Effect::ShowMaterializedTables(names) => Started::Finished(output(&table_rows(dispatcher, &names).await?)),
-            Effect::Query { request, columns } => {
-                self.submit(dispatcher, &task, Some((task.admit_query)()?), request).await?;
-                Started::Query(columns)
-            }
-            Effect::Insert { request, waits } => {
-                let job = self.submit(dispatcher, &task, None, request).await?;
-                if waits { Started::Waiting(Wait::Job(job)) } else { Started::Finished(Output::of_job(job)) }
-            }
-            Effect::Change { change: planned, mut warnings } => {
-                let dropping = Dropping::of(dispatcher, &planned).await?;
-                let outcome = self.change(dispatcher, &task, change(planned), None).await?;
-                if let Some(dropping) = dropping {
-                    warnings.extend(dropping.warnings(dispatcher).await);
-                }
-                Started::Waiting(Wait::Change(outcome, warnings))
-            }
-            Effect::Materialize { entry, mut request, warnings } => {
-                wait_for_rollout(dispatcher, &entry.name).await?;
-                loop {
-                    let prepared = self.prepare(request).await?;
-                    let change = change(Change::Materialize(table_spec(entry.clone(), &prepared)));
-                    let response = self.change(dispatcher, &task, change.clone(), Some(&prepared)).await;
-                    match older_plan(dispatcher, &prepared, &change.change, &response).await? {
-                        Some(older) => request = older,
-                        None => break Started::Waiting(Wait::Change(response?, warnings)),
-                    }
-                }
-            }
-            Effect::Rebuild { tables, is_forced, warnings } => {
-                let (mut specs, mut last) = (Vec::new(), None);
-                for (entry, request) in tables {
-                    wait_for_rollout(dispatcher, &entry.name).await?;
-                    let prepared = self.prepare(request).await?;
-                    specs.push(*table_spec(entry, &prepared));
-                    last = Some(prepared);
-                }
-                let change = change(Change::Rebuild { specs, is_forced });
-                Started::Waiting(Wait::Change(self.change(dispatcher, &task, change, last.as_deref()).await?, warnings))
-            }
-            Effect::CancelJob(job) => {
-                dispatcher.cancel_job(find(job)?, id).await.map_err(request_error)?;
-                Started::Finished(Output::default())
-            }
-            Effect::StopJob { job, drain, directory } => {
-                let job = find(job)?;
-                let stop = TakeSnapshot { job, request: id, kind: SnapshotKind::Suspend { drain }, directory };
-                dispatcher.request_snapshot(stop).await.map_err(request_error)?;
-                Started::Waiting(Wait::Savepoint(job, id))
-            }
+        let query_job = matches!(planned.effect, Effect::Query { .. }).then(task.admit_query).transpose()?;
+        let operation = Operation { runner: self, dispatcher, task, query_job, warnings: Mutex::default() };
+        let executor =
+            StatementExecutor { frontend: &operation, request: operation.task.request, format: Format::Table };
+        let started = executor.execute(planned).await.map_err(|error| match error {
+            ExecuteError::Outdated => retry(),
+            ExecuteError::Request(error) => request_error(error),
+            ExecuteError::Command(failure) => refused(failure.reason()),
+        })?;
+        state.warnings = operation.warnings.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let started = match started {
+            Started::Finished(output) => Started::Finished(with_warnings(output, std::mem::take(&mut state.warnings))),
+            unfinished => unfinished,
         };
         Ok((state, started))
     }
@@ -182,104 +138,120 @@ impl Runner {
             .map_err(|_| refused(format!("the SQL planner process has failed ({})", ended.status)))?;
         planned.map_err(refused)
     }
+}
 
-    async fn prepare(&self, request: PlanRequest) -> Result<Arc<Prepared>, RequestError> {
-        let _permit = self.plans.acquire().await;
-        let path = executable();
-        let prepared = match self.first_job.get().filter(|first| first.artifact.path() == path) {
-            Some(first) => first.with_request(request, self.plan_timeout).await,
-            None => Prepared::by_server(&path, request, self.plan_timeout).await,
-        };
-        let prepared = Arc::new(prepared.map_err(|error| refused(error_chain(&error)))?);
-        self.first_job.get_or_init(|| Arc::clone(&prepared));
-        Ok(prepared)
+/// One statement of a session.
+struct Operation<'a> {
+    runner: &'a Runner,
+    dispatcher: &'a dyn DispatcherGateway,
+    task: Task<'a>,
+    /// The id for the job of a `SELECT`.
+    query_job: Option<JobId>,
+    warnings: Mutex<Vec<String>>,
+}
+
+impl Frontend for Operation<'_> {
+    fn warn(&self, line: String) {
+        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).push(line);
     }
 
-    async fn upload(&self, prepared: &Prepared) -> Result<(), RequestError> {
-        prepared.artifact.store(&self.artifacts).await.map_err(request_error)
+    fn dispatcher(&self) -> Result<&dyn DispatcherGateway> {
+        Ok(self.dispatcher)
     }
 
-    async fn submit(
-        &self,
-        dispatcher: &dyn DispatcherGateway,
-        task: &Task<'_>,
-        job: Option<JobId>,
-        plan: PlanRequest,
-    ) -> Result<JobId, RequestError> {
-        let mut config = Configuration::new();
-        super::set_job_options(&mut config, &plan.config).map_err(refused)?;
-        let flags = Restore { from: None, allow_non_restored: false, claim: None };
-        let restore = restore_settings(&flags, &config).map_err(|failure| refused(failure.reason()))?;
-        let (mut prepared, mut is_uploaded) = (self.prepare(plan).await?, false);
-        loop {
-            (task.check_cancelled)()?;
-            let (artifact, plan, graph) =
-                (prepared.artifact.digest(), prepared.request.clone(), prepared.plan.graph.clone());
-            match dispatcher
-                .submit_job(SubmitJob { request: task.request, job, artifact, plan, graph, restore: restore.clone() })
-                .await
-            {
-                Err(SubmitJobError::UnknownArtifact { .. }) if !is_uploaded => {
-                    self.upload(&prepared).await?;
-                    is_uploaded = true;
+    fn prepare(&self, request: PlanRequest) -> BoxFuture<'_, Result<Arc<Prepared>>> {
+        let Runner { plans, first_job, plan_timeout, .. } = self.runner;
+        boxed(async move {
+            let _permit = plans.acquire().await;
+            let path = executable();
+            let prepared = match first_job.get().filter(|first| first.artifact.path() == path) {
+                Some(first) => first.with_request(request, *plan_timeout).await,
+                None => Prepared::by_server(&path, request, *plan_timeout).await,
+            };
+            let prepared = Arc::new(prepared.map_err(|error| refused(error_chain(&error)))?);
+            first_job.get_or_init(|| Arc::clone(&prepared));
+            Ok(prepared)
+        })
+    }
+
+    fn upload<'a>(&'a self, prepared: &'a Prepared) -> BoxFuture<'a, Result<()>> {
+        boxed(async { Ok(prepared.artifact.store(&self.runner.artifacts).await.map_err(request_error)?) })
+    }
+
+    fn submit(&self, mut prepared: Arc<Prepared>, restore: Option<RestoreSettings>) -> BoxFuture<'_, Result<JobId>> {
+        let (request, job, mut is_uploaded) = (self.task.request, self.query_job, false);
+        boxed(async move {
+            loop {
+                (self.task.check_cancelled)()?;
+                let (artifact, plan, graph) =
+                    (prepared.artifact.digest(), prepared.request.clone(), prepared.plan.graph.clone());
+                let submit = SubmitJob { request, job, artifact, plan, graph, restore: restore.clone() };
+                match self.dispatcher.submit_job(submit).await {
+                    Err(SubmitJobError::UnknownArtifact { .. }) if !is_uploaded => {
+                        self.upload(&prepared).await?;
+                        is_uploaded = true;
+                    }
+                    Err(SubmitJobError::CannotRestore { reason }) => {
+                        let planned = PlannedRestore::job(restore.as_ref(), &prepared.plan.graph);
+                        let older = prepared.request_for_state(self.dispatcher, planned, &reason).await;
+                        prepared = self.prepare(older.map_err(request_error)?.ok_or_else(|| refused(reason))?).await?;
+                    }
+                    submitted => return Ok(submitted.map_err(request_error)?),
                 }
-                Err(SubmitJobError::CannotRestore { reason }) => {
-                    let planned = perennial_client::PlannedRestore::job(restore.as_ref(), &prepared.plan.graph);
-                    let older = prepared.request_for_state(dispatcher, planned, &reason).await?;
-                    prepared = self.prepare(older.ok_or_else(|| refused(reason))?).await?;
-                }
-                submitted => return submitted.map_err(request_error),
             }
-        }
+        })
     }
 
-    async fn change(
-        &self,
-        dispatcher: &dyn DispatcherGateway,
-        task: &Task<'_>,
-        change: CatalogChange,
-        mut prepared: Option<&Prepared>,
-    ) -> Result<CatalogOutcome, RequestError> {
-        loop {
-            (task.check_cancelled)()?;
-            let outcome = dispatcher.request(request::ChangeCatalog(change.clone())).await.map_err(request_error)?;
-            match (outcome, prepared.take()) {
-                (CatalogOutcome::UnknownArtifact, Some(prepared)) => self.upload(prepared).await?,
-                (CatalogOutcome::Outdated | CatalogOutcome::Busy, _) => {
-                    return Err(retry("the catalog is being changed by another statement"));
-                }
-                (accepted, _) => return Ok(accepted),
+    fn stop_job(&self, StopJob { job, savepoint, drain, directory }: StopJob) -> BoxFuture<'_, Result<Started>> {
+        boxed(async move {
+            // After a failover, a name could stand for another job.
+            let job = job.parse().map_err(|_| refused("STOP JOB needs the job's id, which SHOW JOBS lists"))?;
+            let request = self.task.request;
+            if !savepoint {
+                self.dispatcher.cancel_job(job, request).await.map_err(request_error)?;
+                return Ok(Started::Finished(Output::default()));
             }
-        }
+            let stop = TakeSnapshot { job, request, kind: SnapshotKind::Suspend { drain }, directory };
+            self.dispatcher.request_snapshot(stop).await.map_err(request_error)?;
+            Ok(Started::Waiting(Wait::Savepoint(job, request)))
+        })
+    }
+
+    fn check_change(&self, busy_for: Option<Duration>) -> Result<()> {
+        (self.task.check_cancelled)()?;
+        if busy_for > Some(BUSY_WAIT) { Err(retry().into()) } else { Ok(()) }
     }
 }
 
-/// Saves planning a job for a table that the leader would report as busy.
-async fn wait_for_rollout(dispatcher: &dyn DispatcherGateway, table: &Name) -> Result<(), RequestError> {
-    let (deadline, mut result) = (Instant::now() + BUSY_WAIT, Ok(()));
-    let name = table.to_string();
-    while Instant::now() < deadline
-        && dispatcher.deployments().await?.iter().any(|it| it.name == name && it.phase.is_some())
-    {
-        result = Err(retry("the table is being changed by another statement"));
-        sleep(BUSY_INTERVAL).await;
+/// Flink's API has no place for warnings but the result. Clients expect a single row from `INSERT` and from `EXPLAIN`.
+fn with_warnings(mut output: Output, warnings: Vec<String>) -> Output {
+    match output.rows.as_mut_slice() {
+        _ if warnings.is_empty() => {}
+        [row] if output.job.is_some() => {
+            output.columns.push("warnings".to_owned());
+            row.push(warnings.join("\n"));
+        }
+        [plan] => *plan = vec![[plan.clone(), warnings].concat().join("\n")],
+        _ => output = Output::column(TEXT_COLUMN, warnings),
     }
-    result
+    output
 }
 
-async fn poll(dispatcher: &dyn DispatcherGateway, wait: &Wait) -> Result<Option<Output>, RequestError> {
+async fn poll(
+    dispatcher: &dyn DispatcherGateway,
+    state: &SessionState,
+    wait: &Wait,
+) -> Result<Option<Output>, RequestError> {
     let unlisted = || refused("the job is no longer known to the cluster");
     match wait {
         Wait::Change(outcome, warnings) => {
-            Ok(report(dispatcher, outcome).await?.map(|lines| match lines.len() + warnings.len() {
-                0 => Output::default(),
-                _ => Output::column("result", [lines, warnings.clone()].concat()),
-            }))
+            let lines = report(dispatcher, outcome).await?;
+            Ok(lines.map(|lines| with_warnings(Output::default(), [lines, warnings.clone()].concat())))
         }
         &Wait::Job(job) => {
             let summary = dispatcher.ask(query::Job(job)).await?.ok_or_else(unlisted)?.summary;
             match summary.status {
-                JobStatus::Finished => Ok(Some(Output::of_job(job))),
+                JobStatus::Finished => Ok(Some(with_warnings(Output::of_job(job), state.warnings.clone()))),
                 JobStatus::Failed => Err(refused(format!("job {job} has failed: {}", summary.failure))),
                 JobStatus::Canceled => Err(refused(format!("job {job} was cancelled"))),
                 _ => Ok(None),
@@ -309,9 +281,10 @@ impl StatementRunner for Runner {
     fn poll<'a>(
         &'a self,
         dispatcher: &'a dyn DispatcherGateway,
+        state: &'a SessionState,
         wait: &'a Wait,
     ) -> BoxFuture<'a, Result<Option<Output>, RequestError>> {
-        boxed(poll(dispatcher, wait))
+        boxed(poll(dispatcher, state, wait))
     }
 
     fn replication_slots(

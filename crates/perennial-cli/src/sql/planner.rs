@@ -8,19 +8,18 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
-use perennial_commands::sql::JOB;
 use perennial_jobmanager::sql::SessionState;
 use perennial_rpc::dispatcher::sql::{Output, Statement};
 use perennial_sql::connect::{Offline, Registry};
-use perennial_sql::{describe_connector, gateway, job};
-use perennial_sql_planner::session::Rows;
-use perennial_sql_planner::session::options::DML_SYNC;
 use perennial_sql_planner::table::Connectors;
-use perennial_sql_planner::{Action, Job, Session, Span, SqlError, script};
-use perennial_types::config::options::{SAVEPOINT_DIR, SQL_GATEWAY_PLANNER_MEMORY_MAX};
-use perennial_types::sql_catalog::{Catalog, Change, Entry, Name};
-use perennial_types::{ByteSize, Configuration, PlanRequest};
+use perennial_sql_planner::{Action, Session, Span, SqlError, script};
+use perennial_types::config::options::SQL_GATEWAY_PLANNER_MEMORY_MAX;
+use perennial_types::sql_catalog::{Catalog, Change};
+use perennial_types::{ByteSize, Configuration};
 use serde::{Deserialize, Serialize};
+
+use super::statement::{Effect, PlannedStatement, TEXT_COLUMN};
+use super::warnings;
 
 /// The only argument of the process.
 pub(crate) const ROLE: &str = "plan-sql-statement";
@@ -41,21 +40,7 @@ pub(super) struct Input {
 }
 
 /// The session after the statement, and what remains to be done.
-pub(super) type Planned = (SessionState, Effect);
-
-#[derive(Serialize, Deserialize)]
-pub(super) enum Effect {
-    Output(Output),
-    ShowJobs,
-    ShowMaterializedTables(Vec<Name>),
-    Query { request: PlanRequest, columns: String },
-    Insert { request: PlanRequest, waits: bool },
-    Change { change: Change, warnings: Vec<String> },
-    Materialize { entry: Box<Entry>, request: PlanRequest, warnings: Vec<String> },
-    Rebuild { tables: Vec<(Box<Entry>, PlanRequest)>, is_forced: bool, warnings: Vec<String> },
-    CancelJob(String),
-    StopJob { job: String, drain: bool, directory: Option<String> },
-}
+pub(super) type Planned = (SessionState, PlannedStatement);
 
 pub(crate) fn run() -> ExitCode {
     let answered = serde_json::from_reader(stdin().lock()).and_then(|input: Input| {
@@ -106,7 +91,8 @@ fn plan(session: &mut Session, Input { statement, mut state, catalog, .. }: Inpu
     let connectors: &(dyn Connectors + Sync) = if statement.restriction.is_some() { &Offline } else { &Registry };
     if statement.is_dry_run {
         session.begin_dry_run();
-        return Ok((state, Effect::Output(explain(session, &statements, catalog, connectors)?)));
+        let effect = Effect::Output(explain(session, &statements, catalog, connectors)?);
+        return Ok((state, PlannedStatement { effect, warnings: Vec::new() }));
     }
     let only = match statements.as_slice() {
         [only] if script::is_complete(&format!("{}\n;", statement.text)) => only,
@@ -122,11 +108,10 @@ fn plan(session: &mut Session, Input { statement, mut state, catalog, .. }: Inpu
     };
     let before = options(session);
     session.load_catalog(catalog)?;
-    let effect = effect(session.execute(only, connectors)?, session)?;
-    if let Some(reason) = statement
-        .restriction
-        .filter(|_| !matches!(effect, Effect::Output(_) | Effect::ShowJobs | Effect::ShowMaterializedTables(_)))
-    {
+    let action = session.execute(only, connectors)?;
+    let planned = PlannedStatement::new(&action, session, &Configuration::new(), &BTreeMap::new())?;
+    let only_reads = matches!(planned.effect, Effect::Output(_) | Effect::ShowJobs | Effect::ShowMaterializedTables(_));
+    if let Some(reason) = statement.restriction.filter(|_| !only_reads) {
         return Err(SqlError::new(only.span, reason));
     }
     // The options of the request itself are not kept.
@@ -136,57 +121,10 @@ fn plan(session: &mut Session, Input { statement, mut state, catalog, .. }: Inpu
         after.into_iter().filter(|(key, value)| before.get(key) != Some(value) || !statement.options.contains_key(key)),
     );
     state.objects = session.objects();
-    Ok((state, effect))
+    Ok((state, planned))
 }
 
-fn effect(action: Action, session: &Session) -> Result<Effect, SqlError> {
-    let request = |planned| job::request(JOB, planned, BTreeMap::new());
-    let text = |text| Effect::Output(Output::column("result", vec![text]));
-    Ok(match &action {
-        Action::Done | Action::Warn(_) | Action::Quit | Action::LoadCatalog => Effect::Output(Output::default()),
-        Action::Text(shown) => text(shown.clone()),
-        Action::Explain(job) => text(explained(job, &action, session)),
-        Action::Rows(rows) => Effect::Output(output(rows)),
-        Action::DescribeConnector(name, at) => Effect::Output(output(&describe_connector(name, *at)?)),
-        Action::ShowJobs => Effect::ShowJobs,
-        Action::ShowMaterializedTables(names) => Effect::ShowMaterializedTables(names.clone()),
-        Action::Query(job) => Effect::Query {
-            request: request(job)?,
-            columns: gateway::columns(job.result_columns().unwrap_or_default(), &job.plan.result_order()),
-        },
-        Action::Insert(job) => Effect::Insert { request: request(job)?, waits: session.options().is(DML_SYNC, "true") },
-        Action::ChangeCatalog(_, change) => {
-            Effect::Change { change: change.clone(), warnings: warnings(&action, session) }
-        }
-        Action::Materialize(_, entry, job) => {
-            Effect::Materialize { entry: entry.clone(), request: request(job)?, warnings: warnings(&action, session) }
-        }
-        Action::Rebuild { tables, is_forced, .. } => Effect::Rebuild {
-            tables: tables
-                .iter()
-                .map(|(entry, job)| Ok((entry.clone(), request(job)?)))
-                .collect::<Result<_, SqlError>>()?,
-            is_forced: *is_forced,
-            warnings: warnings(&action, session),
-        },
-        Action::StopJob { job, savepoint: false, .. } => Effect::CancelJob(job.clone()),
-        Action::StopJob { job, drain, .. } => {
-            let directory = session.options().of_job().remove(SAVEPOINT_DIR.key);
-            Effect::StopJob { job: job.clone(), drain: *drain, directory }
-        }
-    })
-}
-
-/// The gateway has no standard error, so a plan ends with its warnings.
-fn explained(job: &Job, action: &Action, session: &Session) -> String {
-    warnings(action, session).iter().fold(job.plan.explain(), |text, warning| format!("{text}\n{warning}"))
-}
-
-fn warnings(action: &Action, session: &Session) -> Vec<String> {
-    [super::warnings::of(action, &Configuration::new()), super::warnings::of_catalog(session)].concat()
-}
-
-/// The plan of each job in a script, whose changes go only to this copy of the catalog.
+/// The plans and warnings of each statement in a script, whose changes go only to this copy of the catalog.
 fn explain(
     session: &mut Session,
     statements: &[script::Statement],
@@ -197,10 +135,9 @@ fn explain(
     for statement in statements {
         session.load_catalog(catalog.clone())?;
         let action = session.execute(statement, connectors)?;
-        if let Some((last, others)) = action.jobs().split_last() {
-            plans.extend(others.iter().map(|job| job.plan.explain()));
-            plans.push(explained(last, &action, session));
-        }
+        let mut lines = Vec::from_iter(action.jobs().iter().map(|job| job.plan.explain()));
+        lines.extend(warnings::of(&action, session, &Configuration::new()));
+        plans.extend((!lines.is_empty()).then(|| lines.join("\n")));
         match action {
             Action::Materialize(_, entry, _) | Action::ChangeCatalog(_, Change::Put(entry)) => {
                 catalog.set(&entry.name.clone(), Some(*entry));
@@ -214,11 +151,5 @@ fn explain(
             _ => {}
         }
     }
-    Ok(Output::column("result", plans))
-}
-
-pub(super) fn output(Rows { columns, rows }: &Rows) -> Output {
-    let rows =
-        rows.iter().map(|row| row.values.iter().map(|value| value.as_str().unwrap_or_default().to_owned()).collect());
-    Output { columns: columns.iter().map(|column| column.name.clone()).collect(), rows: rows.collect(), job: None }
+    Ok(Output::column(TEXT_COLUMN, plans))
 }

@@ -1,23 +1,24 @@
-//! Carries out the actions of a session.
+//! The session of the shell: it runs queries and local inserts in this process, and gives all other statements to the executor.
 
 use std::io::{self, IsTerminal, stdout};
-use std::pin::Pin;
+use std::sync::OnceLock;
 
 use anyhow::Context;
 use perennial_client::Client;
 use perennial_commands::args::{Format, Global, Sql};
-use perennial_commands::{Exit, Failure, StopSignals, output, settings};
-use perennial_sql::print::{Printer, Style};
-use perennial_sql::{Error, describe_connector, execute, is_bounded, run_local};
-use perennial_sql_planner::session::Rows;
+use perennial_commands::{Exit, Failure, StopSignals, output, settings, sql};
+use perennial_rpc::dispatcher::sql::Output;
+use perennial_sql::print::{Printer, Style, print_strings};
+use perennial_sql::{Error, execute, is_bounded, run_local};
 use perennial_sql_planner::session::options::{DML_SYNC, RESULT_MODE};
 use perennial_sql_planner::{Action, Job, Session, SqlError};
 use perennial_types::Configuration;
 use tokio_util::sync::CancellationToken;
 
-use super::cluster::{Cluster, Planned};
+use super::cluster::{self, Cluster};
 use super::local::LocalInserts;
-use super::warnings;
+use super::statement::{PlannedStatement, TEXT_COLUMN, restore_of};
+use super::{warnings, with_options};
 
 /// What follows a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,6 +29,12 @@ pub(super) enum Flow {
     /// Ctrl-C ends a script, but not the shell.
     Interrupted,
     Exit(Exit),
+}
+
+impl From<Exit> for Flow {
+    fn from(exit: Exit) -> Self {
+        if exit == Exit::Done { Self::Continue } else { Self::Exit(exit) }
+    }
 }
 
 pub(super) struct Runner<'a> {
@@ -70,7 +77,10 @@ impl<'a> Runner<'a> {
             let mut flow = Flow::Repeat;
             while flow == Flow::Repeat {
                 let action = execute(&mut self.session, &statement).map_err(|error| self.failure(&error))?;
-                flow = self.perform(action).await.map_err(with_restore_hint)?;
+                flow = self.perform(action).await?;
+                if flow == Flow::Repeat {
+                    flow = self.load_catalog().await?;
+                }
             }
             if flow != Flow::Continue {
                 return Ok(flow);
@@ -84,7 +94,7 @@ impl<'a> Runner<'a> {
         if matches!(flow, Ok(Flow::Continue)) {
             flow = tokio::select! {
                 error = self.inserts.next_failure() => match error {
-                    Some(error) => Err(with_restore_hint(self.failure(&error))),
+                    Some(error) => Err(self.failure(&error)),
                     None => Ok(Flow::Continue),
                 },
                 flow = next_signal(&mut self.signals) => Ok(flow),
@@ -103,84 +113,61 @@ impl<'a> Runner<'a> {
     }
 
     async fn perform(&mut self, action: Action) -> Result<Flow, Failure> {
-        let format = self.arguments.output;
-        let cluster = Cluster::new(&self.session, self.global, self.config.clone(), format)?;
-        let signals = &mut self.signals;
-        // The warnings are about jobs that run for long. `EXPLAIN` shows those of a `SELECT`.
-        if !matches!(action, Action::Query(_)) {
-            warnings::of(&action, self.config).iter().for_each(|line| eprintln!("{line}"));
-        }
-        // A change of the catalog has its warnings only once it is applied.
-        if matches!(action, Action::Insert(_) | Action::Explain(_)) {
-            warnings::of_catalog(&self.session).iter().for_each(|line| eprintln!("{line}"));
+        let is_local = self.arguments.local;
+        if is_local && matches!(action, Action::Insert(_)) {
+            warnings::of(&action, &self.session, self.config).iter().for_each(|line| eprintln!("{line}"));
         }
         let waits = self.arguments.wait || self.session.options().is(DML_SYNC, "true");
         match action {
-            Action::Done => Ok(Flow::Continue),
             Action::Quit => Ok(Flow::Exit(Exit::Done)),
-            Action::Warn(warning) => {
-                eprintln!("warning: {warning}");
-                Ok(Flow::Continue)
-            }
-            Action::Text(text) => print_text(text, format),
-            Action::Rows(rows) => print_rows(rows, format),
-            Action::DescribeConnector(name, at) => {
-                print_rows(describe_connector(&name, at).map_err(|error| self.failure(&error))?, format)
-            }
+            Action::LoadCatalog => Ok(Flow::Repeat),
             Action::Query(job) => self.run_here(job).await,
             // Later statements may read what a bounded insert has written.
-            Action::Insert(job) if self.arguments.local && (waits || is_bounded(&job.plan)) => self.run_here(job).await,
-            Action::Insert(job) if self.arguments.local => {
+            Action::Insert(job) if is_local && (waits || is_bounded(&job.plan)) => self.run_here(job).await,
+            Action::Insert(job) if is_local => {
                 self.inserts.start(job, self.config.overrides());
                 Ok(Flow::Continue)
             }
-            Action::Insert(job) => interruptible(signals, Box::pin(cluster.insert(&job, waits))).await,
-            Action::Explain(job) => {
-                print_text(job.plan.explain(), format)?;
-                interruptible(signals, Box::pin(cluster.check_savepoint(&job))).await
-            }
-            Action::LoadCatalog => Box::pin(self.use_catalog(None)).await,
-            Action::ChangeCatalog(..) | Action::Materialize(..) | Action::Rebuild { .. } if self.arguments.local => {
+            Action::ChangeCatalog(..) | Action::Materialize(..) | Action::Rebuild { .. } if is_local => {
                 let error = anyhow::anyhow!("with --local, the catalog `cluster` can be read but not changed");
                 Err(Failure::new(Exit::Usage, error).hint("run the statement without --local"))
             }
-            Action::ChangeCatalog(version, change) => {
-                Box::pin(self.use_catalog(Some((version, Planned::Change(change))))).await
-            }
-            Action::Materialize(version, entry, job) => {
-                Box::pin(self.use_catalog(Some((version, Planned::Materialize(entry, &job))))).await
-            }
-            Action::Rebuild { version, tables, is_forced } => {
-                Box::pin(self.use_catalog(Some((version, Planned::Rebuild { tables: &tables, is_forced })))).await
-            }
-            Action::ShowMaterializedTables(names) => {
-                interruptible(signals, Box::pin(cluster.show_tables(&names))).await
-            }
-            Action::ShowJobs => interruptible(signals, Box::pin(cluster.show_jobs())).await,
-            Action::StopJob { job, savepoint, drain } => {
-                interruptible(signals, Box::pin(cluster.stop(job, savepoint, drain))).await
-            }
+            action => Box::pin(self.execute(action)).await,
         }
     }
 
-    /// Applies a change that was planned against a version of the cluster's catalog, or else loads the catalog.
-    async fn use_catalog(&mut self, change: Option<(u64, Planned<'_>)>) -> Result<Flow, Failure> {
+    async fn execute(&mut self, action: Action) -> Result<Flow, Failure> {
+        let (arguments, global, job_options) =
+            (self.arguments, self.global, sql::job_options(self.global, self.config));
+        let statement = PlannedStatement::new(&action, &self.session, self.config, &job_options);
+        let statement = statement.map_err(|error| self.failure(&error))?;
+        let config = with_options(self.config.clone(), &self.session.options().of_job());
+        // A change goes to the cluster whose catalog it was planned against.
+        let client = self.client.clone().filter(|_| statement.changes_catalog());
+        let client = client.map_or_else(OnceLock::new, OnceLock::from);
+        let cluster = Cluster { arguments, global, config, client };
+        let flow = interruptible(&mut self.signals, cluster.execute(statement)).await?;
+        // With a savepoint, `EXPLAIN INSERT` also shows what the job would restore.
+        if let (Flow::Continue, Action::Explain(job)) = (flow, &action)
+            && job.result_columns().is_none()
+            && let Some(restore) = restore_of(&cluster.config)?
+        {
+            let request =
+                perennial_sql::job::request(sql::JOB, job, job_options).map_err(|error| self.failure(&error))?;
+            let check = sql::check_savepoint(request, restore, arguments.output, global, &cluster.config);
+            return interruptible(&mut self.signals, async { check.await.map(Flow::from) }).await;
+        }
+        Ok(flow)
+    }
+
+    async fn load_catalog(&mut self) -> Result<Flow, Failure> {
         let client = self.client.take().map_or_else(|| settings::client(self.global, self.config), Ok)?;
-        let client = &*self.client.insert(client);
-        let cluster = Cluster::new(&self.session, self.global, self.config.clone(), self.arguments.output)?;
-        let mut loaded = None;
-        let request = async {
-            if let Some((version, planned)) = change
-                && cluster.change_catalog(client, version, planned).await?
-            {
-                return Ok(Exit::Done);
-            }
-            loaded = Some(cluster.catalog(client).await?);
-            Ok(Exit::Done)
+        let (client, session) = (&*self.client.insert(client), &mut self.session);
+        let load = async {
+            let loaded = session.load_catalog(cluster::catalog(client).await?);
+            loaded.map(|()| Flow::Repeat).map_err(|error| Failure::new(Exit::Failed, Error::rendered(session, &error)))
         };
-        let flow = interruptible(&mut self.signals, Box::pin(request)).await?;
-        let Some(catalog) = loaded else { return Ok(flow) };
-        self.session.load_catalog(catalog).map(|()| Flow::Repeat).map_err(|error| self.failure(&error))
+        interruptible(&mut self.signals, Box::pin(load)).await
     }
 
     /// Prints on another thread, so that signals are noticed while standard output blocks.
@@ -232,17 +219,6 @@ impl<'a> Runner<'a> {
     }
 }
 
-/// The engine's advice is for jobs written in Rust. Its error arrives as text, also from a cluster.
-fn with_restore_hint(failure: Failure) -> Failure {
-    if !["another uid", "restore the uids", "their uids"].iter().any(|advice| failure.reason().contains(advice)) {
-        return failure;
-    }
-    failure.hint(
-        "SQL sets uids itself, so you cannot change them. This query no longer matches the savepoint: undo the change \
-         to the query, or empty the sink tables and start without the savepoint",
-    )
-}
-
 pub(super) async fn next_signal(signals: &mut StopSignals) -> Flow {
     match signals.next().await {
         ("SIGINT", _) => Flow::Interrupted,
@@ -252,7 +228,7 @@ pub(super) async fn next_signal(signals: &mut StopSignals) -> Flow {
 
 async fn interruptible(
     signals: &mut StopSignals,
-    request: Pin<Box<dyn Future<Output = Result<Exit, Failure>> + '_>>,
+    request: impl Future<Output = Result<Flow, Failure>>,
 ) -> Result<Flow, Failure> {
     tokio::select! {
         // Some requests listen for signals too. One that is not consumed here would interrupt the next statement.
@@ -262,7 +238,7 @@ async fn interruptible(
                 cluster's jobs");
             Ok(flow)
         }
-        exit = request => exit.map(|exit| if exit == Exit::Done { Flow::Continue } else { Flow::Exit(exit) }),
+        flow = request => flow,
     }
 }
 
@@ -276,30 +252,13 @@ fn after_printing(printed: io::Result<()>) -> Result<Flow, Failure> {
     }
 }
 
-pub(super) fn print_rows(Rows { columns, rows }: Rows, format: Format) -> Result<Flow, Failure> {
-    let mut out = stdout();
+pub(super) fn print_output(Output { columns, rows, .. }: Output, format: Format) -> Result<Flow, Failure> {
+    if columns.is_empty() {
+        return Ok(Flow::Continue);
+    }
+    if columns == [TEXT_COLUMN] && format != Format::Json {
+        return output::line(rows.concat().concat().trim_end()).map(|()| Flow::Continue);
+    }
     let style = if format == Format::Json { Style::Json } else { Style::Listing };
-    let mut printer = Printer::new(&mut out, style, &columns, None);
-    after_printing(printer.push(rows).and_then(|()| printer.finish()))
-}
-
-fn print_text(text: String, format: Format) -> Result<Flow, Failure> {
-    match format {
-        Format::Json => print_rows(Rows::new(["result"], [[text]]), format),
-        _ => output::line(text.trim_end()).map(|()| Flow::Continue),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_advice_about_uids_gets_the_restore_hint() {
-        let shown = |reason: &'static str| with_restore_hint(anyhow::anyhow!(reason).into()).to_string();
-        for advice in ["give the operator another uid", "restore the uids of the operators"] {
-            assert!(shown(advice).contains("hint: SQL sets uids itself"));
-        }
-        assert_eq!(shown("no such file"), "error: no such file");
-    }
+    after_printing(print_strings(&mut stdout(), style, columns, rows))
 }

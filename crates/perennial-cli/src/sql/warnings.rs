@@ -1,4 +1,4 @@
-//! The warnings about a statement's job, for the shell and the SQL gateway.
+//! The planner's warnings about a statement, for the shell and the SQL gateway.
 
 use perennial_commands::sql::warning_lines;
 use perennial_sql::{interval_warnings, is_bounded, warnings};
@@ -10,21 +10,16 @@ use perennial_types::config::options;
 const NOT_REFRESHED: &str = "all inputs of the materialized table are bounded, so its job finishes and the table is not refreshed \
     after that. A `jdbc` table is read once, and so is a `filesystem` table without 'source.monitor-interval'";
 
-/// What the last statement does to the tables of the cluster's catalog.
-pub(super) fn of_catalog(session: &Session) -> Vec<String> {
-    session.warnings().iter().map(|warning| format!("warning: {warning}")).collect()
-}
-
-/// `config` has the options that the job does not set itself.
-pub(super) fn of(action: &Action, config: &Configuration) -> Vec<String> {
-    action.jobs().into_iter().flat_map(|job| of_job(job, config)).collect()
+/// The lines for the session's last statement. `config` has the options that a job does not set itself.
+pub(super) fn of(action: &Action, session: &Session, config: &Configuration) -> Vec<String> {
+    let of_jobs = action.jobs().into_iter().flat_map(|job| of_job(job, config));
+    let own = if let Action::Warn(warning) = action { Some(warning) } else { None };
+    of_jobs.chain(own.into_iter().chain(session.warnings()).map(|warning| format!("warning: {warning}"))).collect()
 }
 
 fn of_job(job: &Job, config: &Configuration) -> Vec<String> {
     let is_materialized = job.plan.settings.materialized_table.is_some();
-    let mut config = config.clone();
-    // Submission reports an invalid value.
-    _ = super::set_job_options(&mut config, &job.options);
+    let config = super::with_options(config.clone(), &job.options);
     let own = job.plan.steps.iter().filter_map(|step| match &step.operator {
         Operator::Source(Source { table, .. }) => table.option("scan.parallelism")?.value.trim().parse().ok(),
         _ => None,

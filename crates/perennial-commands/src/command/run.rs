@@ -276,7 +276,7 @@ pub(super) fn job_options(flags: &[String], config: &Configuration) -> BTreeMap<
 const FIRST_WORD: Duration = Duration::from_millis(500);
 
 /// Tells at once when there are too few slots. The job is accepted: what goes wrong here is no failure.
-pub(super) async fn say_what_it_waits_for(client: &Client, job: JobId) -> Result<Exit, Failure> {
+pub async fn say_what_it_waits_for(client: &Client, job: JobId) -> Result<Exit, Failure> {
     let first_word = async {
         let Ok(Some(mut summaries)) = client.watch_job(job).await else { return None };
         while let Some(Ok(summary)) = summaries.next().await {

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::Context;
-use perennial_client::{Ask, Client, DispatcherGateway, Prepared, query};
+use perennial_client::{Client, DispatcherGateway, Prepared};
 use perennial_types::config::options;
 use perennial_types::frozen_text::is_parallelism_warning;
 use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings};
 
 pub use super::deployment::delete::{jobs_of, slots_of_failure, uncommitted_output};
+pub use super::run::say_what_it_waits_for as detach;
 use super::{run, savepoint, take};
 use crate::args::{Format, Global, JobChoice, Output, SavepointCommand, SavepointType, SnapshotWait, Stop};
 use crate::failure::{Exit, Failure};
 use crate::job_name::JobName;
-use crate::settings;
 
 /// The job of the `perennial` binary that runs a script.
 pub const JOB: &str = "sql";
@@ -38,27 +38,27 @@ pub(super) fn executable() -> anyhow::Result<PathBuf> {
     std::env::current_exe().context("cannot find the path of this executable")
 }
 
-/// Plans a job of this executable.
-pub async fn prepare(request: PlanRequest, config: &Configuration) -> Result<Prepared, Failure> {
-    Ok(Prepared::new(&executable()?, request, config.get(&options::JOBMANAGER_PLAN_TIMEOUT)).await?)
+/// Plans a job of this executable, and connects meanwhile.
+pub async fn prepare(client: &Client, request: PlanRequest, config: &Configuration) -> Result<Prepared, Failure> {
+    let (path, limit) = (executable()?, config.get(&options::JOBMANAGER_PLAN_TIMEOUT));
+    run::connect_during(client, async { Ok(Prepared::new(&path, request, limit).await?) }).await.map_err(|failure| {
+        let hint = "specify a running cluster with -m HOST:PORT, or run the statement in this process with --local";
+        if failure.is_unavailable() { failure.hint(hint) } else { failure }
+    })
 }
 
 /// Submits a job of this executable.
 pub async fn submit(
-    request: PlanRequest,
+    client: &Client,
+    prepared: &Prepared,
     restore: Option<RestoreSettings>,
     global: &Global,
     config: &Configuration,
 ) -> Result<JobId, Failure> {
-    let client = settings::client(global, config)?;
-    let prepared = run::connect_during(&client, Box::pin(prepare(request, config))).await.map_err(|failure| {
-        let hint = "specify a running cluster with -m HOST:PORT, or run the statement in this process with --local";
-        if failure.is_unavailable() { failure.hint(hint) } else { failure }
-    })?;
     let accepted = restore.as_ref().filter(|restore| restore.allow_non_restored);
     if let Some(RestoreSettings { path, .. }) = accepted {
         // The cluster may be able to read a savepoint that this machine cannot.
-        let listed = savepoint::warn_of_differences(path, &prepared, global, config).await;
+        let listed = savepoint::warn_of_differences(path, prepared, global, config).await;
         listed.unwrap_or_else(|_| {
             eprintln!(
                 "warning: {path} cannot be read on this machine, so changes to the query since that savepoint cannot \
@@ -66,20 +66,7 @@ pub async fn submit(
             )
         });
     }
-    warn_of_duplicate(&client, &prepared.plan.graph.name).await;
-    run::submit_with_savepoint(&client, &prepared, restore, config).await
-}
-
-/// By default, a job is named after its sink tables.
-async fn warn_of_duplicate(client: &Client, name: &str) {
-    let jobs = client.ask(query::Jobs).await.unwrap_or_default();
-    if let Some(other) = jobs.iter().find(|job| job.name == name && !job.status.is_globally_terminal()) {
-        eprintln!(
-            "warning: a job named {name} is already running. If both run the same statement, each row is written \
-             twice; to end the older job, run `perennial cancel {}`",
-            other.job
-        );
-    }
+    run::submit_with_savepoint(client, prepared, restore, config).await
 }
 
 /// Prints what each operator of a job of this executable would restore from a savepoint.
@@ -103,36 +90,30 @@ pub async fn check_savepoint(
     savepoint::run(check, &Global { options, ..global.clone() }, config).await
 }
 
-/// Warns if a job that was just submitted lacks slots.
-pub async fn detach(job: JobId, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    run::say_what_it_waits_for(&settings::client(global, config)?, job).await
-}
-
 /// Waits until a job has finished.
-pub async fn wait(job: JobId, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let ended = run::wait_until_ended(&settings::client(global, config)?, job, false).await?;
+pub async fn wait(client: &Client, job: JobId) -> Result<Exit, Failure> {
+    let ended = run::wait_until_ended(client, job, false).await?;
     ended.map_or(Ok(Exit::Interrupted), |summary| run::require_finished(&summary).map(|()| Exit::Done))
 }
 
 /// Cancels the job with this name, id or id prefix.
-pub async fn cancel(job: String, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
-    let job = JobName::from(job).find(&client).await?;
+pub async fn cancel(client: &Client, job: String) -> Result<(), Failure> {
+    let job = JobName::from(job).find(client).await?;
     client.cancel_job(job, RequestId::random()).await?;
     eprintln!("Cancelled job {job}.");
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Stops a job with a savepoint, and prints its path.
 pub async fn stop(
     job: String,
     drain: bool,
+    directory: Option<String>,
     format: Format,
     global: &Global,
     config: &Configuration,
 ) -> Result<Exit, Failure> {
     let wait =
         SnapshotWait { detached: false, form: SavepointType::Canonical, trigger_id: None, output: Output { format } };
-    let directory = config.get(&options::SAVEPOINT_DIR);
     take::stop(Stop { job: job.into(), directory, drain, wait }, global, config).await
 }

@@ -139,7 +139,7 @@ impl Leader {
         properties: BTreeMap<String, String>,
         is_read_only: bool,
     ) -> Result<(), RequestError> {
-        let state = SessionState { options: properties.clone(), properties, objects: String::new() };
+        let state = SessionState { options: properties.clone(), properties, ..SessionState::default() };
         check_size("the options of a session", &state)?;
         let _opening = self.sql_gateway.opening.lock().await;
         let open = self.meta.state().sql_sessions().map_err(unreadable)?;

@@ -1,7 +1,5 @@
 //! What statements do in an Iceberg catalog, beyond declaring tables.
 
-use perennial_types::config::options::STATE_RECOVERY_PATH;
-
 use super::{Job, Session};
 use crate::catalog::{DiscoveredKey, name_span};
 use crate::parse::statement::{CatalogOptions, Pipeline, Target};
@@ -68,8 +66,7 @@ impl Session {
         target: &Target,
         connectors: &dyn Connectors,
     ) -> Result<(), SqlError> {
-        let may_exist =
-            target.is_conditional || self.restores_jobs || self.options.0.contains_key(STATE_RECOVERY_PATH.key);
+        let may_exist = target.is_conditional || self.options.has_savepoint();
         match self.catalog.iceberg_table(target) {
             Some(table) if !may_exist && connectors.has_rows(table) == Some(true) => Err(SqlError::new(
                 name_span(&target.name),

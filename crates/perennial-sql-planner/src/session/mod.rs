@@ -145,8 +145,6 @@ pub struct Session {
     is_up_to_date: bool,
     /// Whether statements must leave external catalogs unchanged.
     is_dry_run: bool,
-    /// Whether the caller restores each job from a savepoint.
-    restores_jobs: bool,
     /// About the last statement.
     warnings: Vec<String>,
 }
@@ -167,11 +165,6 @@ impl Session {
     /// From now on, `CREATE TABLE` in an Iceberg catalog only declares the table.
     pub fn begin_dry_run(&mut self) {
         self.is_dry_run = true;
-    }
-
-    /// Tells the session that its jobs start from a savepoint, which none of its options names.
-    pub fn expect_restore(&mut self) {
-        self.restores_jobs = true;
     }
 
     /// Sets an option and the value that `RESET` gives it, before the first statement. Returns a warning, if any.

@@ -109,6 +109,11 @@ impl Options {
         self.0.get(key).is_some_and(|set| set.eq_ignore_ascii_case(value))
     }
 
+    /// Whether jobs start from a savepoint.
+    pub(super) fn has_savepoint(&self) -> bool {
+        self.0.contains_key(options::STATE_RECOVERY_PATH.key)
+    }
+
     /// Batch mode would give other results for updates and late rows.
     pub(super) fn check_runtime_mode(&self, plan: &Plan, at: Span) -> Result<(), SqlError> {
         let is_plain = |step: &Step| {
@@ -162,7 +167,7 @@ impl Options {
             // Flink's SQL client reads its own options back from the gateway's session.
             _ if key.starts_with("sql-client.") => {
                 self.0.insert(key.to_owned(), value.to_owned());
-                return Ok(Some(no_effect(key)));
+                return Ok(Some(format!("`{key}` has an effect only in Flink's SQL client")));
             }
             _ if is_ignored(key) => return Ok(Some(no_effect(key))),
             _ if Self::is_sql_key(key) => return Ok(Some(unknown(key))),

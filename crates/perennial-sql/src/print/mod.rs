@@ -44,6 +44,15 @@ pub(crate) fn plain_text(value: &Value, ty: &DataType, zone: &Zone) -> String {
     }
 }
 
+/// Prints a whole result whose values are all strings.
+pub fn print_strings(out: &mut dyn Write, style: Style, header: Vec<String>, rows: Vec<Vec<String>>) -> io::Result<()> {
+    let columns = Vec::from_iter(header.iter().map(|name| Field::new(name, DataType::String)));
+    let row = |cells: Vec<String>| Row::insert(cells.into_iter().map(|cell| Value::String(cell.into())).collect());
+    let mut printer = Printer::new(out, style, &columns, None);
+    printer.push(rows.into_iter().map(row).collect())?;
+    printer.finish()
+}
+
 /// Prints one result.
 pub struct Printer<'a> {
     out: &'a mut dyn Write,

@@ -97,7 +97,7 @@ impl Driver {
         for Operation { id, phase, .. } in &session.operations {
             let advanced = match phase {
                 Phase::Pending(statement) => self.start(*id, statement, &session.state).await,
-                Phase::Waiting(wait) => self.poll(*id, wait).await,
+                Phase::Waiting(wait) => self.poll(*id, wait, &session.state).await,
                 _ => continue,
             };
             match advanced {
@@ -159,8 +159,8 @@ impl Driver {
             .or(insert.map(|it| Started::Finished(Output::of_job(it)))))
     }
 
-    async fn poll(&self, operation: RequestId, wait: &Wait) -> Result<(), RequestError> {
-        let Some(output) = self.runner.poll(&self.dispatcher, wait).await? else { return Ok(()) };
+    async fn poll(&self, operation: RequestId, wait: &Wait, state: &SessionState) -> Result<(), RequestError> {
+        let Some(output) = self.runner.poll(&self.dispatcher, state, wait).await? else { return Ok(()) };
         self.leader.end_operation(self.id, operation, Ending::Finished(output)).await
     }
 

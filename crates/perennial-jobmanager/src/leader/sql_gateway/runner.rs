@@ -21,6 +21,7 @@ pub trait StatementRunner: Send + Sync {
     fn poll<'a>(
         &'a self,
         dispatcher: &'a dyn DispatcherGateway,
+        state: &'a SessionState,
         wait: &'a Wait,
     ) -> BoxFuture<'a, Result<Option<Output>, RequestError>>;
 
@@ -59,6 +60,9 @@ pub struct SessionState {
     pub options: BTreeMap<String, String>,
     /// Its tables, views and current database, in the planner's format. Empty at first.
     pub objects: String,
+    /// The warnings of the `INSERT` that the session waits for. Older members could not read them in [`Wait::Job`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// What a started statement has become.

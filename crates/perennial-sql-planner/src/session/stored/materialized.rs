@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use perennial_types::config::ConfigValue;
-use perennial_types::config::options::{CHECKPOINTING_INTERVAL, PIPELINE_NAME, STATE_RECOVERY_PATH};
+use perennial_types::config::options::{CHECKPOINTING_INTERVAL, PIPELINE_NAME};
 use perennial_types::deployment::is_valid_name;
 use perennial_types::local_path;
 use perennial_types::sql_catalog::{self as stored, Kind};
@@ -84,7 +84,7 @@ impl Session {
         entry.inputs = inputs.iter().map(|input| (input.name.clone(), input.fingerprint())).collect();
         entry.connection_secrets = self.catalog.connection_secrets(&job.script);
         let mut warnings = self.duplicate_warnings(subject, &inputs);
-        let is_new = subject.existing.is_none() && !is_rebuild && !self.options.0.contains_key(STATE_RECOVERY_PATH.key);
+        let is_new = subject.existing.is_none() && !is_rebuild && !self.options.has_savepoint();
         warnings
             .extend(job.plan.steps.iter().filter(|_| is_new).filter_map(|step| group_warning(subject, &step.operator)));
         warnings.extend(self.shared_output_warnings(&job.plan));

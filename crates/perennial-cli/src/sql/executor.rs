@@ -1,0 +1,182 @@
+//! Carries out a planned statement, for the shell and for the SQL gateway. Each of them is a [`Frontend`], and shows the result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use perennial_base::BoxFuture;
+use perennial_client::{ApplyDeployment, PlannedRestore, Prepared};
+use perennial_commands::Failure;
+use perennial_commands::args::Format;
+use perennial_jobmanager::sql::{Started, Wait};
+use perennial_rpc::dispatcher::request::{self, SendRequest};
+use perennial_rpc::dispatcher::sql::{CatalogChange, CatalogOutcome, Output};
+use perennial_rpc::dispatcher::{Ask, DispatcherGateway, RequestError, query};
+use perennial_types::config::options::CHECKPOINTING_INTERVAL;
+use perennial_types::sql_catalog::Change;
+use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings};
+use tokio::time::{Instant, sleep};
+
+use super::catalog::{Dropping, job_rows, table_rows, table_spec};
+use super::statement::{Effect, PlannedStatement, StopJob, Table, output, restore_of};
+use super::with_options;
+
+/// How often a change of the catalog is sent again while an earlier one is rolled out.
+const BUSY_INTERVAL: Duration = Duration::from_millis(200);
+
+const NO_CHECKPOINTS: &str = "warning: execution.checkpointing.interval is 0, so the job cannot recover its state, and \
+    files and transactions are committed only when its input ends";
+
+/// Why a statement has not started.
+pub(super) enum ExecuteError {
+    /// The catalog has changed, so the statement has to be planned again.
+    Outdated,
+    Request(RequestError),
+    /// An error of the command line's code, with an exit code and a hint.
+    Command(Failure),
+}
+
+impl From<RequestError> for ExecuteError {
+    fn from(error: RequestError) -> Self {
+        Self::Request(error)
+    }
+}
+
+impl From<Failure> for ExecuteError {
+    fn from(failure: Failure) -> Self {
+        Self::Command(failure)
+    }
+}
+
+pub(super) type Result<T, E = ExecuteError> = std::result::Result<T, E>;
+
+/// What differs between the shell, which is a client with a terminal, and the gateway, which runs on the leader.
+pub(super) trait Frontend: Sync {
+    /// Passes a line to the user.
+    fn warn(&self, line: String);
+
+    fn dispatcher(&self) -> Result<&dyn DispatcherGateway>;
+
+    /// Plans a job of this executable.
+    fn prepare(&self, request: PlanRequest) -> BoxFuture<'_, Result<Arc<Prepared>>>;
+
+    fn upload<'a>(&'a self, prepared: &'a Prepared) -> BoxFuture<'a, Result<()>>;
+
+    fn submit(&self, prepared: Arc<Prepared>, restore: Option<RestoreSettings>) -> BoxFuture<'_, Result<JobId>>;
+
+    fn stop_job(&self, stop: StopJob) -> BoxFuture<'_, Result<Started>>;
+
+    /// Refuses if a change of the catalog must not be sent. `busy_for` is how long it has waited for an earlier change.
+    fn check_change(&self, busy_for: Option<Duration>) -> Result<()>;
+}
+
+pub(super) struct StatementExecutor<'a> {
+    pub(super) frontend: &'a dyn Frontend,
+    /// The id of a change of the catalog, so that its repetition changes nothing.
+    pub(super) request: RequestId,
+    /// Decides how `SHOW JOBS` writes dates.
+    pub(super) format: Format,
+}
+
+impl StatementExecutor<'_> {
+    /// Returns once the cluster has accepted the statement.
+    ///
+    /// The warnings about a change of the catalog hold only if it is rolled out, so they are part of its [`Wait::Change`].
+    pub(super) async fn execute(&self, mut statement: PlannedStatement) -> Result<Started> {
+        let frontend = self.frontend;
+        if !statement.changes_catalog() {
+            statement.warnings.drain(..).for_each(|line| frontend.warn(line));
+        }
+        let PlannedStatement { effect, mut warnings } = statement;
+        Ok(match effect {
+            Effect::Output(output) => Started::Finished(output),
+            Effect::ShowJobs => Started::Finished(output(&job_rows(frontend.dispatcher()?, self.format).await?)),
+            Effect::ShowMaterializedTables(names) => {
+                Started::Finished(output(&table_rows(frontend.dispatcher()?, &names).await?))
+            }
+            Effect::Query { request, columns } => {
+                frontend.submit(frontend.prepare(request).await?, None).await?;
+                Started::Query(columns)
+            }
+            Effect::Insert { request, waits } => {
+                let job = self.insert(request).await?;
+                if waits { Started::Waiting(Wait::Job(job)) } else { Started::Finished(Output::of_job(job)) }
+            }
+            Effect::StopJob(stop) => frontend.stop_job(stop).await?,
+            Effect::ChangeCatalog { version, change } => {
+                let dispatcher = frontend.dispatcher()?;
+                let dropping = Dropping::of(dispatcher, &change).await?;
+                let outcome = self.change_catalog(version, change, None).await?;
+                if let Some(dropping) = dropping {
+                    warnings.extend(dropping.warnings(dispatcher).await);
+                }
+                Started::Waiting(Wait::Change(outcome, warnings))
+            }
+            Effect::Materialize { version, table } => {
+                Started::Waiting(Wait::Change(self.materialize(version, table).await?, warnings))
+            }
+            Effect::Rebuild { version, tables, is_forced } => {
+                let (mut specs, mut last) = (Vec::new(), None);
+                for (entry, request) in tables {
+                    let prepared = last.insert(frontend.prepare(request).await?);
+                    specs.push(*table_spec(entry, prepared)?);
+                }
+                let change = Change::Rebuild { specs, is_forced };
+                Started::Waiting(Wait::Change(self.change_catalog(version, change, last.as_deref()).await?, warnings))
+            }
+        })
+    }
+
+    async fn insert(&self, request: PlanRequest) -> Result<JobId> {
+        let (frontend, config) = (self.frontend, with_options(Configuration::new(), &request.config));
+        if config.is_set(&CHECKPOINTING_INTERVAL) && config.checkpointing_interval().is_none() {
+            frontend.warn(NO_CHECKPOINTS.to_owned());
+        }
+        let prepared = frontend.prepare(request).await?;
+        let jobs = frontend.dispatcher()?.ask(query::Jobs).await.unwrap_or_default();
+        let job = frontend.submit(Arc::clone(&prepared), restore_of(&config)?).await?;
+        // By default, a job is named after its sink tables. After a failover, the gateway may find the statement's own job.
+        let name = &prepared.plan.graph.name;
+        let mut running = jobs.iter().filter(|other| other.job != job && !other.status.is_globally_terminal());
+        if let Some(other) = running.find(|other| other.name == *name) {
+            frontend.warn(format!(
+                "warning: a job named {name} is already running. If both run the same statement, each row is written \
+                 twice; to end the older job, run `perennial cancel {}`",
+                other.job
+            ));
+        }
+        Ok(job)
+    }
+
+    /// Plans the job again for as long as the leader refuses it because the table's state needs an older plan.
+    async fn materialize(&self, version: u64, (entry, mut request): Table) -> Result<CatalogOutcome> {
+        loop {
+            let prepared = self.frontend.prepare(request).await?;
+            let spec = table_spec(entry.clone(), &prepared)?;
+            let response = self.change_catalog(version, Change::Materialize(spec.clone()), Some(&prepared)).await;
+            let Err(ExecuteError::Request(RequestError::Refused { message, .. })) = &response else { return response };
+            let planned = PlannedRestore::Deployment(Box::new(ApplyDeployment::new(entry.name.to_string(), *spec)));
+            let older = prepared.request_for_state(self.frontend.dispatcher()?, planned, message).await;
+            let Some(older) = older.map_err(RequestError::from)? else { return response };
+            request = older;
+        }
+    }
+
+    /// `job` has the artifact of a change that deploys one.
+    async fn change_catalog(&self, version: u64, change: Change, mut job: Option<&Prepared>) -> Result<CatalogOutcome> {
+        let change = CatalogChange { request: self.request, version, change };
+        let (mut busy_since, mut busy_for) = (None, None);
+        loop {
+            self.frontend.check_change(busy_for.take())?;
+            match self.frontend.dispatcher()?.request(request::ChangeCatalog(change.clone())).await? {
+                CatalogOutcome::Outdated => return Err(ExecuteError::Outdated),
+                CatalogOutcome::UnknownArtifact if let Some(job) = job.take() => self.frontend.upload(job).await?,
+                CatalogOutcome::Busy => {
+                    sleep(BUSY_INTERVAL).await;
+                    let now = Instant::now();
+                    busy_for = Some(now - *busy_since.get_or_insert(now));
+                }
+                outcome => return Ok(outcome),
+            }
+        }
+    }
+}
