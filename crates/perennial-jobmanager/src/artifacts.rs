@@ -28,9 +28,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::leader::{unreadable, unwritten};
+use crate::error::{unreadable, unwritten};
 use crate::role::{Role, RoleWatch, Route, lead_here, route};
 use crate::room::Room;
+use crate::tasks::{spawn_until_stopped, to_the_end};
 
 pub(crate) use scrub::spawn_scrub;
 pub(crate) use store::ArtifactStore;
@@ -105,7 +106,7 @@ impl ArtifactHandle {
         self.store.write(&artifact, bytes).await?;
         let this = self.clone();
         // From here on the work goes on without the client.
-        crate::leader::to_the_end(async move { this.replicate(artifact).await }).await
+        to_the_end(async move { this.replicate(artifact).await }).await
     }
 
     /// Keeps a piece, and stores the artifact when it was the last one. This member leads.
@@ -254,8 +255,8 @@ impl ArtifactGateway for ArtifactHandle {
         }
         match route(&self.role).await? {
             Route::Here(leader) => {
-                leader.meta.read_barrier().await.map_err(unwritten)?;
-                Ok(leader.meta.state().artifact(digest).map_err(unreadable)?.is_some())
+                leader.leadership.meta.read_barrier().await.map_err(unwritten)?;
+                Ok(leader.leadership.meta.state().artifact(digest).map_err(unreadable)?.is_some())
             }
             Route::There(address) if self.forwards => client(&address)?.has(digest).await,
             Route::There(_) => Ok(false),
@@ -314,49 +315,39 @@ pub(crate) fn replicas_below_majority(meta: &MetaStore) -> Vec<usize> {
 /// Copies to the members that vote what they lack, while this one leads: a member whose disk was lost comes back without artifacts, and one that
 /// was away has missed some.
 pub(crate) fn spawn_completion(tasks: &TaskGroup, artifacts: ArtifactHandle) {
-    let token = tasks.token().clone();
-    tasks.spawn("artifact-completion", perennial_base::OnError::Report, async move {
-        let complete = async {
-            let mut completed = Instant::now();
-            loop {
-                tokio::time::sleep(URGENT_COMPLETION_PERIOD).await;
-                let is_leader = matches!(&*artifacts.role.borrow(), Role::Leader(_));
-                let is_urgent = || !replicas_below_majority(&artifacts.meta).is_empty();
-                if !is_leader || !(completed.elapsed() >= COMPLETION_PERIOD || is_urgent()) {
-                    continue;
-                }
-                completed = Instant::now();
-                // Without a lag it has not answered this leader.
-                let lacks = |member: &Member| member.voter && member.id != artifacts.this && member.lag.is_some();
-                for member in artifacts.meta.members().into_iter().filter(lacks) {
-                    if let Err(error) = artifacts.bring_all(&member).await {
-                        debug!(jobmanager = member.name, error, "it still lacks artifacts");
-                    }
+    spawn_until_stopped(tasks, "artifact-completion", async move {
+        let mut completed = Instant::now();
+        loop {
+            tokio::time::sleep(URGENT_COMPLETION_PERIOD).await;
+            let is_leader = matches!(&*artifacts.role.borrow(), Role::Leader(_));
+            let is_urgent = || !replicas_below_majority(&artifacts.meta).is_empty();
+            if !is_leader || !(completed.elapsed() >= COMPLETION_PERIOD || is_urgent()) {
+                continue;
+            }
+            completed = Instant::now();
+            // Without a lag it has not answered this leader.
+            let lacks = |member: &Member| member.voter && member.id != artifacts.this && member.lag.is_some();
+            for member in artifacts.meta.members().into_iter().filter(lacks) {
+                if let Err(error) = artifacts.bring_all(&member).await {
+                    debug!(jobmanager = member.name, error, "it still lacks artifacts");
                 }
             }
-        };
-        token.run_until_cancelled(complete).await;
-        Ok::<(), std::convert::Infallible>(())
+        }
     });
 }
 
 /// Removes bytes that no record names, until the group stops.
 pub(crate) fn spawn_sweep(tasks: &TaskGroup, meta: MetaStore, store: Arc<ArtifactStore>) {
-    let token = tasks.token().clone();
-    tasks.spawn("artifact-sweep", perennial_base::OnError::Report, async move {
-        let sweep = async {
-            loop {
-                tokio::time::sleep(SWEEP_PERIOD).await;
-                match meta.state().artifacts() {
-                    Ok(records) => {
-                        let recorded = records.into_iter().map(|record| record.digest).collect();
-                        store.sweep(&recorded, SWEEP_AGE);
-                    }
-                    Err(error) => warn!(%error, "cannot read the list of job artifacts (executables)"),
+    spawn_until_stopped(tasks, "artifact-sweep", async move {
+        loop {
+            tokio::time::sleep(SWEEP_PERIOD).await;
+            match meta.state().artifacts() {
+                Ok(records) => {
+                    let recorded = records.into_iter().map(|record| record.digest).collect();
+                    store.sweep(&recorded, SWEEP_AGE);
                 }
+                Err(error) => warn!(%error, "cannot read the list of job artifacts (executables)"),
             }
-        };
-        token.run_until_cancelled(sweep).await;
-        Ok::<(), std::convert::Infallible>(())
+        }
     });
 }

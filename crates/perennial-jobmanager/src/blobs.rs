@@ -2,16 +2,16 @@
 
 pub(crate) mod owner;
 
-use std::convert::Infallible;
 use std::time::Duration;
 
-use perennial_base::{OnError, TaskGroup};
+use perennial_base::TaskGroup;
 use perennial_blobs::{CheckpointHead, CompletedCheckpoint, Log, Member, ReadError, Repair, Roster};
 use perennial_meta::{MembershipWatch, MetaStore};
 use perennial_types::{JobId, JobStatus};
 use tokio::sync::watch;
 
 use crate::role::{Role, RoleWatch};
+use crate::tasks::spawn_until_stopped;
 
 /// The metadata as the store reads it.
 pub(crate) struct MetaLog(pub(crate) MetaStore);
@@ -65,27 +65,22 @@ pub(crate) fn roster(meta: MetaStore) -> impl Fn() -> Roster {
 
 /// Looks after the copies while this member leads, until the group of tasks stops.
 pub(crate) fn spawn_repair(tasks: &TaskGroup, repair: Repair, mut membership: MembershipWatch, mut role: RoleWatch) {
-    let token = tasks.token().clone();
-    tasks.spawn("blob-repair", OnError::Report, async move {
-        let work = async {
-            let mut reported = 0;
-            loop {
-                if !matches!(&*role.borrow_and_update(), Role::Leader(_)) {
-                    repair.stop().await;
-                    if role.changed().await.is_err() {
-                        return;
-                    }
-                    continue;
+    spawn_until_stopped(tasks, "blob-repair", async move {
+        let mut reported = 0;
+        loop {
+            if !matches!(&*role.borrow_and_update(), Role::Leader(_)) {
+                repair.stop().await;
+                if role.changed().await.is_err() {
+                    return;
                 }
-                let again = repair.round(&mut reported).await;
-                tokio::select! {
-                    () = tokio::time::sleep(again) => {}
-                    () = membership.changed() => {}
-                    _ = role.changed() => {}
-                }
+                continue;
             }
-        };
-        token.run_until_cancelled(work).await;
-        Ok::<(), Infallible>(())
+            let again = repair.round(&mut reported).await;
+            tokio::select! {
+                () = tokio::time::sleep(again) => {}
+                () = membership.changed() => {}
+                _ = role.changed() => {}
+            }
+        }
     });
 }

@@ -48,6 +48,9 @@ pub(crate) use sample::sample_files;
 pub(crate) use sign::{InUse, Use, leave as leave_signs};
 pub(crate) use sweep::{JobDirectory, clean_up, sweep, sweep_elsewhere};
 
+/// Time a storage has to say whose checkpoints lie there, before a job is accepted without that.
+pub(crate) const STORAGE_DEADLINE: Duration = Duration::from_secs(5);
+
 /// Time another member has to say what it reads.
 const MEMBER_DEADLINE: Duration = Duration::from_secs(1);
 

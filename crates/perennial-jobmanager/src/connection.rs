@@ -93,7 +93,7 @@ impl Connection {
                 () = self.members.changed() => self.tell_members(),
                 _ = check.tick() => {
                     if let Some(Listening { leader, session }) = &self.listening {
-                        leader.fail_overdue(session).await;
+                        leader.taskmanagers.fail_overdue(session).await;
                     }
                     true
                 }
@@ -101,7 +101,7 @@ impl Connection {
             };
         }
         if let Some(Listening { leader, session }) = self.listening.take() {
-            leader.resources.detached(session.taskmanager.clone(), session.number).await;
+            leader.taskmanagers.resources.detached(session.taskmanager.clone(), session.number).await;
         }
     }
 
@@ -112,9 +112,9 @@ impl Connection {
         let jobmanagers = self.meta.members().into_iter().map(|member| member.address).collect();
         match role {
             Role::Leader(leader) => Leadership {
-                cluster: Some(leader.cluster),
+                cluster: Some(leader.leadership.cluster),
                 from: self.this,
-                epoch: leader.epoch,
+                epoch: leader.leadership.epoch,
                 leader: Some(self.this),
                 leader_address: self.address.clone(),
                 jobmanagers,
@@ -177,7 +177,7 @@ impl Connection {
         };
         if let FromTaskManager::Heartbeat { from: Some(id), epoch, .. } = &message {
             self.detector.apply(Event::Heartbeat { from: id.clone(), stream: self.stream });
-            if matches!(&*self.role.borrow(), Role::Leader(leader) if leader.epoch < *epoch) {
+            if matches!(&*self.role.borrow(), Role::Leader(leader) if leader.leadership.epoch < *epoch) {
                 self.meta.lead_after(*epoch).await;
             }
         }
@@ -189,7 +189,7 @@ impl Connection {
             (message, Some(Listening { leader, session })) => {
                 let (id, number) = (&session.taskmanager, session.number);
                 self.detector.apply(Event::Message { from: id.clone(), session: number });
-                leader.hear(session, message).await;
+                leader.taskmanagers.hear(session, message).await;
                 if session.is_superseded() {
                     self.detector.apply(Event::Superseded { taskmanager: id.clone(), session: number });
                 }
@@ -215,7 +215,7 @@ impl Connection {
             return true;
         };
         let id = registration.id.clone();
-        match leader.register(registration, self.to.clone()).await {
+        match leader.taskmanagers.register(registration, self.to.clone()).await {
             Ok(session) => {
                 self.listening = Some(Listening { leader, session });
                 true

@@ -58,14 +58,15 @@ impl DispatcherHandle {
     /// Carries out the statements of the SQL gateway with `runner` whenever this member leads, and lets it reach the replication
     /// slots of SQL deployments. Ends with the JobManager.
     pub fn serve_sql(&self, runner: Arc<dyn StatementRunner>) -> BoxFuture<'static, ()> {
-        let (mut role, dispatcher) = (self.role.clone(), self.without_forwarding());
+        let mut role = self.role.clone();
+        let dispatcher: Arc<dyn DispatcherGateway> = Arc::new(self.without_forwarding());
         boxed(async move {
             loop {
                 let current = role.borrow_and_update().clone();
                 if let Role::Leader(leader) = current {
-                    let statements = sql_gateway::supervise(&leader, &dispatcher, &runner);
-                    let both = async { tokio::join!(statements, leader.watch_idle_slots(&runner)) };
-                    leader.token().run_until_cancelled(both).await;
+                    let statements = sql_gateway::supervise(&leader.sql_gateway, &dispatcher, &runner);
+                    let both = async { tokio::join!(statements, leader.deployments.idle_slots.watch(&runner)) };
+                    leader.leadership.token().run_until_cancelled(both).await;
                 }
                 if role.changed().await.is_err() {
                     return;

@@ -4,17 +4,14 @@
 //! asking the leader when a job has ended. Whoever leads next shows the same, and a JobManager that was started again asks anew.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use perennial_base::{OnError, TaskGroup};
 use perennial_meta::MetaStore;
-use perennial_rpc::dispatcher::{Ask, ExecutionSummary, JobSummary, Unavailable, query};
+use perennial_rpc::dispatcher::{Ask, DispatcherGateway, ExecutionSummary, JobSummary, Unavailable, query};
 use perennial_types::{CheckpointStatistics, JobId};
 use tracing::debug;
 
-use crate::dispatcher::DispatcherHandle;
 use crate::masters::JobView;
 
 /// Time between two attempts to ask a leader that has just changed.
@@ -64,29 +61,22 @@ impl EndedJobs {
     }
 
     /// Keeps up with the log.
-    pub(crate) fn follow(self, tasks: &TaskGroup, meta: MetaStore, dispatcher: DispatcherHandle) {
-        let token = tasks.token().clone();
-        tasks.spawn("ended-jobs", OnError::Report, async move {
-            let mut changes = meta.ended_jobs();
-            let work = async {
-                loop {
-                    changes.borrow_and_update();
-                    let asked = self.catch_up(&meta, &dispatcher).await;
-                    let changed = changes.changed();
-                    if let Err(reason) = asked {
-                        debug!(reason, "ended jobs are asked for again");
-                        tokio::time::sleep(ASK_AGAIN).await;
-                    } else if changed.await.is_err() {
-                        return;
-                    }
-                }
-            };
-            token.run_until_cancelled(work).await;
-            Ok::<(), Infallible>(())
-        });
+    pub(crate) async fn follow(self, meta: MetaStore, dispatcher: Arc<dyn DispatcherGateway>) {
+        let mut changes = meta.ended_jobs();
+        loop {
+            changes.borrow_and_update();
+            let asked = self.catch_up(&meta, &*dispatcher).await;
+            let changed = changes.changed();
+            if let Err(reason) = asked {
+                debug!(reason, "ended jobs are asked for again");
+                tokio::time::sleep(ASK_AGAIN).await;
+            } else if changed.await.is_err() {
+                return;
+            }
+        }
     }
 
-    async fn catch_up(&self, meta: &MetaStore, dispatcher: &DispatcherHandle) -> Result<(), String> {
+    async fn catch_up(&self, meta: &MetaStore, dispatcher: &dyn DispatcherGateway) -> Result<(), String> {
         let heads = meta.state().job_heads().map_err(|error| error.to_string())?;
         let ended = heads.iter().filter(|head| head.ended_ms.is_some()).map(|head| head.job).collect();
         for job in self.retain(&ended) {
@@ -100,7 +90,7 @@ impl EndedJobs {
     }
 }
 
-async fn ask(dispatcher: &DispatcherHandle, job: JobId) -> Result<Option<EndedJob>, Unavailable> {
+async fn ask(dispatcher: &dyn DispatcherGateway, job: JobId) -> Result<Option<EndedJob>, Unavailable> {
     let Some(details) = dispatcher.ask(query::Job(job)).await? else { return Ok(None) };
     // A leader that knows no more than the log does names no task.
     if details.executions.is_empty() {

@@ -1,9 +1,8 @@
 //! Drives the failure detector: ticks it on every member, and on the leader polls the other voters about silent TaskManagers.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
-use perennial_base::{OnError, TaskGroup, boxed, next_output};
+use perennial_base::{boxed, next_output};
 use perennial_coordination::failure_detector::{Event, FailureDetector, Silences, TICK_INTERVAL};
 use perennial_coordination::job;
 use perennial_meta::{Lateness, MetaStore};
@@ -34,14 +33,9 @@ pub(crate) struct FailureMonitor {
 }
 
 impl FailureMonitor {
-    /// Runs until the group of tasks stops.
-    pub(crate) fn spawn(self, tasks: &TaskGroup) {
-        let token = tasks.token().clone();
-        tasks.spawn("failure-monitor", OnError::Report, async move {
-            let monitoring = async { tokio::join!(self.monitor_pulses(), self.monitor_heartbeats()) };
-            token.run_until_cancelled(monitoring).await;
-            Ok::<(), Infallible>(())
-        });
+    /// Never returns.
+    pub(crate) async fn run(self) {
+        tokio::join!(self.monitor_pulses(), self.monitor_heartbeats());
     }
 
     async fn monitor_pulses(&self) {
@@ -52,7 +46,7 @@ impl FailureMonitor {
             self.detector.apply(tick(&mut lateness, due, self.round_trip()));
             let role = self.role.borrow().clone();
             let next = match role {
-                Role::Leader(leader) => self.check_pulses(&leader.masters, &leader.resources).await,
+                Role::Leader(leader) => self.check_pulses(&leader.masters, &leader.taskmanagers.resources).await,
                 Role::Standby(_) => None,
             };
             wait = next.unwrap_or(TICK_INTERVAL).clamp(POLL_INTERVAL, TICK_INTERVAL);

@@ -23,9 +23,9 @@ use tracing::{info, warn};
 
 use crate::artifacts::ArtifactHandle;
 use crate::backup::Leases;
-use crate::leader::to_the_end;
 use crate::maintenance::{self, Maintenance};
 use crate::role::{Role, RoleWatch, Route, at_leader, lead_here, route};
+use crate::tasks::to_the_end;
 
 /// Time another member has to confirm a step of a lease.
 const LEASE_STEP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -254,7 +254,7 @@ impl GroupGateway for GroupHandle {
             Node::TaskManager(taskmanager) => taskmanager,
         };
         match self.route().await? {
-            Route::Here(leader) => leader.instruct(&taskmanager, instruction).await,
+            Route::Here(leader) => leader.taskmanagers.instruct(&taskmanager, instruction).await,
             Route::There(address) => client(&address)?.instruct(Node::TaskManager(taskmanager), instruction).await,
         }
     }

@@ -4,11 +4,10 @@
 //! a script that has just stopped a member must not see the verdict from before.
 
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use perennial_base::{OnError, TaskGroup, boxed, next_output, unix_ms};
+use perennial_base::{TaskGroup, boxed, next_output, unix_ms};
 use perennial_diagnosis::{
     Automation, Facts, LeaderFacts, Reply, health, with_artifacts, with_automation, with_blocked_rollouts, with_drill,
     with_provisioning, with_rollouts, with_storage,
@@ -27,6 +26,7 @@ use crate::leader::Leader;
 use crate::provisioning::Status;
 use crate::role::{Role, RoleWatch};
 use crate::takeover::{Phase, UNCHECKED};
+use crate::tasks::spawn_until_stopped;
 
 /// Pause between two polls.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -62,11 +62,11 @@ impl Peers {
     /// Polls while this member leads, until the group of tasks stops.
     pub(crate) fn spawn(tasks: &TaskGroup, meta: MetaStore, mut role: RoleWatch) -> Self {
         let peers = Self { meta, state: Arc::default() };
-        let (this, token) = (peers.clone(), tasks.token().clone());
-        let poll = async move {
+        let this = peers.clone();
+        spawn_until_stopped(tasks, "poll-members", async move {
             loop {
                 let leader = match &*role.borrow_and_update() {
-                    Role::Leader(leader) => Some(leader.token().clone()),
+                    Role::Leader(leader) => Some(leader.leadership.token().clone()),
                     Role::Standby(_) => None,
                 };
                 if let Some(leadership) = leader {
@@ -77,10 +77,6 @@ impl Peers {
                     return;
                 }
             }
-        };
-        tasks.spawn("poll-members", OnError::Report, async move {
-            token.run_until_cancelled(boxed(poll)).await;
-            Ok::<(), Infallible>(())
         });
         peers
     }
@@ -187,7 +183,7 @@ pub(crate) fn disk_times(meta: &MetaStore) -> DiskTimes {
 
 /// The verdict of this member as the leader, given the replies of the others.
 pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies) -> Result<ClusterHealth, Unavailable> {
-    let (taskmanagers, jobs) = (leader.taskmanagers().await?, leader.summaries()?);
+    let (taskmanagers, jobs) = (leader.taskmanagers.list().await?, leader.dispatcher.summaries()?);
     let cluster = local.cluster_status()?;
     replies.insert(cluster.from, Reply::from(Ok(cluster.clone())));
     let (count, now_ms) = (local.repair.count(), unix_ms());
@@ -206,30 +202,30 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
         stored: count.stored.as_ref(),
     };
     let verdict = health(&Facts { cluster: &cluster, replies: &replies, leader: Some(known), now_ms });
-    let switching = leader.switching_deployments()?;
+    let switching = leader.deployments.switching()?;
     let rollouts =
         switching.iter().filter_map(|(name, id)| Some((name.as_str(), jobs.iter().find(|job| job.job == *id)?)));
     let mut verdict = with_rollouts(verdict, &rollouts.collect::<Vec<_>>(), now_ms);
-    verdict = with_blocked_rollouts(verdict, &leader.blocked_rollouts()?);
+    verdict = with_blocked_rollouts(verdict, &leader.deployments.blocked_rollouts()?);
     verdict = with_storage(verdict, &local.peers.lock().disks, &count.backlogs);
     verdict = with_artifacts(verdict, &replicas_below_majority(&local.meta));
-    verdict = leader.links().add_reasons(verdict);
+    verdict = leader.taskmanagers.links.monitor().add_reasons(verdict);
     let mut requested = None;
     if leader.settings.provisioning.is_some() {
-        let status = leader.resources.provider_status().await;
+        let status = leader.taskmanagers.resources.provider_status().await;
         verdict = with_provisioning(verdict, status.as_ref().and_then(Status::failure));
-        requested = leader.resources.requested_taskmanagers().await;
+        requested = leader.taskmanagers.resources.requested_taskmanagers().await;
     }
     let schedule = local.backups.borrow().clone();
-    let mut deployments = leader.deployment_statuses()?;
-    deployments.iter_mut().for_each(|deployment| leader.idle_slots.add_measurements(deployment));
+    let mut deployments = leader.deployments.statuses()?;
+    deployments.iter_mut().for_each(|deployment| leader.deployments.idle_slots.add_measurements(deployment));
     let automation = Automation {
         deployments: &deployments,
         taskmanagers: requested.map(|requested| (requested, taskmanagers.len() as u32)),
         backups: schedule.backups(),
     };
     let verdict = with_automation(verdict, &automation);
-    let Phase::Drill(findings) = leader.takeover.phase() else { return Ok(verdict) };
+    let Phase::Drill(findings) = leader.restore.takeover.phase() else { return Ok(verdict) };
     let problem = |job: &JobSummary| match findings.get(&job.job) {
         Some(finding) => finding.clone().err(),
         None => (!job.status.is_globally_terminal()).then(|| UNCHECKED.to_owned()),

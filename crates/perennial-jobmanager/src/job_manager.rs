@@ -40,9 +40,10 @@ use crate::leader::Leader;
 use crate::maintenance::Maintenance;
 use crate::metrics::{self, JobManagerMetrics};
 use crate::provisioning::{Provisioning, ProvisioningError};
-use crate::role::{Role, Standby};
+use crate::role::{Role, Standby, while_leading};
 use crate::room::Room;
 use crate::settings::Settings;
+use crate::tasks::spawn_until_stopped;
 
 /// Time streams and requests have to end at a shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
@@ -194,19 +195,22 @@ impl JobManager {
             perennial_blobs::spawn_sweep(&tasks, MetaLog(meta.clone()), blobs.clone(), leased);
             perennial_blobs::spawn_scrub(&tasks, &blobs);
             blobs::spawn_repair(&tasks, repair.clone(), meta.membership(), watched.clone());
-            FailureMonitor { detector, role: watched.clone(), meta: meta.clone() }.spawn(&tasks);
+            let monitor = FailureMonitor { detector, role: watched.clone(), meta: meta.clone() };
+            spawn_until_stopped(&tasks, "failure-monitor", monitor.run());
             let ended = EndedJobs::default();
             let roles = play_roles(this, role, meta.clone(), settings, ended.clone(), tasks.clone());
             tasks.spawn("roles", OnError::StopProcess, roles);
             maintenance.spawn(&tasks, meta.clone(), watched.clone());
-            let schedule = Schedule {
+            let schedule = Arc::new(Schedule {
                 config: config.clone(),
                 meta: meta.clone(),
-                group: group.clone(),
-                artifacts: artifacts.clone(),
-                blobs: blobs.clone(),
-            };
-            schedule.spawn(&tasks, watched.clone(), backup_status);
+                group: Arc::new(group.clone()),
+                artifacts: Arc::new(artifacts.clone()),
+                blobs: Arc::new(blobs.clone()),
+                status: backup_status,
+            });
+            let backups = while_leading(watched.clone(), move || Arc::clone(&schedule).run());
+            spawn_until_stopped(&tasks, "backup-schedule", backups);
             let process = metrics::measure_process(&tasks);
             let metrics = JobManagerMetrics {
                 meta: meta.clone(),
@@ -217,7 +221,7 @@ impl JobManager {
                 local,
             };
             info!(jobmanager = %this, name, %rpc_address, data_dir = %data_dir.display(), "JobManager started");
-            ended.follow(&tasks, meta.clone(), dispatcher.clone());
+            spawn_until_stopped(&tasks, "ended-jobs", ended.follow(meta.clone(), Arc::new(dispatcher.clone())));
             Ok(JobManagerHandle {
                 id: this,
                 name,
@@ -260,10 +264,10 @@ async fn play_roles(
     let follow = async {
         loop {
             let view = leadership.borrow_and_update().clone();
-            if leading.as_ref().is_none_or(|leader| Some(leader.epoch) != view.serving) {
+            if leading.as_ref().is_none_or(|leader| Some(leader.leadership.epoch) != view.serving) {
                 role.send_replace(standby(this, &view));
                 if let Some(leader) = leading.take() {
-                    leader.stop().await;
+                    leader.leadership.stop().await;
                 }
                 if let Some(epoch) = view.serving {
                     if served.replace(epoch) == Some(epoch) {
@@ -285,13 +289,13 @@ async fn play_roles(
             tokio::select! {
                 changed = leadership.changed() => if changed.is_err() { return Ok(()) },
                 // Another member can lead with all its tasks, and no task of a job restarts for that.
-                Some(failure) = async { Some(leading.as_ref()?.failed().await) } => return Err(failure),
+                Some(failure) = async { Some(leading.as_ref()?.leadership.tasks.failed().await) } => return Err(failure),
             }
         }
     };
     let followed = tasks.token().run_until_cancelled(follow).await;
     if let Some(leader) = leading {
-        leader.stop().await;
+        leader.leadership.stop().await;
     }
     followed.unwrap_or(Ok(()))
 }

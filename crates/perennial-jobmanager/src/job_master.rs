@@ -1,5 +1,6 @@
 //! The JobMaster: the task that owns the core of one job and performs what it decides.
 
+mod about;
 mod claiming;
 pub(crate) mod crash_points;
 mod entries;
@@ -10,33 +11,29 @@ mod triggers;
 mod view;
 pub(crate) mod wire;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_base::{boxed, next_output, unix_ms};
-use perennial_blobs::BlobHandle;
 use perennial_coordination::checkpoint::{Snapshot, StateAssigner};
 use perennial_coordination::execution_graph::Assignment;
 use perennial_coordination::job::{Command as JobCommand, Effect, Event, Job, Timer};
 use perennial_coordination::slot::Priority;
-use perennial_meta::{ArtifactRecord, MetaStore};
+use perennial_meta::MetaStore;
 use perennial_rpc::taskmanager::Action;
-use perennial_state::Places;
-use perennial_types::{
-    CheckpointId, CheckpointMetadata, ClusterId, Incarnation, JobId, JobOrigin, JobStatus, PlanRequest, TaskManagerId,
-};
+use perennial_types::{CheckpointId, CheckpointMetadata, Incarnation, JobStatus, TaskManagerId};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
 use tracing::{debug, error, info, warn};
 
-use crate::checkpoints::{self, CannotClaim, ClusterPlaces, InUse};
+use crate::checkpoints::{self, CannotClaim};
 use crate::failure_detector::probe;
 use crate::masters::{JobMasterHandle, JobView, Mail};
 use crate::resource_manager::{GrantedSlot, Offer, ResourceManagerHandle};
 use crate::session::Sessions;
-use crate::settings::Checkpointing;
-use crate::takeover::{self, Takeover};
+use crate::takeover::{self};
+pub(crate) use about::About;
 use log_writer::LogWriter;
 pub(crate) use log_writer::record;
 use statistics::Statistics;
@@ -46,51 +43,6 @@ const INBOX_CAPACITY: usize = 1024;
 
 /// Mail taken at once, before the job is shown anew: bounds how long a change stays unseen.
 const BATCH_MAX: usize = 256;
-
-/// What does not change about a job.
-pub(crate) struct About {
-    pub(crate) job: JobId,
-    pub(crate) cluster: ClusterId,
-    pub(crate) plan: PlanRequest,
-    pub(crate) artifact: ArtifactRecord,
-    pub(crate) submitted_ms: u64,
-    /// Effective options of the job.
-    pub(crate) config: BTreeMap<String, String>,
-    /// What it was started from, with its number.
-    pub(crate) origin: Option<(CheckpointId, JobOrigin)>,
-    /// How its checkpoints are taken and kept.
-    pub(crate) checkpointing: Checkpointing,
-    /// Where checkpoints and savepoints may lie.
-    pub(crate) places: Places,
-    /// The files of those that the cluster keeps.
-    pub(crate) blobs: BlobHandle,
-    /// Directory of all jobs' checkpoints in which the newest one of this job lies, if they go to another one now.
-    pub(crate) moves_from: Option<String>,
-    /// Whether somebody has named the directory; else the cluster keeps the checkpoints itself as soon as it can.
-    pub(crate) has_directory: bool,
-    /// Whether all members know such checkpoints.
-    pub(crate) cluster_places: ClusterPlaces,
-    /// Checkpoints of it that are shown after their end.
-    pub(crate) checkpoints_shown: u32,
-    /// Whether this leader has found it in the log, and was not given it by a user.
-    pub(crate) is_found: bool,
-    /// Where jobs of this leader keep checkpoints.
-    pub(crate) in_use: Arc<InUse>,
-    /// Whether jobs from a backup may start.
-    pub(crate) takeover: Takeover,
-}
-
-impl About {
-    /// Whether the cluster keeps the checkpoints of the job itself: nobody has named a directory, and all members and TaskManagers know how.
-    pub(crate) fn is_for_cluster(&self, sessions: &Sessions) -> bool {
-        !self.has_directory && self.cluster_places.are_known() && sessions.carry_checkpoints()
-    }
-
-    /// Directory of a checkpoint below that of all jobs; a savepoint has one of its own.
-    fn location(&self, all: &str, checkpoint: CheckpointId, own: Option<String>) -> String {
-        own.unwrap_or_else(|| checkpoints::location(all, self.job, checkpoint))
-    }
-}
 
 /// Where a TaskManager of the job is and which life of it got the tasks.
 struct Place {

@@ -3,10 +3,9 @@
 //! Known to its process alone, so a member that was started again is as any other. Elections know nothing of it, for who may lead is Raft's
 //! to say: a member that is elected all the same hands on at once, and leads for as long as nobody else can.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
-use perennial_base::{OnError, TaskGroup};
+use perennial_base::TaskGroup;
 use perennial_meta::{Member, MetaStore};
 use perennial_rpc::dispatcher::{Ask, DispatcherClient, query};
 use perennial_rpc::group::GroupError;
@@ -15,6 +14,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::role::{Role, RoleWatch};
+use crate::tasks::spawn_until_stopped;
 
 /// Time another member has to say how it is: it answers from memory.
 const STATUS_DEADLINE: Duration = Duration::from_secs(2);
@@ -39,8 +39,8 @@ impl Maintenance {
 
     /// Hands on whatever leadership comes to this member while it is in maintenance.
     pub(crate) fn spawn(&self, tasks: &TaskGroup, meta: MetaStore, mut role: RoleWatch) {
-        let (mut on, token) = (self.watch(), tasks.token().clone());
-        let hand_on = async move {
+        let mut on = self.watch();
+        spawn_until_stopped(tasks, "maintenance", async move {
             loop {
                 let leads = matches!(&*role.borrow_and_update(), Role::Leader(_));
                 if *on.borrow_and_update()
@@ -59,10 +59,6 @@ impl Maintenance {
                     return;
                 }
             }
-        };
-        tasks.spawn("maintenance", OnError::Report, async move {
-            token.run_until_cancelled(hand_on).await;
-            Ok::<(), Infallible>(())
         });
     }
 }

@@ -1,13 +1,14 @@
 //! What a JobManager shows Prometheus: its process, its place in the Raft group, and the cluster while it leads.
 
-use std::convert::Infallible;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_base::exposition::{Exposition, Kind, Labels};
-use perennial_base::{BoxFuture, OnError, ProcessMeter, TaskGroup};
+use perennial_base::{BoxFuture, ProcessMeter, TaskGroup, unix_ms};
 use perennial_blobs::{BlobHandle, StoreCounts};
 use perennial_meta::{LeadershipView, MetaStore, RaftRole};
+use perennial_rpc::dispatcher::cluster_metrics;
 use perennial_rpc::dispatcher::query::{ClusterHealth, ReasonKind, Verdict};
 use perennial_types::{MetricValue, ProcessMetrics};
 use tokio::sync::watch;
@@ -17,7 +18,9 @@ use crate::artifacts::ArtifactStore;
 use crate::backup::ScheduleStatus;
 use crate::dispatcher::Local;
 use crate::health;
+use crate::leader::Leader;
 use crate::role::{Role, RoleWatch};
+use crate::tasks::spawn_until_stopped;
 
 /// How often the process is measured.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -25,15 +28,14 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Measures this process for as long as the tasks run.
 pub(crate) fn measure_process(tasks: &TaskGroup) -> watch::Receiver<ProcessMetrics> {
     let (sender, metrics) = watch::channel(ProcessMetrics::default());
-    let token = tasks.token().clone();
-    tasks.spawn("process-metrics", OnError::Report, async move {
+    spawn_until_stopped(tasks, "process-metrics", async move {
         let mut meter = ProcessMeter::default();
         let mut tick = tokio::time::interval(PERIOD);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while token.run_until_cancelled(tick.tick()).await.is_some() {
+        loop {
+            tick.tick().await;
             sender.send_replace(meter.sample([std::process::id()], Instant::now()));
         }
-        Ok::<(), Infallible>(())
     });
     metrics
 }
@@ -65,7 +67,7 @@ impl JobManagerMetrics {
             all.add("jobmanager", &labels, self.process.borrow().values());
             let role = self.role.borrow().clone();
             if let Role::Leader(leader) = role {
-                leader.show(&mut all, &labels).await;
+                show_cluster(&mut all, &leader, &labels).await;
                 // It fails only when this leadership is over.
                 if let Ok(health) = health::assess(&self.local, &leader, self.local.peers.polled()).await {
                     show_health(&mut all, &health);
@@ -165,6 +167,25 @@ impl JobManagerMetrics {
         let proposals = counts.proposals;
         let (up_to, total) = (&proposals.up_to, proposals.total.as_secs_f64());
         all.add_histogram("raft_proposal_duration_seconds", help, up_to, proposals.count, total);
+    }
+}
+
+/// Adds the cluster, and every job that has not ended, from memory.
+async fn show_cluster(all: &mut Exposition, leader: &Leader, labels: &Labels) {
+    let views: Vec<_> = leader.masters.all().iter().map(|handle| handle.view.borrow().clone()).collect();
+    let taskmanagers = leader.taskmanagers.resources.describe().await.unwrap_or_default();
+    all.add("jobmanager", labels, cluster_metrics(views.iter().map(|view| view.summary.status), &taskmanagers));
+    // A state that cannot be read ends the process.
+    let heads = leader.leadership.meta.state().job_heads().unwrap_or_default();
+    let entered: HashMap<_, BTreeMap<_, _>> =
+        heads.into_iter().map(|head| (head.job, head.status_times.into_iter().collect())).collect();
+    let now_ms = unix_ms();
+    for view in views {
+        let job = &view.summary;
+        let labels = labels.with("job_id", job.job).with("job_name", &job.name);
+        let never = BTreeMap::new();
+        let entered = entered.get(&job.job).unwrap_or(&never);
+        all.add("jobmanager_job", &labels, job.metrics(entered, &view.checkpoints, now_ms));
     }
 }
 

@@ -1,17 +1,15 @@
 //! Forgetting ended jobs, so that a cluster that runs a thousand jobs a day is as small as on its first.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_meta::{Command, JobHead, Outcome, StateReader};
 use perennial_types::deployment::record::Deployment;
 use perennial_types::{Home, JobId};
-use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use crate::leader::Leader;
+use crate::leader::Dispatcher;
 
 /// How often ended jobs are looked through when none has ended. The age of a job is not a matter of seconds.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -23,22 +21,18 @@ const GATHER: Duration = Duration::from_secs(1);
 const BATCH_MAX: usize = 1000;
 
 /// Forgets ended jobs over the number or age to keep, and looks after writes of unknown outcome.
-pub(crate) async fn run(leader: Arc<Leader>, token: CancellationToken) -> Result<(), Infallible> {
-    let work = async {
-        let mut ended = Ended::default();
-        loop {
-            tokio::select! {
-                () = leader.job_ended.notified() => tokio::time::sleep(GATHER).await,
-                () = tokio::time::sleep(if leader.is_unsure() { GATHER } else { PERIOD }) => {}
-            }
-            if leader.is_unsure() {
-                leader.catch_up_all().await;
-            }
-            forget(&leader, &mut ended).await;
+pub(crate) async fn run(dispatcher: Arc<Dispatcher>) {
+    let mut ended = Ended::default();
+    loop {
+        tokio::select! {
+            () = dispatcher.job_ended.notified() => tokio::time::sleep(GATHER).await,
+            () = tokio::time::sleep(if dispatcher.leadership.is_unsure() { GATHER } else { PERIOD }) => {}
         }
-    };
-    token.run_until_cancelled(work).await;
-    Ok(())
+        if dispatcher.leadership.is_unsure() {
+            dispatcher.catch_up_all().await;
+        }
+        forget(&dispatcher, &mut ended).await;
+    }
 }
 
 /// When this leadership has seen first that a job has ended. Ages are counted from there: the time of day may be hours wrong, here or where the job
@@ -59,26 +53,27 @@ impl Ended {
     }
 }
 
-async fn forget(leader: &Leader, ended: &mut Ended) {
-    let heads = match leader.meta.state().job_heads() {
+async fn forget(dispatcher: &Dispatcher, ended: &mut Ended) {
+    let Dispatcher { meta, settings, masters, .. } = dispatcher;
+    let heads = match meta.state().job_heads() {
         Ok(heads) => heads,
         Err(error) => return warn!(%error, "cannot read the jobs from the metadata store"),
     };
     let now = Instant::now();
     ended.look(&heads, now);
-    let is_old = |job| ended.is_older(job, leader.settings.job_expiration, now);
-    let mut jobs = to_forget(heads, leader.settings.jobs_kept, is_old);
+    let is_old = |job| ended.is_older(job, settings.job_expiration, now);
+    let mut jobs = to_forget(heads, settings.jobs_kept, is_old);
     // The log would refuse to forget these, in one entry after the other.
-    for pinned in leader.meta.state().deployments().unwrap_or_default().iter().flat_map(Deployment::pinned_jobs) {
+    for pinned in meta.state().deployments().unwrap_or_default().iter().flat_map(Deployment::pinned_jobs) {
         jobs.retain(|job| *job != pinned);
     }
     // A job whose executors are still being stopped is not forgotten yet.
-    let may_go = |job: &JobId| leader.masters.get(*job).is_none() && !keeps_checkpoints(&leader.meta.state(), *job);
+    let may_go = |job: &JobId| masters.get(*job).is_none() && !keeps_checkpoints(&meta.state(), *job);
     let jobs: Vec<JobId> = jobs.into_iter().filter(may_go).take(BATCH_MAX).collect();
     if jobs.is_empty() {
         return;
     }
-    match leader.meta.write(Command::ForgetJobs { jobs }).await {
+    match meta.write(Command::ForgetJobs { jobs }).await {
         Ok(written) => {
             if let Outcome::Forgotten { jobs, artifacts } = written.outcome {
                 debug!(jobs = jobs.len(), artifacts = artifacts.len(), "ended jobs forgotten");

@@ -49,6 +49,17 @@ impl Standby {
 /// Watches the role.
 pub(crate) type RoleWatch = watch::Receiver<Role>;
 
+/// Runs `work` whenever this member leads, and drops it when the member no longer does.
+pub(crate) async fn while_leading<F: Future<Output = ()>>(mut role: RoleWatch, work: impl Fn() -> F) {
+    let leads = |role: &Role| matches!(role, Role::Leader(_));
+    while role.wait_for(leads).await.is_ok() {
+        tokio::select! {
+            () = work() => {}
+            _ = role.wait_for(|role| !leads(role)) => {}
+        }
+    }
+}
+
 /// Where a request goes.
 #[derive(Clone)]
 pub(crate) enum Route {
@@ -86,7 +97,7 @@ impl Route {
     /// Resolves when requests no longer go here.
     pub(crate) async fn over(&self, role: &RoleWatch) {
         match self {
-            Self::Here(leader) => leader.token().cancelled().await,
+            Self::Here(leader) => leader.leadership.token().cancelled().await,
             Self::There(address) => {
                 let mut role = role.clone();
                 let over = role.wait_for(|role| match role {

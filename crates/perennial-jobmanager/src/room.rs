@@ -5,16 +5,17 @@
 //! It also leaves leading to others, one after the other in order of their numbers; when all of them have had their turn
 //! within [`ROUND`] and the leadership comes back, everybody's disk is full, and it stays.
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use perennial_base::{OnError, TaskGroup};
+use perennial_base::TaskGroup;
 use perennial_meta::MetaStore;
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{ByteSize, JobManagerId};
 use tokio::sync::watch;
 use tracing::{info, warn};
+
+use crate::tasks::spawn_until_stopped;
 
 /// How often the disk is looked at.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -33,39 +34,35 @@ impl Room {
     /// Looks at the disk now, and every second until the group of tasks stops.
     pub(crate) fn watch(tasks: &TaskGroup, dir: PathBuf, min_free: ByteSize, meta: MetaStore) -> Self {
         let (sender, shortage) = watch::channel(look(&dir, min_free));
-        let token = tasks.token().clone();
-        tasks.spawn("disk-space", OnError::Report, async move {
+        spawn_until_stopped(tasks, "disk-space", async move {
             let mut handed_over: Option<Instant> = None;
-            let watching = async {
-                loop {
-                    let seen = look(&dir, min_free);
-                    let changed = sender.send_if_modified(|shortage| {
-                        let changed = shortage.is_some() != seen.is_some();
-                        shortage.clone_from(&seen);
-                        changed
-                    });
-                    match &seen {
-                        Some(shortage) if changed => warn!(
+            loop {
+                let seen = look(&dir, min_free);
+                let changed = sender.send_if_modified(|shortage| {
+                    let changed = shortage.is_some() != seen.is_some();
+                    shortage.clone_from(&seen);
+                    changed
+                });
+                match &seen {
+                    Some(shortage) if changed => {
+                        warn!(
                             shortage,
-                            "new jobs and artifacts are refused, because the \
-                            JobManager is low on disk space"
-                        ),
-                        None if changed => info!("there is room for new work again"),
-                        _ => {}
+                            "new jobs and artifacts are refused, because the JobManager is low on disk space"
+                        );
                     }
-                    let due = handed_over.is_none_or(|at| at.elapsed() >= ROUND);
-                    if let Some(next) = successor(&meta).filter(|_| seen.is_some() && due) {
-                        handed_over = Some(Instant::now());
-                        info!(to = %next, "handing over the leadership for want of room");
-                        if let Err(error) = meta.transfer_leader(Some(&next.0.to_string())).await {
-                            info!(%error, "the leadership stays here");
-                        }
-                    }
-                    tokio::time::sleep(PERIOD).await;
+                    None if changed => info!("there is room for new work again"),
+                    _ => {}
                 }
-            };
-            token.run_until_cancelled(watching).await;
-            Ok::<(), Infallible>(())
+                let due = handed_over.is_none_or(|at| at.elapsed() >= ROUND);
+                if let Some(next) = successor(&meta).filter(|_| seen.is_some() && due) {
+                    handed_over = Some(Instant::now());
+                    info!(to = %next, "handing over the leadership for want of room");
+                    if let Err(error) = meta.transfer_leader(Some(&next.0.to_string())).await {
+                        info!(%error, "the leadership stays here");
+                    }
+                }
+                tokio::time::sleep(PERIOD).await;
+            }
         });
         Self { shortage }
     }

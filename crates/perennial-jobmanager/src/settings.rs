@@ -16,11 +16,12 @@ use perennial_state::Places;
 use perennial_types::config::{
     AUTOSCALER_OPTIONS, CheckpointingMode, ExternalizedCheckpointRetention, Origin, options,
 };
-use perennial_types::{Configuration, Home};
+use perennial_types::{Configuration, Home, JobGraph, PlanRequest};
 use tracing::warn;
 
 use crate::checkpoints::InCluster;
 use crate::failure_detector::FailureDetectorHandle;
+use crate::leader::sql_defaults;
 use crate::provisioning::Provisioning;
 
 /// Time a TaskManager has for a command beyond `executor.start-timeout`: fetching the artifact is part of starting.
@@ -60,7 +61,7 @@ pub(crate) struct Settings {
     /// How long they do.
     pub(crate) job_expiration: Duration,
     /// Limits of the SQL gateway.
-    pub(crate) sql_gateway: crate::leader::sql_gateway::Limits,
+    pub(crate) sql_gateway: SqlGatewayLimits,
     /// Failures of a job that are remembered.
     pub(crate) exceptions_kept: u32,
     /// Checkpoints of a job that are shown after their end.
@@ -104,7 +105,7 @@ impl Settings {
             is_drill,
             command_deadline: config.get(&options::EXECUTOR_START_TIMEOUT) + peer_timeout(COMMAND_MARGIN),
             jobs_kept: config.get(&options::JOBSTORE_MAX_CAPACITY) as usize,
-            sql_gateway: crate::leader::sql_gateway::Limits::new(config),
+            sql_gateway: SqlGatewayLimits::new(config),
             job_expiration: config.get(&options::JOBSTORE_EXPIRATION_TIME),
             exceptions_kept: config.get(&options::WEB_EXCEPTION_HISTORY_SIZE).get(),
             checkpoints_shown: config.get(&options::WEB_CHECKPOINTS_HISTORY),
@@ -114,6 +115,67 @@ impl Settings {
             prunes_deployment_checkpoints: config.get(&options::DEPLOYMENTS_PRUNE_CHECKPOINTS),
             places: Places::new(config).with_cluster(InCluster::new(state, blobs.clone())),
             blobs,
+        }
+    }
+
+    /// Options of a job: the cluster's, over them those given at submission, over them those the job set itself.
+    pub(crate) fn effective_config(&self, plan: &PlanRequest, graph: &JobGraph) -> BTreeMap<String, String> {
+        let mut config = self.cluster_options.clone();
+        config.extend(plan.config.clone());
+        config.extend(graph.config.clone());
+        config
+    }
+
+    /// Gives a SQL job checkpoints, unless it or the cluster sets an interval. The job stores the options, so every leader agrees on it.
+    pub(crate) fn default_to_checkpoints(
+        &self,
+        plan: &PlanRequest,
+        graph: &mut JobGraph,
+        origin: sql_defaults::Origin,
+    ) {
+        sql_defaults::apply(&self.effective_config(plan, graph), graph, origin);
+    }
+
+    /// The external directory of all jobs' checkpoints that the options of a job name, if they name one.
+    pub(crate) fn external_directory(&self, plan: &PlanRequest, graph: &JobGraph) -> Option<String> {
+        let named = self.effective_config(plan, graph).remove(options::CHECKPOINTING_DIR.key)?;
+        (Home::of(&named) == Home::Storage).then(|| named.trim_end_matches('/').to_owned())
+    }
+
+    /// A client with the configuration of the cluster sends what that says. The directory is the cluster's then and not the job's, which
+    /// follows the cluster to another one.
+    pub(crate) fn drop_cluster_directory(&self, plan: &mut PlanRequest) {
+        let directory = options::CHECKPOINTING_DIR.key;
+        if plan.config.get(directory) == self.cluster_options.get(directory) {
+            plan.config.remove(directory);
+        }
+    }
+
+    /// How a job with these options takes checkpoints.
+    pub(crate) fn checkpointing(&self, plan: &PlanRequest, graph: &JobGraph) -> Checkpointing {
+        checkpointing(&self.effective_config(plan, graph), &self.checkpoint_dir)
+    }
+}
+
+/// The `sql-gateway.*` options.
+#[derive(Debug, Clone)]
+pub(crate) struct SqlGatewayLimits {
+    pub(crate) sessions_max: usize,
+    pub(crate) queries_max: usize,
+    pub(crate) session_timeout: Duration,
+    pub(crate) query_timeout: Duration,
+    pub(crate) slot_timeout: Duration,
+}
+
+impl SqlGatewayLimits {
+    fn new(config: &Configuration) -> Self {
+        let or_never = |timeout: Duration| if timeout.is_zero() { Duration::MAX } else { timeout };
+        Self {
+            sessions_max: config.get(&options::SQL_GATEWAY_SESSIONS_MAX) as usize,
+            queries_max: config.get(&options::SQL_GATEWAY_QUERIES_MAX) as usize,
+            session_timeout: or_never(config.get(&options::SQL_GATEWAY_SESSION_IDLE_TIMEOUT)),
+            query_timeout: or_never(config.get(&options::SQL_GATEWAY_QUERY_IDLE_TIMEOUT)),
+            slot_timeout: config.get(&options::SQL_GATEWAY_QUERY_SLOT_TIMEOUT),
         }
     }
 }

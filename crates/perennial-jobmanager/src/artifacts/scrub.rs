@@ -2,38 +2,33 @@
 //!
 //! A damaged file stays until a good one replaces it, and is still served: the error may be transient, and readers verify the digest.
 
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use perennial_base::{OnError, TaskGroup};
+use perennial_base::TaskGroup;
 use perennial_blobs::scrub::{PAUSE_MIN, pause_after_pass};
 use perennial_meta::ArtifactRecord;
 use perennial_rpc::artifact::{ArtifactGateway, PutArtifact, PutScope};
 use tracing::{debug, info};
 
 use super::{ArtifactHandle, client};
+use crate::tasks::spawn_until_stopped;
 
 /// How often lengths are checked and repairs are tried.
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// Scrubs until the group of tasks stops.
 pub(crate) fn spawn_scrub(tasks: &TaskGroup, artifacts: ArtifactHandle) {
-    let token = tasks.token().clone();
-    tasks.spawn("artifact-scrub", OnError::Report, async move {
-        let passes = async {
-            let mut digests_due = Instant::now() + PAUSE_MIN;
-            loop {
-                tokio::time::sleep(PERIOD).await;
-                let began = Instant::now();
-                let verifies_digests = began >= digests_due;
-                artifacts.scrub(verifies_digests).await;
-                if verifies_digests {
-                    digests_due = Instant::now() + pause_after_pass(began.elapsed(), PAUSE_MIN);
-                }
+    spawn_until_stopped(tasks, "artifact-scrub", async move {
+        let mut digests_due = Instant::now() + PAUSE_MIN;
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            let began = Instant::now();
+            let verifies_digests = began >= digests_due;
+            artifacts.scrub(verifies_digests).await;
+            if verifies_digests {
+                digests_due = Instant::now() + pause_after_pass(began.elapsed(), PAUSE_MIN);
             }
-        };
-        token.run_until_cancelled(passes).await;
-        Ok::<(), Infallible>(())
+        }
     });
 }
 

@@ -8,7 +8,7 @@ use perennial_rpc::upload::{AddUploadError, UploadClient, UploadGateway};
 use perennial_types::{RequestId, Upload};
 
 use super::ArtifactHandle;
-use crate::leader::{unreadable, unwritten};
+use crate::error::{unreadable, unwritten};
 use crate::role::{Route, lead_here, route};
 
 /// Who answers.
@@ -20,10 +20,10 @@ enum Answering {
 impl ArtifactHandle {
     async fn answering(&self) -> Result<Answering, Unavailable> {
         if !self.forwards {
-            return Ok(Answering::Here(lead_here(&self.role).await?.meta.clone()));
+            return Ok(Answering::Here(lead_here(&self.role).await?.leadership.meta.clone()));
         }
         match route(&self.role).await? {
-            Route::Here(leader) => Ok(Answering::Here(leader.meta.clone())),
+            Route::Here(leader) => Ok(Answering::Here(leader.leadership.meta.clone())),
             Route::There(address) => {
                 let unreachable =
                     |error: transport::AddressError| Unavailable::Unreachable { reason: error.to_string() };

@@ -1,10 +1,9 @@
 //! Scheduled backups, which the leader writes.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use perennial_base::{OnError, TaskGroup, unix_ms};
+use perennial_base::unix_ms;
 use perennial_diagnosis::Backups;
 use perennial_meta::MetaStore;
 use perennial_rpc::artifact::ArtifactGateway;
@@ -16,8 +15,6 @@ use tokio::sync::watch;
 use tracing::{error, info};
 
 use super::{BackupError, Cluster, Created, Repository, Transfer, create};
-use crate::role::{Role, RoleWatch};
-use crate::{ArtifactHandle, BlobHandle, GroupHandle};
 
 /// Longest wait after a failed backup.
 const RETRY: Duration = Duration::from_secs(60);
@@ -46,63 +43,49 @@ impl ScheduleStatus {
 pub(crate) struct Schedule {
     pub(crate) config: Configuration,
     pub(crate) meta: MetaStore,
-    pub(crate) group: GroupHandle,
-    pub(crate) artifacts: ArtifactHandle,
-    pub(crate) blobs: BlobHandle,
+    pub(crate) group: Arc<dyn GroupGateway>,
+    pub(crate) artifacts: Arc<dyn ArtifactGateway>,
+    pub(crate) blobs: Arc<dyn BlobGateway>,
+    pub(crate) status: watch::Sender<ScheduleStatus>,
 }
 
 impl Cluster for Schedule {
     fn group(&self) -> &dyn GroupGateway {
-        &self.group
+        &*self.group
     }
 
     fn artifacts(&self) -> Arc<dyn ArtifactGateway> {
-        Arc::new(self.artifacts.clone())
+        Arc::clone(&self.artifacts)
     }
 
     fn blobs(&self) -> Arc<dyn BlobGateway> {
-        Arc::new(self.blobs.clone())
+        Arc::clone(&self.blobs)
     }
 }
 
 impl Schedule {
-    /// Writes backups whenever this member leads, if the options ask for them.
-    pub(crate) fn spawn(self, tasks: &TaskGroup, mut role: RoleWatch, status: watch::Sender<ScheduleStatus>) {
+    /// Writes backups for as long as this future is polled, if the options ask for them. Never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
         let interval = self.config.get(&options::JOBMANAGER_BACKUP_INTERVAL);
         let directory = self.config.get(&options::JOBMANAGER_BACKUP_DIR);
         let is_drill = self.config.get(&options::JOBMANAGER_BACKUP_DRILL);
-        let Some(directory) = directory.filter(|_| !interval.is_zero() && !is_drill) else { return };
-        let token = tasks.token().clone();
-        let this = Arc::new(self);
-        tasks.spawn("backup-schedule", OnError::Report, async move {
-            let leads = |role: &Role| matches!(role, Role::Leader(_));
-            let follow = async {
-                while role.wait_for(leads).await.is_ok() {
-                    tokio::select! {
-                        () = this.run(&directory, interval, &status) => {}
-                        _ = role.wait_for(|role| !leads(role)) => {}
-                    }
-                }
-            };
-            token.run_until_cancelled(follow).await;
-            Ok::<(), Infallible>(())
-        });
-    }
-
-    async fn run(self: &Arc<Self>, directory: &str, interval: Duration, status: &watch::Sender<ScheduleStatus>) {
+        let Some(directory) = directory.filter(|_| !interval.is_zero() && !is_drill) else {
+            return std::future::pending().await;
+        };
+        let status = &self.status;
         status.send_modify(|status| {
             status.scheduled = Some((interval, Instant::now()));
             status.recent_failures = Default::default();
         });
         // A new leader continues the schedule. Otherwise frequent elections would postpone backups, or prune the older ones early.
-        if let Some(newest_ms) = self.newest_ms(directory.to_owned()).await {
+        if let Some(newest_ms) = self.newest_ms(directory.clone()).await {
             status.send_modify(|status| status.newest_ms = newest_ms);
             let age = Duration::from_millis(unix_ms().saturating_sub(newest_ms));
             tokio::time::sleep(interval.saturating_sub(age)).await;
         }
         loop {
             let began = Instant::now();
-            let pause = match self.back_up(directory).await {
+            let pause = match self.back_up(&directory).await {
                 Ok(Created { location, manifest, copied_bytes }) => {
                     status.send_modify(|status| {
                         status.newest_ms = manifest.created_ms;

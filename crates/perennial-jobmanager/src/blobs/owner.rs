@@ -4,19 +4,20 @@
 //! while their owner is stopped. A directory without files may be taken over. A directory of a released version has no `owner`, and
 //! is adopted by a member that knows its cluster.
 
-use std::convert::Infallible;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use perennial_base::{OnError, TaskGroup};
+use perennial_base::TaskGroup;
 use perennial_blobs::{UNFINISHED, has_replicas};
 use perennial_meta::{MetaConfig, MetaStore};
 use perennial_types::{ClusterId, JobManagerId, sync_directory};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
+
+use crate::tasks::spawn_until_stopped;
 
 const MARKER: &str = "owner";
 const VERSION: u32 = 1;
@@ -150,32 +151,27 @@ fn write(dir: &Path, owner: &Owner) -> io::Result<()> {
 
 /// Marks an acquired directory. A new member learns its cluster only later, and a full disk must not keep a member from starting.
 pub(crate) fn spawn_marking(tasks: &TaskGroup, dir: PathBuf, meta: MetaStore, name: String) {
-    let token = tasks.token().clone();
-    tasks.spawn("blob-owner", OnError::Report, async move {
-        let mark = async {
-            let (mut applied, mut has_warned) = (meta.applied(), false);
-            loop {
-                let (owner, dir) = (Owner::of(&meta, &name), dir.clone());
-                let is_final = owner.cluster.is_some();
-                let written = perennial_base::spawn_blocking(move || write(&dir, &owner)).await;
-                match written.map_err(io::Error::other).flatten() {
-                    Ok(()) if is_final => return,
-                    Ok(()) => {
-                        if let Ok(Err(_)) = tokio::time::timeout(RETRY, applied.changed()).await {
-                            return;
-                        }
-                    }
-                    Err(error) => {
-                        if !std::mem::replace(&mut has_warned, true) {
-                            warn!(%error, "cannot mark jobmanager.blobs.dir as belonging to this JobManager; retrying");
-                        }
-                        tokio::time::sleep(RETRY).await;
+    spawn_until_stopped(tasks, "blob-owner", async move {
+        let (mut applied, mut has_warned) = (meta.applied(), false);
+        loop {
+            let (owner, dir) = (Owner::of(&meta, &name), dir.clone());
+            let is_final = owner.cluster.is_some();
+            let written = perennial_base::spawn_blocking(move || write(&dir, &owner)).await;
+            match written.map_err(io::Error::other).flatten() {
+                Ok(()) if is_final => return,
+                Ok(()) => {
+                    if let Ok(Err(_)) = tokio::time::timeout(RETRY, applied.changed()).await {
+                        return;
                     }
                 }
+                Err(error) => {
+                    if !std::mem::replace(&mut has_warned, true) {
+                        warn!(%error, "cannot mark jobmanager.blobs.dir as belonging to this JobManager; retrying");
+                    }
+                    tokio::time::sleep(RETRY).await;
+                }
             }
-        };
-        token.run_until_cancelled(mark).await;
-        Ok::<(), Infallible>(())
+        }
     });
 }
 

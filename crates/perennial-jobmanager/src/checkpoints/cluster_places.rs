@@ -4,16 +4,16 @@
 //! say that it knows them. The log remembers this, and later leaders need not ask. The same holds for packed files, deployments, their revisions,
 //! the SQL catalog and rebuilds.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
-use perennial_base::{OnError, TaskGroup, boxed};
+use perennial_base::TaskGroup;
 use perennial_meta::{CLUSTER_PLACES, Command, DEPLOYMENTS, MetaStore, PACKED_FILES, REBUILDS, REVISIONS, SQL};
 use tokio::sync::watch;
 use tracing::info;
 
 use super::MEMBER_DEADLINE;
 use crate::failure_detector::member_status;
+use crate::tasks::spawn_until_stopped;
 
 /// Pause before it is asked again whether all members are upgraded.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(1);
@@ -26,36 +26,31 @@ impl ClusterPlaces {
     /// Asks the members until all are upgraded, or this leadership is over.
     pub(crate) fn watch(tasks: &TaskGroup, meta: MetaStore) -> Self {
         let (known, places) = watch::channel(None);
-        let token = tasks.token().clone();
-        tasks.spawn("cluster-places", OnError::Report, async move {
-            let ask = boxed(async move {
-                // Jobs do not wait for answers that decide only about packs.
-                known.send_replace(meta.state().level().ok().filter(|level| *level >= CLUSTER_PLACES));
-                let mut logged = None;
-                while let Err(reason) = raise(&meta).await {
-                    let level = meta.state().level().unwrap_or_default();
-                    known.send_modify(|known| *known = Some(level).max(*known));
-                    if logged.replace(level) != Some(level) {
-                        if level < CLUSTER_PLACES {
-                            info!(reason, "the cluster keeps no checkpoints itself yet");
-                        } else if level < PACKED_FILES {
-                            info!(reason, "small checkpoint files are not packed yet");
-                        } else if level < DEPLOYMENTS {
-                            info!(reason, "deployments are not accepted yet");
-                        } else if level < REVISIONS {
-                            info!(reason, "deployments do not store earlier versions yet");
-                        } else if level < SQL {
-                            info!(reason, "the SQL catalog and gateway are not available yet");
-                        } else {
-                            info!(reason, "materialized tables cannot be rebuilt yet");
-                        }
+        spawn_until_stopped(tasks, "cluster-places", async move {
+            // Jobs do not wait for answers that decide only about packs.
+            known.send_replace(meta.state().level().ok().filter(|level| *level >= CLUSTER_PLACES));
+            let mut logged = None;
+            while let Err(reason) = raise(&meta).await {
+                let level = meta.state().level().unwrap_or_default();
+                known.send_modify(|known| *known = Some(level).max(*known));
+                if logged.replace(level) != Some(level) {
+                    if level < CLUSTER_PLACES {
+                        info!(reason, "the cluster keeps no checkpoints itself yet");
+                    } else if level < PACKED_FILES {
+                        info!(reason, "small checkpoint files are not packed yet");
+                    } else if level < DEPLOYMENTS {
+                        info!(reason, "deployments are not accepted yet");
+                    } else if level < REVISIONS {
+                        info!(reason, "deployments do not store earlier versions yet");
+                    } else if level < SQL {
+                        info!(reason, "the SQL catalog and gateway are not available yet");
+                    } else {
+                        info!(reason, "materialized tables cannot be rebuilt yet");
                     }
-                    tokio::time::sleep(UPGRADE_PAUSE).await;
                 }
-                known.send_replace(Some(REBUILDS));
-            });
-            token.run_until_cancelled(ask).await;
-            Ok::<(), Infallible>(())
+                tokio::time::sleep(UPGRADE_PAUSE).await;
+            }
+            known.send_replace(Some(REBUILDS));
         });
         Self(places)
     }

@@ -13,7 +13,7 @@ use perennial_types::sql_catalog::Change;
 
 use super::Local;
 use crate::health;
-use crate::leader::Leader;
+use crate::leader::{Leader, retained_snapshots};
 
 /// Handles a request on this member. `leader` is there if the request's responder is the leader.
 pub(super) async fn handle(
@@ -26,78 +26,80 @@ pub(super) async fn handle(
             reason: "the request reached only a JobManager that is not the leader".to_owned(),
         })
     };
+    let dispatcher = || leader().map(|leader| &leader.dispatcher);
+    let deployments = || leader().map(|leader| &leader.deployments);
     Ok(match request {
         AnyRequest::Query(query) => AnyResponse::Query(Box::new(match (leader(), query) {
             (Ok(_), Query::Stored(_)) => Answer::Stored(local.repair.copies()),
-            (Ok(leader), query) => leader.answer(query).await?,
+            (Ok(leader), query) => leader.dispatcher.answer(query).await?,
             (Err(_), query) => local.answer(query).await?,
         })),
         AnyRequest::Submit(request::Submit(job)) => {
             local.room.check()?;
-            AnyResponse::Submit(split_unavailable(leader()?.submit(*job).await)?)
+            AnyResponse::Submit(split_unavailable(dispatcher()?.submit(*job).await)?)
         }
         AnyRequest::Cancel(request::Cancel(job, id)) => {
-            AnyResponse::Cancel(split_unavailable(leader()?.cancel(job, id).await)?)
+            AnyResponse::Cancel(split_unavailable(dispatcher()?.cancel(job, id).await)?)
         }
         AnyRequest::Snapshot(request::Snapshot(take)) => {
-            AnyResponse::Snapshot(split_unavailable(leader()?.request_snapshot(take).await)?)
+            AnyResponse::Snapshot(split_unavailable(dispatcher()?.request_snapshot(take).await)?)
         }
         AnyRequest::Dispose(request::Dispose(path)) => {
-            AnyResponse::Dispose(split_unavailable(leader()?.dispose_savepoint(path).await)?)
+            AnyResponse::Dispose(split_unavailable(dispatcher()?.dispose_savepoint(path).await)?)
         }
         AnyRequest::Rescale(request::Rescale(job, id, wanted)) => {
-            AnyResponse::Rescale(split_unavailable(leader()?.rescale(job, id, wanted).await)?)
+            AnyResponse::Rescale(split_unavailable(dispatcher()?.rescale(job, id, wanted).await)?)
         }
-        AnyRequest::Watch(request::Watch(job)) => AnyResponse::Watch(leader()?.watch(job).await?),
+        AnyRequest::Watch(request::Watch(job)) => AnyResponse::Watch(dispatcher()?.watch(job).await?),
         AnyRequest::Apply(request::Apply(apply)) => AnyResponse::Apply(deploy(local, leader()?, *apply).await?),
         AnyRequest::ApplyFromSavepoint(request::ApplyFromSavepoint(apply)) => {
             AnyResponse::ApplyFromSavepoint(deploy(local, leader()?, *apply).await?)
         }
         AnyRequest::Delete(request::Delete(name)) => {
-            AnyResponse::Delete(split_unavailable(leader()?.delete_deployment(name).await)?)
+            AnyResponse::Delete(split_unavailable(deployments()?.delete(name).await)?)
         }
         AnyRequest::RollBack(request::RollBack(roll_back)) => {
-            AnyResponse::RollBack(split_unavailable(leader()?.roll_back_deployment(roll_back).await)?)
+            AnyResponse::RollBack(split_unavailable(deployments()?.roll_back(roll_back).await)?)
         }
         AnyRequest::Abort(request::Abort(name, revision)) => {
-            AnyResponse::Abort(split_unavailable(leader()?.abort_deployment(name, revision).await)?)
+            AnyResponse::Abort(split_unavailable(deployments()?.abort(name, revision).await)?)
         }
-        AnyRequest::Deployments(_) => AnyResponse::Deployments(leader()?.deployments().await?),
+        AnyRequest::Deployments(_) => AnyResponse::Deployments(deployments()?.list().await?),
         AnyRequest::TakeOver(_) => {
             let refused = |refusal: GroupError| RequestError::refused(ErrorCode::Other, refusal);
-            split_unavailable(leader()?.take_over_jobs().await)?.map(AnyResponse::TakeOver).map_err(refused)?
+            split_unavailable(leader()?.restore.take_over_jobs().await)?.map(AnyResponse::TakeOver).map_err(refused)?
         }
-        AnyRequest::Retained(_) => AnyResponse::Retained(leader()?.retained_snapshots().await?),
+        AnyRequest::Retained(_) => AnyResponse::Retained(retained_snapshots(dispatcher()?).await?),
         AnyRequest::Autoscaling(request::Autoscaling(job)) => {
-            AnyResponse::Autoscaling(leader()?.autoscaling(job).await?)
+            AnyResponse::Autoscaling(leader()?.autoscalers.autoscaling(job).await?)
         }
         AnyRequest::Health(_) => {
             AnyResponse::Health(Some(health::assess(local, leader()?, local.peers.current().await).await?))
         }
         AnyRequest::Disks(_) => AnyResponse::Disks(health::disk_times(&local.meta)),
         AnyRequest::CheckSavepoint(request::CheckSavepoint(location)) => {
-            leader()?.check_savepoint(location).await.map(AnyResponse::CheckSavepoint)?
+            dispatcher()?.check_savepoint(location).await.map(AnyResponse::CheckSavepoint)?
         }
         AnyRequest::PlannerVersion(request::PlannerVersion(restore)) => {
-            AnyResponse::PlannerVersion(leader()?.older_plan(restore).await?)
+            AnyResponse::PlannerVersion(deployments()?.older_plan(restore).await?)
         }
         AnyRequest::DropSlots(request::DropSlots(name, slots)) => {
-            AnyResponse::DropSlots(leader()?.drop_slots(&name, slots).await?)
+            AnyResponse::DropSlots(deployments()?.idle_slots.drop_slots(&name, slots).await?)
         }
-        AnyRequest::TaskManagerVersions(_) => AnyResponse::TaskManagerVersions(leader()?.taskmanager_versions()),
-        AnyRequest::MaskedCatalog(_) => AnyResponse::MaskedCatalog(leader()?.catalog().await?.masked()),
-        AnyRequest::Catalog(_) => AnyResponse::Catalog(leader()?.catalog().await?),
+        AnyRequest::TaskManagerVersions(_) => AnyResponse::TaskManagerVersions(leader()?.taskmanagers.versions()),
+        AnyRequest::MaskedCatalog(_) => AnyResponse::MaskedCatalog(deployments()?.catalog().await?.masked()),
+        AnyRequest::Catalog(_) => AnyResponse::Catalog(deployments()?.catalog().await?),
         AnyRequest::ChangeCatalog(request::ChangeCatalog(change)) => {
             if matches!(change.change, Change::Put(_) | Change::Materialize(_) | Change::Rebuild { .. }) {
                 local.room.check()?;
             }
-            AnyResponse::ChangeCatalog(leader()?.change_catalog(change).await?)
+            AnyResponse::ChangeCatalog(deployments()?.change_catalog(change).await?)
         }
         AnyRequest::SqlSession(request::SqlSession(request)) => {
             if matches!(request.action, SessionAction::Open { .. } | SessionAction::Execute(..)) {
                 local.room.check()?;
             }
-            AnyResponse::SqlSession(leader()?.sql_session(*request).await?)
+            AnyResponse::SqlSession(leader()?.sql_gateway.handle(*request).await?)
         }
     })
 }
@@ -113,5 +115,5 @@ async fn deploy(
         }));
     }
     local.room.check()?;
-    split_unavailable(leader.apply_deployment(apply).await)
+    split_unavailable(leader.deployments.apply(apply).await)
 }

@@ -16,8 +16,9 @@ use perennial_types::{JobId, JobManagerId};
 use tokio::sync::watch;
 
 use crate::backup::ScheduleStatus;
+use crate::error::unreadable;
 use crate::health::Peers;
-use crate::leader::{recorded_details, recorded_summary, unreadable};
+use crate::leader::{recorded_details, recorded_summary};
 use crate::room::Room;
 
 /// This member as others see it, with or without a leader.

@@ -16,8 +16,7 @@ use tracing::{info, warn};
 
 use super::claiming::Claiming;
 use super::{About, JobMaster, crash_points};
-use crate::checkpoints::{self, CannotClaim, JobDirectory, Use};
-use crate::leader::STORAGE_DEADLINE;
+use crate::checkpoints::{self, CannotClaim, JobDirectory, STORAGE_DEADLINE, Use};
 
 /// A directory that is another cluster's is looked at again after so long.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use perennial_rpc::dispatcher::query::{
     CheckpointHistory, Executions, Explanation, JobActivity, JobOverview, KeptCheckpoint, RunningTask,
 };
 use perennial_rpc::dispatcher::{
-    Answer, ExecutionSummary, JobDetails, JobSummaries, JobSummary, Query, TaskManagerSummary, Unavailable, query,
+    Answer, ExecutionSummary, JobDetails, JobSummaries, JobSummary, Query, Unavailable, query,
 };
 use perennial_rpc::group::Node;
 use perennial_rpc::taskmanager::{Finding, Inquiry, LogName};
@@ -22,11 +22,11 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::Leader;
-use super::jobs::{unreadable, unwritten};
+use super::jobs::Dispatcher;
+use crate::error::{unreadable, unwritten};
 use crate::masters::{JobMasterHandle, JobView};
 
-impl Leader {
+impl Dispatcher {
     /// Answers what only the leader knows.
     pub(crate) async fn answer(&self, query: Query) -> Result<Answer, Unavailable> {
         Ok(match query {
@@ -37,7 +37,7 @@ impl Leader {
                 Answer::Checkpoints(self.checkpoints(job).await?.map(Arc::unwrap_or_clone))
             }
             Query::Snapshot(query::Snapshot(job, request)) => Answer::Snapshot(self.snapshot(job, request).await?),
-            Query::TaskManagers(query::TaskManagers) => Answer::TaskManagers(self.taskmanagers().await?),
+            Query::TaskManagers(query::TaskManagers) => Answer::TaskManagers(self.taskmanagers.list().await?),
             // Viewers may read logs, but a result belongs to its session.
             Query::Inspect(query::Inspect(_, Inquiry::ReadLog { file: LogName::Named(name), .. }))
                 if name.starts_with(sql_result::FILE_PREFIX) =>
@@ -45,7 +45,7 @@ impl Leader {
                 Answer::Inspect(Some(Finding::Missing("there is no such log file".to_owned())))
             }
             Query::Inspect(query::Inspect(Node::TaskManager(taskmanager), inquiry)) => {
-                Answer::Inspect(self.inspect(&taskmanager, inquiry).await?)
+                Answer::Inspect(self.taskmanagers.inspect(&taskmanager, inquiry).await?)
             }
             Query::KeptCheckpoints(query::KeptCheckpoints(job)) => {
                 Answer::KeptCheckpoints(self.kept_checkpoints(job).await?)
@@ -216,12 +216,6 @@ impl Leader {
         self.meta.read_barrier().await.map_err(unwritten)?;
         let head = self.meta.state().job_head(job).map_err(unreadable)?;
         Ok(head.map(|head| Box::pin(tokio_stream::once(Ok(self.summary(head)))) as JobSummaries))
-    }
-
-    /// Registered TaskManagers.
-    pub(crate) async fn taskmanagers(&self) -> Result<Vec<TaskManagerSummary>, Unavailable> {
-        let over = || Unavailable::NoLeader { reason: "the leader has just changed".to_owned() };
-        self.resources.describe().await.ok_or_else(over)
     }
 
     /// What is known of a job: live, else remembered, else recorded.

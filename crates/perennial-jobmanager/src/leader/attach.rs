@@ -1,24 +1,34 @@
 //! TaskManagers on the leader: taken in, listened to, and told what no job owns.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, PoisonError};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use perennial_base::OnError;
 use perennial_coordination::job::{CommandKind, Event, ExecutionUpdate, ExecutorState};
-use perennial_rpc::dispatcher::Unavailable;
+use perennial_coordination::slot::Ledger;
+use perennial_rpc::dispatcher::{TaskManagerSummary, Unavailable};
 use perennial_rpc::group::{GroupError, Instruction};
 use perennial_rpc::taskmanager::{
-    CheckpointReport, CommandAnswer, CommandDone, CommandError, ExecutionReport, ExecutorReport, Finding,
+    Action, CheckpointReport, CommandAnswer, CommandDone, CommandError, ExecutionReport, ExecutorReport, Finding,
     FromTaskManager, Inquiry, Registration, TaskProgress, ToTaskManager,
 };
 use perennial_types::frozen_text::FailureCause;
 use perennial_types::{CheckpointId, Fence, JobId, TaskManagerId};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tracing::{debug, info, warn};
 
-use super::{Leader, unreadable};
-use crate::masters::Mail;
-use crate::session::{Pending, Session};
+use super::links::Links;
+use super::{leases, prefetch};
+use crate::alignment::GroupWatermarks;
+use crate::error::unreadable;
+use crate::leadership::Leadership;
+use crate::masters::{Mail, Masters};
+use crate::provisioning;
+use crate::resource_manager::{ResourceManager, ResourceManagerHandle};
+use crate::session::{Pending, Session, Sessions};
+use crate::settings::Settings;
 
 /// Time a TaskManager has to say something of its process: less than who forwards the question waits.
 const INQUIRY_DEADLINE: Duration = Duration::from_secs(5);
@@ -38,24 +48,87 @@ pub(crate) enum NotRegistered {
     LeadershipOver,
 }
 
-impl Leader {
+/// The leader's end of the TaskManagers' streams.
+pub(crate) struct TaskManagers {
+    pub(crate) resources: ResourceManagerHandle,
+    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) links: Arc<Links>,
+    leadership: Arc<Leadership>,
+    settings: Arc<Settings>,
+    masters: Arc<Masters>,
+    next_session: AtomicU64,
+    group_watermarks: Mutex<GroupWatermarks>,
+    lease_requests: mpsc::Sender<leases::Request>,
+    prefetch_plan: watch::Receiver<prefetch::Plan>,
+}
+
+impl TaskManagers {
+    /// Starts the ResourceManager and the other tasks that serve TaskManagers. Jobs hold slots of the `expected` ones already.
+    pub(crate) fn start(
+        leadership: &Arc<Leadership>,
+        settings: &Arc<Settings>,
+        masters: &Arc<Masters>,
+        ledger: Ledger,
+        expected: BTreeSet<TaskManagerId>,
+    ) -> Arc<Self> {
+        let epoch = leadership.epoch;
+        let sessions = Arc::new(Sessions::new(epoch, settings.command_deadline, settings.blobs.transfer_pause()));
+        let (manager, resources) = ResourceManager::new(
+            (leadership.cluster, epoch),
+            settings,
+            ledger,
+            expected,
+            Arc::clone(&sessions),
+            Arc::clone(masters),
+            leadership.token().clone(),
+        );
+        leadership.tasks.spawn("resource-manager", OnError::Report, manager.run());
+        if let Some(options) = &settings.provisioning {
+            let work = provisioning::run(options.provider(), resources.clone(), leadership.meta.clone());
+            leadership.spawn("provisioning", work);
+        }
+        let (lease_requests, inbox) = mpsc::channel(leases::REQUESTS_MAX);
+        leadership.spawn("leases", leases::run(Arc::clone(leadership), Arc::clone(masters), inbox));
+        let links = Arc::<Links>::default();
+        if let Some(interval) = settings.link_probe_interval {
+            leadership
+                .spawn("link-probes", Arc::clone(&links).probe(interval, resources.clone(), Arc::clone(&sessions)));
+        }
+        let (plans, prefetch_plan) = watch::channel(prefetch::Plan::new());
+        let prefetching = prefetch::run(Arc::clone(settings), Arc::clone(masters), resources.clone(), plans);
+        leadership.spawn("prefetch", prefetching);
+        Arc::new(Self {
+            resources,
+            sessions,
+            links,
+            leadership: Arc::clone(leadership),
+            settings: Arc::clone(settings),
+            masters: Arc::clone(masters),
+            next_session: AtomicU64::new(1),
+            group_watermarks: Mutex::default(),
+            lease_requests,
+            prefetch_plan,
+        })
+    }
+
     /// Takes a TaskManager in: tells it so, then every job what it runs, and stops what no job owns.
     pub(crate) async fn register(
         &self,
         registration: Registration,
         to: mpsc::Sender<ToTaskManager>,
     ) -> Result<Arc<Session>, NotRegistered> {
-        if let Some(theirs) = registration.cluster.filter(|theirs| *theirs != self.cluster) {
+        if let Some(theirs) = registration.cluster.filter(|theirs| *theirs != self.leadership.cluster) {
             return Err(NotRegistered::Refused(format!(
                 "TaskManager {} belongs to cluster {theirs}, but tried to register with cluster {}; correct \
                  taskmanager.jobmanagers, or give the TaskManager an empty process.working-dir to join this cluster",
-                registration.id, self.cluster
+                registration.id, self.leadership.cluster
             )));
         }
         if let Some(refusal) = self.is_name_taken(&registration).await {
             return Err(NotRegistered::Refused(refusal));
         }
-        let session = Arc::new(Session::new(self.next_session(), &registration, to));
+        let number = self.next_session.fetch_add(1, Ordering::Relaxed);
+        let session = Arc::new(Session::new(number, &registration, to));
         if !self.resources.register(Arc::clone(&session)).await {
             return Err(NotRegistered::LeadershipOver);
         }
@@ -138,7 +211,7 @@ impl Leader {
                 session.count_stale(stale_commands);
                 session.note_process(process);
                 let programs = self.masters.programs();
-                let runs = self.runs_to_prefetch(&taskmanager);
+                let runs = self.prefetch_plan.borrow().get(&taskmanager).cloned().unwrap_or_default();
                 session.send(if programs.is_empty() && runs.is_empty() {
                     ToTaskManager::Heartbeat
                 } else {
@@ -168,7 +241,7 @@ impl Leader {
             }
             FromTaskManager::Lease(request) => _ = self.lease_requests.try_send((Arc::clone(session), request)),
             FromTaskManager::Found { id, finding } => session.found(id, finding),
-            FromTaskManager::LinksProbed(results) => self.record_link_probes(&taskmanager, results),
+            FromTaskManager::LinksProbed(results) => self.links.monitor().record(&taskmanager, results),
             // The connection takes these.
             FromTaskManager::Register(_) | FromTaskManager::Pulse(_) => {}
             FromTaskManager::Checkpoint(report) => {
@@ -196,7 +269,8 @@ impl Leader {
         }
         session.send(match instruction {
             Instruction::Maintenance(on) => {
-                ToTaskManager::Drain { fence: Fence { epoch: self.epoch, index: self.index }, on }
+                let Leadership { epoch, index, .. } = *self.leadership;
+                ToTaskManager::Drain { fence: Fence { epoch, index }, on }
             }
             Instruction::LogLevel(level) => ToTaskManager::LogLevel(level),
         });
@@ -204,7 +278,7 @@ impl Leader {
     }
 
     /// The session of a TaskManager. It may still be on its way to a new leader.
-    pub(super) async fn session(&self, taskmanager: &TaskManagerId) -> Option<Arc<Session>> {
+    pub(crate) async fn session(&self, taskmanager: &TaskManagerId) -> Option<Arc<Session>> {
         loop {
             let session = self.sessions.get(taskmanager);
             if session.is_some() || self.have_all_registered() {
@@ -214,14 +288,27 @@ impl Leader {
         }
     }
 
+    /// Has an executor stopped that no job owns.
+    pub(crate) fn stop_orphan(&self, taskmanager: &TaskManagerId, job: JobId) {
+        if let Some(session) = self.sessions.get(taskmanager) {
+            self.sessions.command(&session, self.leadership.index, job, None, Action::StopExecutor);
+        }
+    }
+
+    /// Registered TaskManagers.
+    pub(crate) async fn list(&self) -> Result<Vec<TaskManagerSummary>, Unavailable> {
+        let over = || Unavailable::NoLeader { reason: "the leader has just changed".to_owned() };
+        self.resources.describe().await.ok_or_else(over)
+    }
+
     /// The version of each connected TaskManager that reports one.
-    pub(crate) fn taskmanager_versions(&self) -> BTreeMap<TaskManagerId, String> {
+    pub(crate) fn versions(&self) -> BTreeMap<TaskManagerId, String> {
         let sessions = self.sessions.names().into_iter().filter_map(|name| self.sessions.get(&name));
         sessions.filter_map(|session| Some((session.taskmanager.clone(), session.version.clone()?))).collect()
     }
 
     fn have_all_registered(&self) -> bool {
-        self.started.elapsed() >= ALL_REGISTERED
+        self.leadership.started.elapsed() >= ALL_REGISTERED
     }
 
     /// Whether what runs on a TaskManager can go on elsewhere.
@@ -233,7 +320,7 @@ impl Leader {
                 false => free += one.free_slots as usize,
             }
         }
-        let (state, mut held) = (self.meta.state(), Vec::new());
+        let (state, mut held) = (self.leadership.meta.state(), Vec::new());
         for job in allocated {
             // A job that ends leaves by itself.
             if state.job_head(job).map_err(unreadable)?.is_some_and(|head| !head.desired.ends(head.status)) {
@@ -292,7 +379,7 @@ impl Leader {
         }
         let event = match (kind, answer.result) {
             (_, Err(CommandError::Stale { seen })) => {
-                warn!(%taskmanager, job_id = %job, epoch = %self.epoch, %seen, "TaskManager is already registered with a newer leading JobManager");
+                warn!(%taskmanager, job_id = %job, epoch = %self.leadership.epoch, %seen, "TaskManager is already registered with a newer leading JobManager");
                 return session.supersede();
             }
             (None, result) => return debug!(%taskmanager, job_id = %job, ?result, "answer that no job waits for"),

@@ -16,7 +16,7 @@ use perennial_coordination::checkpoint::{OperatorFit, Values, older_plan};
 use perennial_coordination::deployment::{self, JobState};
 use perennial_coordination::{replication_slots, validate};
 use perennial_diagnosis::undoes_scale_up;
-use perennial_meta::{Command, DEPLOYMENTS, Outcome, REVISIONS, ReadError};
+use perennial_meta::{Command, DEPLOYMENTS, MetaStore, Outcome, REVISIONS, ReadError};
 use perennial_rpc::dispatcher::{
     ApplyDeployment, DeploymentError, PlannedRestore, RequestSnapshotError, RollBackDeployment, SubmitJob, Unavailable,
 };
@@ -29,18 +29,26 @@ use perennial_types::deployment::{
 };
 use perennial_types::layout::OlderPlan;
 use perennial_types::{ClaimMode, JobId, Parallelism, ReplicationSlot, RequestId, RestoreSettings};
+use tokio::sync::Notify;
 
-use super::Leader;
-use super::jobs::{to_the_end, unexpected, unreadable, unwritten};
+use super::attach::TaskManagers;
+use super::idle_slots::IdleSlots;
+use super::jobs::Dispatcher;
+use super::replication_slots::check_slots_are_free;
 use super::snapshots::savepoint_at;
 use crate::checkpoints::{self, CannotStart, Check, Fit};
+use crate::error::{unexpected, unreadable, unwritten};
 use crate::job_master::crash_points;
 use crate::leader::sql_defaults;
-use crate::settings::{autoscaling, checkpointing};
+use crate::leadership::Leadership;
+use crate::settings::{Settings, autoscaling};
+use crate::takeover::Takeover;
+use crate::tasks::to_the_end;
 
-pub(super) use observe::unverified_jobs;
-pub(super) use reconciler::supervise;
-pub(super) use successor::{FollowError, OnUnreadable};
+pub(crate) use catalog::{applied_change, check_sql};
+pub(crate) use observe::{deployment_states, unverified_jobs};
+pub(crate) use reconciler::supervise;
+pub(crate) use successor::{FollowError, OnUnreadable};
 
 /// Attempts at a request whose inputs change while it is checked.
 const ATTEMPTS: usize = 5;
@@ -63,25 +71,55 @@ impl From<FitError> for DeploymentError {
     }
 }
 
-impl Leader {
+/// The deployments of one leadership. They start, stop and rescale their jobs through the Dispatcher.
+pub(crate) struct Deployments {
+    pub(crate) idle_slots: IdleSlots,
+    leadership: Arc<Leadership>,
+    meta: MetaStore,
+    settings: Arc<Settings>,
+    dispatcher: Arc<Dispatcher>,
+    taskmanagers: Arc<TaskManagers>,
+    takeover: Takeover,
+    /// Woken when a deployment was written.
+    changed: Notify,
+}
+
+impl Deployments {
+    pub(crate) fn new(
+        leadership: &Arc<Leadership>,
+        settings: &Arc<Settings>,
+        dispatcher: &Arc<Dispatcher>,
+        taskmanagers: &Arc<TaskManagers>,
+        takeover: &Takeover,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            idle_slots: IdleSlots::new(leadership.meta.state()),
+            leadership: Arc::clone(leadership),
+            meta: leadership.meta.clone(),
+            settings: Arc::clone(settings),
+            dispatcher: Arc::clone(dispatcher),
+            taskmanagers: Arc::clone(taskmanagers),
+            takeover: takeover.clone(),
+            changed: Notify::new(),
+        })
+    }
+
     /// Checks a spec and stores it as the next revision.
-    pub(crate) async fn apply_deployment(
-        self: &Arc<Self>,
-        mut apply: ApplyDeployment,
-    ) -> Result<DeploymentPlan, DeploymentError> {
-        self.default_to_checkpoints(&apply.spec.plan, &mut apply.spec.graph, sql_defaults::Origin::Deployment);
+    pub(crate) async fn apply(self: &Arc<Self>, mut apply: ApplyDeployment) -> Result<DeploymentPlan, DeploymentError> {
+        self.settings.default_to_checkpoints(&apply.spec.plan, &mut apply.spec.graph, sql_defaults::Origin::Deployment);
         let this = Arc::clone(self);
         to_the_end(boxed(async move {
             this.meta.read_barrier().await.map_err(unwritten)?;
-            this.check_members(if apply.from_savepoint.is_some() { REVISIONS } else { DEPLOYMENTS }).await?;
+            let level = if apply.from_savepoint.is_some() { REVISIONS } else { DEPLOYMENTS };
+            check_members(&this.leadership, level).await?;
             if apply.from_savepoint.is_none() && apply.spec.upgrade_mode != UpgradeMode::Stateless {
                 let followed = this.follow_ended_job(&apply.name).await;
                 followed.map_err(|error| DeploymentError::CannotRestore { reason: error.to_string() })?;
             }
             for _ in 0..ATTEMPTS {
-                let (plan, next) = this.plan_deployment(&apply).await?;
+                let (plan, next) = this.plan(&apply).await?;
                 let Some(next) = next.filter(|_| !apply.dry_run) else { return Ok(plan) };
-                if this.store_deployment(next, None, false).await? {
+                if this.store(next, None, false).await? {
                     return Ok(plan);
                 }
             }
@@ -91,12 +129,12 @@ impl Leader {
     }
 
     /// Applies a stored version again.
-    pub(crate) async fn roll_back_deployment(
+    pub(crate) async fn roll_back(
         self: &Arc<Self>,
         roll_back: RollBackDeployment,
     ) -> Result<DeploymentPlan, DeploymentError> {
         self.meta.read_barrier().await.map_err(unwritten)?;
-        self.check_members(REVISIONS).await?;
+        check_members(&self.leadership, REVISIONS).await?;
         let name = roll_back.name;
         let known = self.meta.state().deployment(&name).map_err(unreadable)?;
         let known = known.ok_or_else(|| refused(format!("deployment {name} does not exist")))?;
@@ -131,11 +169,11 @@ impl Leader {
         let mut apply = ApplyDeployment::new(name, spec);
         (apply.request, apply.from_savepoint, apply.dry_run) =
             (roll_back.request, roll_back.from_savepoint, roll_back.dry_run);
-        self.apply_deployment(apply).await
+        self.apply(apply).await
     }
 
     /// Ends a revision that is in progress.
-    pub(crate) async fn abort_deployment(self: &Arc<Self>, name: String, revision: u64) -> Result<(), DeploymentError> {
+    pub(crate) async fn abort(self: &Arc<Self>, name: String, revision: u64) -> Result<(), DeploymentError> {
         let this = Arc::clone(self);
         to_the_end(boxed(async move {
             this.meta.read_barrier().await.map_err(unwritten)?;
@@ -146,23 +184,17 @@ impl Leader {
                 let Some(next) = deployment::abort(&known, &observed, revision).map_err(refused)? else {
                     return Ok(());
                 };
-                if this.store_deployment(Box::new(next), None, true).await? {
+                if this.store(Box::new(next), None, true).await? {
                     return Ok(());
                 }
             }
-            Err(Unavailable::Store {
-                reason: format!(
-                    "deployment {name} is being changed concurrently by another \
-                request; try again"
-                ),
-            }
-            .into())
+            Err(changed_concurrently(&name))
         }))
         .await
     }
 
     /// Marks a deployment for deletion. Returns whether it exists.
-    pub(crate) async fn delete_deployment(self: &Arc<Self>, name: String) -> Result<bool, DeploymentError> {
+    pub(crate) async fn delete(self: &Arc<Self>, name: String) -> Result<bool, DeploymentError> {
         let this = Arc::clone(self);
         to_the_end(boxed(async move {
             this.meta.read_barrier().await.map_err(unwritten)?;
@@ -171,29 +203,23 @@ impl Leader {
                 if let [Some(table), _] = known.tables() {
                     catalog::check_unused(&this.meta.state().catalog().map_err(unreadable)?, &table.name)?;
                 }
-                if this.store_deployment(Box::new(Deployment { is_deleting: true, ..known }), None, false).await? {
+                if this.store(Box::new(Deployment { is_deleting: true, ..known }), None, false).await? {
                     return Ok(true);
                 }
             }
-            Err(Unavailable::Store {
-                reason: format!(
-                    "deployment {name} is being changed concurrently by another \
-                request; try again"
-                ),
-            }
-            .into())
+            Err(changed_concurrently(&name))
         }))
         .await
     }
 
     /// All deployments, ordered by name.
-    pub(crate) async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
+    pub(crate) async fn list(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
         self.meta.read_barrier().await.map_err(unwritten)?;
-        self.deployment_statuses()
+        self.statuses()
     }
 
     /// The same as far as this member has applied the log.
-    pub(crate) fn deployment_statuses(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
+    pub(crate) fn statuses(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
         let state = self.meta.state();
         let status = |deployment: Deployment| {
             let record = deployment.job.map(|job| state.job(job)).transpose()?.flatten();
@@ -205,7 +231,7 @@ impl Leader {
     }
 
     /// The name of each deployment that is replacing a job, with that job.
-    pub(crate) fn switching_deployments(&self) -> Result<Vec<(String, JobId)>, Unavailable> {
+    pub(crate) fn switching(&self) -> Result<Vec<(String, JobId)>, Unavailable> {
         let switching = |known: Deployment| {
             matches!(known.rollout?.phase, RolloutPhase::Switching | RolloutPhase::RollingBack)
                 .then_some((known.name, known.job?))
@@ -227,7 +253,7 @@ impl Leader {
         match &deployment.rollout {
             _ if takeover.is_drill() => takeover.obstacle(),
             Some(_) if deployment.is_deleting => None,
-            Some(rollout) if rollout.cluster != self.cluster => takeover.obstacle(),
+            Some(rollout) if rollout.cluster != self.leadership.cluster => takeover.obstacle(),
             // Only a takeover leaves state without a job, so the backup was taken after an earlier restore.
             Some(_) if deployment.has_run && deployment.pinned_jobs().next().is_none() => takeover.obstacle(),
             Some(_) => deployment.pinned_jobs().find_map(|job| takeover.obstacle_for(job)),
@@ -235,34 +261,9 @@ impl Leader {
         }
     }
 
-    /// The name of each deployment that has state, with the location of that state, and of a savepoint that it is about to restore.
-    pub(super) fn deployment_states(&self) -> Result<Vec<(String, String)>, ReadError> {
-        let state = self.meta.state();
-        let mut states = Vec::new();
-        for known in state.deployments()? {
-            let latest = deployment::latest_state(&known, observe::job(&state, &known)?.as_ref());
-            let wanted = known.rollout.and_then(|rollout| rollout.target.savepoint);
-            let locations = latest.map(|latest| latest.location).into_iter().chain(wanted);
-            states.extend(locations.map(|location| (known.name.clone(), location)));
-        }
-        Ok(states)
-    }
-
-    async fn check_members(&self, level: u32) -> Result<(), DeploymentError> {
-        self.cluster_places.known().await;
-        if self.meta.state().level().map_err(unreadable)? >= level {
-            return Ok(());
-        }
-        if let Some(member) = checkpoints::outdated_member(&self.meta, level).await {
-            return Err(DeploymentError::Unsupported { reason: format!("{member} runs an older version") });
-        }
-        let reason = "not every JobManager has confirmed that it supports this change; is one down?".to_owned();
-        Err(Unavailable::Store { reason }.into())
-    }
-
     /// What a request does, and the deployment to store for it unless it changes nothing.
-    async fn plan_deployment(
-        self: &Arc<Self>,
+    async fn plan(
+        &self,
         apply: &ApplyDeployment,
     ) -> Result<(DeploymentPlan, Option<Box<Deployment>>), DeploymentError> {
         let ApplyDeployment { request, name, spec, from_savepoint, .. } = apply;
@@ -340,7 +341,8 @@ impl Leader {
             return Ok((Vec::new(), removed));
         }
         let taken = replication_slots::difference(&new, &old);
-        self.check_slots_are_free(&taken, Some(&known.name)).map_err(unreadable)?.map_err(refused)?;
+        let checked = check_slots_are_free(&self.meta.state(), &taken, Some(&known.name));
+        checked.map_err(unreadable)?.map_err(refused)?;
         Ok((if known.has_run { replication_slots::unneeded(&new, &old) } else { new }, removed))
     }
 
@@ -361,7 +363,7 @@ impl Leader {
             next_job: JobId::random(),
             request: RequestId::random(),
             checkpoint_request: RequestId::random(),
-            cluster: self.cluster,
+            cluster: self.leadership.cluster,
             rebuild: None,
         };
         (revision, rollout)
@@ -369,8 +371,9 @@ impl Leader {
 
     /// How much of an earlier rescale a new spec keeps: up to its autoscaler's limit, and nothing if it turns the autoscaler off.
     fn kept_parallelism_max(&self, known: &Deployment, spec: &DeploymentSpec) -> Option<u32> {
-        let autoscaler =
-            |spec: &DeploymentSpec| autoscaling(&self.effective_config(&spec.plan, &spec.graph), &spec.plan.config);
+        let autoscaler = |spec: &DeploymentSpec| {
+            autoscaling(&self.settings.effective_config(&spec.plan, &spec.graph), &spec.plan.config)
+        };
         match autoscaler(spec) {
             Some(settings) => Some(settings.parallelism_max()),
             None if known.current.as_ref().is_some_and(|current| autoscaler(&current.spec).is_some()) => None,
@@ -379,7 +382,7 @@ impl Leader {
     }
 
     fn checkpoint_interval(&self, spec: &DeploymentSpec) -> Option<Duration> {
-        checkpointing(&self.effective_config(&spec.plan, &spec.graph), &self.settings.checkpoint_dir).when.interval
+        self.settings.checkpointing(&spec.plan, &spec.graph).when.interval
     }
 
     /// Whether all members store earlier versions and superseded jobs.
@@ -390,19 +393,19 @@ impl Leader {
     fn can_rescale(&self, job: Option<&JobState>, target: &Version) -> Result<bool, Unavailable> {
         let record = job.map(|job| self.meta.state().job(job.id)).transpose().map_err(unreadable)?.flatten();
         let wanted = Parallelism::Vertices(target.parallelism.iter().copied().collect());
-        Ok(record.is_some_and(|record| self.plan_rescale(&record, &wanted).is_ok()))
+        Ok(record.is_some_and(|record| self.dispatcher.plan_rescale(&record, &wanted).is_ok()))
     }
 
     /// Refuses a version that could not be submitted, or could not replace a job. Returns its checkpoint interval.
     async fn check_version(
-        self: &Arc<Self>,
+        &self,
         version: &Version,
         replaced: Option<&JobState>,
     ) -> Result<Option<Duration>, DeploymentError> {
         let mode = version.spec.upgrade_mode;
         let submit = submission(version, None, None);
         validate(&submit.graph).map_err(|error| refused(format!("the job graph is not valid: {error}")))?;
-        self.check_checkpoint_directory(JobId::random(), &submit).await.map_err(refused)?;
+        self.dispatcher.check_checkpoint_directory(JobId::random(), &submit).await.map_err(refused)?;
         let slots = submit.graph.slots_needed();
         if self.settings.provisioning.as_ref().is_some_and(|it| slots > it.policy.headroom(0)) {
             return Err(refused(format!("the job needs {slots} slots, which exceeds slotmanager.number-of-slots.max")));
@@ -417,7 +420,7 @@ impl Leader {
             )));
         }
         if let Some(job) = replaced.filter(|_| mode == UpgradeMode::Savepoint) {
-            match self.savepoint_directory(job.id, None).await {
+            match self.dispatcher.savepoint_directory(job.id, None).await {
                 Ok(_) | Err(RequestSnapshotError::AlreadyEnded { .. }) => {}
                 Err(RequestSnapshotError::Unavailable(error)) => return Err(error.into()),
                 Err(error) => return Err(refused(format!("the running job cannot take a savepoint: {error}"))),
@@ -493,7 +496,7 @@ impl Leader {
     }
 
     /// Returns false if the deployment has changed since it was read.
-    async fn store_deployment(
+    async fn store(
         &self,
         mut deployment: Box<Deployment>,
         submit: Option<Box<Command>>,
@@ -505,8 +508,8 @@ impl Leader {
             deployment.remove_newer_fields();
         }
         let phase = deployment.rollout.as_ref().map_or_else(|| "done".to_owned(), |rollout| rollout.phase.to_string());
-        let written = self.write(Command::StoreDeployment { deployment, submit, retain_checkpoints }).await;
-        self.deployment_changed.notify_one();
+        let written = self.leadership.write(Command::StoreDeployment { deployment, submit, retain_checkpoints }).await;
+        self.changed.notify_one();
         match written?.outcome {
             Outcome::Done => {
                 crash_points::reach(&format!("deploy-{phase}"));
@@ -517,6 +520,24 @@ impl Leader {
             outcome => Err(unexpected(&outcome).into()),
         }
     }
+}
+
+/// Refuses unless all members support a level of the metadata.
+async fn check_members(leadership: &Leadership, level: u32) -> Result<(), DeploymentError> {
+    leadership.cluster_places.known().await;
+    if leadership.meta.state().level().map_err(unreadable)? >= level {
+        return Ok(());
+    }
+    if let Some(member) = checkpoints::outdated_member(&leadership.meta, level).await {
+        return Err(DeploymentError::Unsupported { reason: format!("{member} runs an older version") });
+    }
+    let reason = "not every JobManager has confirmed that it supports this change; is one down?".to_owned();
+    Err(Unavailable::Store { reason }.into())
+}
+
+fn changed_concurrently(name: &str) -> DeploymentError {
+    let reason = format!("deployment {name} is being changed concurrently by another request; try again");
+    Unavailable::Store { reason }.into()
 }
 
 fn refused(reason: impl std::fmt::Display) -> DeploymentError {

@@ -1,11 +1,10 @@
 //! The timing history: measures how this leadership took over, and records it.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use perennial_base::{OnError, boxed};
+use perennial_base::boxed;
 use perennial_base::{next_output, unix_ms};
 use perennial_meta::{Beginning, Command};
 use perennial_types::{JobId, JobStatus, TakeOver, TaskManagerId};
@@ -15,7 +14,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::Leader;
+use crate::ended::EndedJobs;
+use crate::leadership::Leadership;
+use crate::masters::Masters;
+use crate::session::Sessions;
 
 /// A phase that takes longer is not recorded.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,23 +34,27 @@ pub(super) struct Awaited {
     pub(super) jobs: Vec<(JobId, u32)>,
 }
 
-impl Leader {
+pub(super) struct FailoverTimer {
+    pub(super) leadership: Arc<Leadership>,
+    pub(super) sessions: Arc<Sessions>,
+    pub(super) masters: Arc<Masters>,
+    pub(super) ended: EndedJobs,
+}
+
+impl FailoverTimer {
     /// Records the phases of the take-over as they end. Some never do, as when a TaskManager was lost with the old leader.
-    pub(super) fn record_take_over(self: &Arc<Self>, awaited: Awaited) {
-        let Some(beginning) = self.meta.beginning().filter(|beginning| beginning.epoch == self.epoch) else { return };
+    pub(super) fn start(self, awaited: Awaited) {
+        let leadership = Arc::clone(&self.leadership);
+        let Leadership { meta, epoch, .. } = &*leadership;
+        let Some(beginning) = meta.beginning().filter(|beginning| beginning.epoch == *epoch) else { return };
         // A leader that no quorum heard for a moment begins again in its epoch. How it took over is told once.
-        if matches!(self.meta.state().take_over(self.epoch), Ok(Some(TakeOver { adopted_us: Some(_), .. }))) {
+        if matches!(meta.state().take_over(*epoch), Ok(Some(TakeOver { adopted_us: Some(_), .. }))) {
             return;
         }
-        let this = Arc::clone(self);
-        self.tasks.spawn("take-over-history", OnError::Report, async move {
-            let token = this.token().clone();
-            token.run_until_cancelled(this.measure_take_over(beginning, awaited)).await;
-            Ok::<(), Infallible>(())
-        });
+        leadership.spawn("take-over-history", self.measure_take_over(beginning, awaited));
     }
 
-    async fn measure_take_over(&self, beginning: Beginning, awaited: Awaited) {
+    async fn measure_take_over(self, beginning: Beginning, awaited: Awaited) {
         let Beginning { cause, lost, .. } = beginning;
         let since_lost = |at: Instant| at.saturating_duration_since(lost).as_micros() as u64;
         let mut take_over = TakeOver {
@@ -95,12 +101,13 @@ impl Leader {
             }
         };
         tokio::join!(boxed(measure), boxed(record));
-        info!(epoch = %self.epoch, %cause, ?take_over, "took over");
+        info!(epoch = %self.leadership.epoch, %cause, ?take_over, "took over");
     }
 
     async fn write_take_over(&self, take_over: TakeOver) {
-        if let Err(error) = self.meta.write(Command::RecordTakeOver { epoch: self.epoch, take_over }).await {
-            warn!(epoch = %self.epoch, %error, "cannot record how long the JobManager failover took");
+        let epoch = self.leadership.epoch;
+        if let Err(error) = self.leadership.meta.write(Command::RecordTakeOver { epoch, take_over }).await {
+            warn!(%epoch, %error, "cannot record how long the JobManager failover took");
         }
     }
 

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use perennial_meta::StateReader;
 use perennial_rpc::dispatcher::{ErrorCode, RequestError};
 use perennial_types::ReplicationSlot;
 use perennial_types::deployment::DeploymentStatus;
 use perennial_types::deployment::record::Deployment;
 
-use super::Leader;
+use super::replication_slots::check_slots_are_free;
 use super::sql_gateway::runner::{StatementRunner, SubmittedJob};
 
 /// How often the leader looks for deployments whose job has ended.
@@ -21,8 +22,8 @@ const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(30);
 /// The client asks just after a deletion, so only the latest ones matter.
 const DELETED_MAX: usize = 16;
 
-#[derive(Default)]
 pub(crate) struct IdleSlots {
+    metadata: StateReader,
     runner: OnceLock<Arc<dyn StatementRunner>>,
     state: Mutex<State>,
 }
@@ -36,6 +37,10 @@ struct State {
 }
 
 impl IdleSlots {
+    pub(super) fn new(metadata: StateReader) -> Self {
+        Self { metadata, runner: OnceLock::new(), state: Mutex::default() }
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -66,24 +71,22 @@ impl IdleSlots {
             found.retained_bytes.is_some()
         });
     }
-}
 
-impl Leader {
     /// Never returns.
-    pub(crate) async fn watch_idle_slots(&self, runner: &Arc<dyn StatementRunner>) {
-        self.idle_slots.runner.get_or_init(|| Arc::clone(runner));
+    pub(crate) async fn watch(&self, runner: &Arc<dyn StatementRunner>) {
+        self.runner.get_or_init(|| Arc::clone(runner));
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let idle = self.idle_deployments();
-            self.idle_slots.lock().measured.retain(|name, _| idle.contains_key(name));
+            self.lock().measured.retain(|name, _| idle.contains_key(name));
             for (name, plan) in idle {
-                let last = self.idle_slots.lock().measured.get(&name).map(|(at, _)| *at);
+                let last = self.lock().measured.get(&name).map(|(at, _)| *at);
                 if last.is_none_or(|at| at.elapsed() >= MEASUREMENT_INTERVAL) {
                     let slots = runner.replication_slots(plan, Vec::new()).await;
                     let slots = slots.inspect_err(
                         |error| tracing::debug!(deployment = name, %error, "cannot measure replication slots"),
                     );
-                    self.idle_slots.lock().measured.insert(name, (Instant::now(), slots.unwrap_or_default()));
+                    self.lock().measured.insert(name, (Instant::now(), slots.unwrap_or_default()));
                 }
             }
         }
@@ -91,7 +94,7 @@ impl Leader {
 
     /// The deployments that have slots but no job, by name.
     fn idle_deployments(&self) -> BTreeMap<String, SubmittedJob> {
-        let state = self.meta.state();
+        let state = &self.metadata;
         let is_idle = |known: &Deployment| {
             let head = known.job.and_then(|job| state.job_head(job).ok()?);
             known.rollout.is_none() && head.is_none_or(|head| head.status.is_globally_terminal())
@@ -111,11 +114,11 @@ impl Leader {
         mut slots: Vec<ReplicationSlot>,
     ) -> Result<Vec<ReplicationSlot>, RequestError> {
         let refused = |reason: String| RequestError::refused(ErrorCode::Other, reason);
-        let plans = self.idle_slots.lock().deleted.iter().find(|(deleted, _)| deleted == name).map(|it| it.1.clone());
-        let (Some(plans), Some(runner)) = (plans, self.idle_slots.runner.get()) else {
+        let plans = self.lock().deleted.iter().find(|(deleted, _)| deleted == name).map(|it| it.1.clone());
+        let (Some(plans), Some(runner)) = (plans, self.runner.get()) else {
             return Err(refused("the leader no longer has the deployment's connections".to_owned()));
         };
-        let is_free = self.check_slots_are_free(&slots, None).map_err(|error| refused(error.to_string()))?;
+        let is_free = check_slots_are_free(&self.metadata, &slots, None).map_err(|error| refused(error.to_string()))?;
         is_free.map_err(|owned| refused(owned.to_string()))?;
         let mut gone = Vec::new();
         for plan in plans {

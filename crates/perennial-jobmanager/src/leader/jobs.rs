@@ -4,56 +4,70 @@
 //! so a client that goes away leaves nothing half done.
 
 use std::io::ErrorKind;
-use std::sync::{Arc, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
 use perennial_base::unix_ms;
 use perennial_coordination::job::Event;
 use perennial_coordination::validate;
-use perennial_meta::{Command, CompletedCheckpoint, Outcome, ReadError, WriteError};
-use perennial_rpc::dispatcher::{CancelJobError, SubmitJob, SubmitJobError, Unavailable};
+use perennial_meta::{Command, CompletedCheckpoint, MetaStore, Outcome};
+use perennial_rpc::dispatcher::{CancelJobError, SubmitJob, SubmitJobError};
 use perennial_state::Places;
-use perennial_types::config::options;
-use perennial_types::{ClaimMode, JobGraph, JobId, PlanRequest, RequestId, RestoreSettings, error_chain};
+use perennial_types::{ClaimMode, JobGraph, JobId, RequestId, RestoreSettings, error_chain};
+use tokio::sync::Notify;
 use tracing::warn;
 
-use super::Leader;
-use crate::checkpoints::{self, CannotClaim};
+use super::attach::TaskManagers;
+use super::replication_slots::check_slots_are_free;
+use crate::checkpoints::{self, CannotClaim, InUse, STORAGE_DEADLINE};
+use crate::ended::EndedJobs;
+use crate::error::{unexpected, unreadable};
 use crate::leader::sql_defaults;
-use crate::masters::Mail;
-use crate::settings::{STORE_OPTIONS, checkpointing};
+use crate::leadership::Leadership;
+use crate::masters::{Mail, Masters};
+use crate::settings::{STORE_OPTIONS, Settings};
+use crate::takeover::Takeover;
+use crate::tasks::to_the_end;
 
-/// For so long after a write with an unknown outcome the log is searched for what came of it. The metadata store gives up
-/// a write well before.
-const UNSURE: Duration = Duration::from_secs(30);
-
-/// Time a storage has to say whose checkpoints lie there, before a job is accepted without that.
-pub(crate) const STORAGE_DEADLINE: Duration = Duration::from_secs(5);
-
-pub(crate) fn unreadable(error: ReadError) -> Unavailable {
-    Unavailable::Store { reason: error.to_string() }
+pub(crate) struct Dispatcher {
+    pub(crate) leadership: Arc<Leadership>,
+    pub(crate) meta: MetaStore,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) taskmanagers: Arc<TaskManagers>,
+    pub(crate) masters: Arc<Masters>,
+    /// Jobs that have ended, under this leader or another.
+    pub(crate) ended: EndedJobs,
+    pub(crate) takeover: Takeover,
+    /// Woken when a job has ended.
+    pub(crate) job_ended: Notify,
+    /// Where its jobs keep checkpoints.
+    pub(crate) in_use: Arc<InUse>,
 }
 
-pub(crate) fn unwritten(error: WriteError) -> Unavailable {
-    match error {
-        WriteError::NotLeader { .. } => Unavailable::NoLeader { reason: error.to_string() },
-        _ => Unavailable::Store { reason: error.to_string() },
+impl Dispatcher {
+    pub(crate) fn start(
+        leadership: &Arc<Leadership>,
+        settings: &Arc<Settings>,
+        taskmanagers: &Arc<TaskManagers>,
+        masters: &Arc<Masters>,
+        ended: &EndedJobs,
+        takeover: &Takeover,
+    ) -> Arc<Self> {
+        let in_use = Arc::<InUse>::default();
+        let signs = checkpoints::leave_signs(settings.places.clone(), Arc::clone(&in_use), leadership.cluster);
+        leadership.spawn("signs-of-life", signs);
+        Arc::new(Self {
+            leadership: Arc::clone(leadership),
+            meta: leadership.meta.clone(),
+            settings: Arc::clone(settings),
+            taskmanagers: Arc::clone(taskmanagers),
+            masters: Arc::clone(masters),
+            ended: ended.clone(),
+            takeover: takeover.clone(),
+            job_ended: Notify::new(),
+            in_use,
+        })
     }
-}
 
-/// Runs a request to its end, whether or not somebody still waits for it.
-pub(crate) async fn to_the_end<T, E>(work: impl Future<Output = Result<T, E>> + Send + 'static) -> Result<T, E>
-where
-    T: Send + 'static,
-    E: From<Unavailable> + Send + 'static,
-{
-    match perennial_base::spawn(work).await {
-        Ok(result) => result,
-        Err(error) => Err(Unavailable::Store { reason: format!("{error} (internal error)") }.into()),
-    }
-}
-
-impl Leader {
     /// Accepts a job.
     pub(crate) async fn submit(self: &Arc<Self>, submit: SubmitJob) -> Result<JobId, SubmitJobError> {
         validate(&submit.graph).map_err(|error| SubmitJobError::InvalidGraph { reason: error.to_string() })?;
@@ -66,11 +80,13 @@ impl Leader {
         let same_id = submit.job.map(|job| self.meta.state().job_head(job)).transpose().map_err(unreadable)?.flatten();
         let is_repeated = same_id.is_some() || self.meta.state().request(submit.request).map_err(unreadable)?.is_some();
         if submit.restore.is_none() && !is_repeated {
-            let checked = self.check_slots_are_free(&submit.graph.replication_slots(), None).map_err(unreadable)?;
-            checked.map_err(|owned| SubmitJobError::CannotCheckpoint { reason: owned.to_string() })?;
+            let checked = check_slots_are_free(&self.meta.state(), &submit.graph.replication_slots(), None);
+            checked
+                .map_err(unreadable)?
+                .map_err(|owned| SubmitJobError::CannotCheckpoint { reason: owned.to_string() })?;
         }
         let command = self.submission_entry(submit).await?;
-        let job = match self.write(command).await?.outcome {
+        let job = match self.leadership.write(command).await?.outcome {
             Outcome::Accepted(job) | Outcome::SameRequest(job) => job,
             Outcome::DuplicateJob(job) => return Err(SubmitJobError::Duplicate { job }),
             Outcome::UnknownArtifact(digest) => return Err(SubmitJobError::UnknownArtifact { digest }),
@@ -95,10 +111,10 @@ impl Leader {
             }
             None => None,
         };
-        self.drop_cluster_directory(&mut submit.plan);
-        self.default_to_checkpoints(&submit.plan, &mut submit.graph, sql_defaults::Origin::Submission);
+        self.settings.drop_cluster_directory(&mut submit.plan);
+        self.settings.default_to_checkpoints(&submit.plan, &mut submit.graph, sql_defaults::Origin::Submission);
         // Its first checkpoint may be due before a member that is down has failed to answer.
-        self.cluster_places.known().await;
+        self.leadership.cluster_places.known().await;
         let job = submit.job.unwrap_or_else(JobId::random);
         self.check_checkpoint_directory(job, &submit).await?;
         Ok(Command::SubmitJob {
@@ -110,15 +126,6 @@ impl Leader {
             restored: restored.map(Box::new),
             at_ms: unix_ms(),
         })
-    }
-
-    /// A client with the configuration of the cluster sends what that says. The directory is the cluster's then and not the job's, which
-    /// follows the cluster to another one.
-    pub(super) fn drop_cluster_directory(&self, plan: &mut PlanRequest) {
-        let directory = options::CHECKPOINTING_DIR.key;
-        if plan.config.get(directory) == self.settings.cluster_options.get(directory) {
-            plan.config.remove(directory);
-        }
     }
 
     /// Refuses a job whose checkpoints would lie where those of another cluster do, or at no place there is for them here. That a
@@ -136,12 +143,11 @@ impl Leader {
             );
             return Err(SubmitJobError::CannotCheckpoint { reason });
         }
-        let config = self.effective_config(&submit.plan, &submit.graph);
-        let checkpointing = checkpointing(&config, &self.settings.checkpoint_dir);
+        let checkpointing = self.settings.checkpointing(&submit.plan, &submit.graph);
         if checkpointing.when.interval.is_none() {
             return Ok(());
         }
-        let (directory, cluster) = (checkpoints::directory(&checkpointing.directory, job), self.cluster);
+        let (directory, cluster) = (checkpoints::directory(&checkpointing.directory, job), self.leadership.cluster);
         let places = self.settings.places.clone();
         let checking = perennial_base::spawn_blocking(move || checkpoints::check(&places, &directory, cluster));
         match tokio::time::timeout(STORAGE_DEADLINE, checking).await {
@@ -166,7 +172,7 @@ impl Leader {
     pub(crate) async fn cancel(self: &Arc<Self>, job: JobId, request: RequestId) -> Result<(), CancelJobError> {
         let this = Arc::clone(self);
         to_the_end(async move {
-            let written = this.write(Command::CancelJob { job, request, at_ms: unix_ms() }).await?;
+            let written = this.leadership.write(Command::CancelJob { job, request, at_ms: unix_ms() }).await?;
             match written.outcome {
                 Outcome::Done | Outcome::Ignored => {
                     this.tell_cancelled(job, written.index).await;
@@ -182,33 +188,6 @@ impl Leader {
 
     pub(super) async fn tell_cancelled(&self, job: JobId, index: u64) {
         self.masters.tell(job, Mail::Event(Event::CancelRequested { index })).await;
-    }
-
-    /// Writes an entry while this leadership lasts. If this member leads again, Raft would accept a later write too, but the new leader
-    /// would not act on it.
-    pub(super) async fn write(&self, command: Command) -> Result<perennial_meta::Written, Unavailable> {
-        let _writing = self.writes.read().await;
-        let written = tokio::select! {
-            // Polling the write may propose the entry.
-            biased;
-            () = self.token().cancelled() => {
-                let reason = "the leader has changed while the request was in progress".to_owned();
-                return Err(Unavailable::NoLeader { reason });
-            }
-            written = self.meta.write(command) => written,
-        };
-        written.map_err(|error| {
-            if matches!(error, WriteError::Unavailable(_)) {
-                *self.unsure.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-            }
-            unwritten(error)
-        })
-    }
-
-    /// Whether a write may have been committed that nobody here knows of.
-    pub(crate) fn is_unsure(&self) -> bool {
-        let unsure = self.unsure.lock().unwrap_or_else(PoisonError::into_inner);
-        unsure.is_some_and(|since| since.elapsed() < UNSURE)
     }
 }
 
@@ -228,10 +207,4 @@ async fn open_restored(
     let (restored, adapted) = opened.map_err(|error| refused(error.to_string()))?;
     *graph = adapted;
     Ok(restored)
-}
-
-pub(super) fn unexpected(outcome: &Outcome) -> Unavailable {
-    Unavailable::Store {
-        reason: format!("the metadata store returned the unexpected result `{outcome:?}` (internal error)"),
-    }
 }

@@ -1,53 +1,56 @@
 //! Has the TaskManagers probe each other. [`LinkMonitor`] chooses the probes and evaluates them.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use perennial_diagnosis::{LinkEndpoint, LinkMonitor};
-use perennial_rpc::taskmanager::{LinkProbeResult, ToTaskManager};
+use perennial_rpc::taskmanager::ToTaskManager;
 use perennial_types::{TaskManagerId, with_port};
 
-use super::Leader;
+use crate::resource_manager::ResourceManagerHandle;
+use crate::session::Sessions;
 
-/// Runs until the leadership ends.
-pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Infallible> {
-    let Some(interval) = leader.settings.link_probe_interval else { return Ok(()) };
-    while leader.token().run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
-        let endpoints = leader.link_endpoints().await;
-        let round = leader.links().next_round(endpoints);
-        for (source, probes) in round {
-            if let Some(session) = leader.sessions.get(&source).filter(|session| session.probe_port.is_some()) {
-                session.send(ToTaskManager::ProbeLinks(probes));
+#[derive(Default)]
+pub(crate) struct Links(Mutex<LinkMonitor>);
+
+impl Links {
+    pub(crate) fn monitor(&self) -> MutexGuard<'_, LinkMonitor> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) async fn probe(
+        self: Arc<Self>,
+        interval: Duration,
+        resources: ResourceManagerHandle,
+        sessions: Arc<Sessions>,
+    ) {
+        loop {
+            tokio::time::sleep(interval).await;
+            let endpoints = endpoints(&resources, &sessions).await;
+            let round = self.monitor().next_round(endpoints);
+            for (source, probes) in round {
+                if let Some(session) = sessions.get(&source).filter(|session| session.probe_port.is_some()) {
+                    session.send(ToTaskManager::ProbeLinks(probes));
+                }
             }
         }
     }
-    Ok(())
 }
 
-impl Leader {
-    pub(crate) fn links(&self) -> MutexGuard<'_, LinkMonitor> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn record_link_probes(&self, source: &TaskManagerId, results: Vec<LinkProbeResult>) {
-        self.links().record(source, results);
-    }
-
-    /// The connected TaskManagers that offer slots. No new task depends on the links of the others.
-    async fn link_endpoints(&self) -> BTreeMap<TaskManagerId, LinkEndpoint> {
-        let taskmanagers = self.resources.describe().await.unwrap_or_default();
-        let endpoints = taskmanagers.into_iter().filter_map(|taskmanager| {
-            let session = self.sessions.get(&taskmanager.id).filter(|session| session.slots > 0)?;
-            let port = session.probe_port?;
-            let endpoint = LinkEndpoint {
-                address: with_port(&session.host, port.port),
-                incarnation: session.incarnation,
-                is_data_port: port.is_data_port,
-                has_jobs: !taskmanager.allocated.is_empty(),
-            };
-            Some((taskmanager.id, endpoint))
-        });
-        endpoints.collect()
-    }
+/// The connected TaskManagers that offer slots. No new task depends on the links of the others.
+async fn endpoints(resources: &ResourceManagerHandle, sessions: &Sessions) -> BTreeMap<TaskManagerId, LinkEndpoint> {
+    let taskmanagers = resources.describe().await.unwrap_or_default();
+    let endpoints = taskmanagers.into_iter().filter_map(|taskmanager| {
+        let session = sessions.get(&taskmanager.id).filter(|session| session.slots > 0)?;
+        let port = session.probe_port?;
+        let endpoint = LinkEndpoint {
+            address: with_port(&session.host, port.port),
+            incarnation: session.incarnation,
+            is_data_port: port.is_data_port,
+            has_jobs: !taskmanager.allocated.is_empty(),
+        };
+        Some((taskmanager.id, endpoint))
+    });
+    endpoints.collect()
 }

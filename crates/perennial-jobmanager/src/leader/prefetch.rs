@@ -2,16 +2,17 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_coordination::slot::{Balancing, Bin, replacements, sharing};
 use perennial_rpc::taskmanager::StoredRun;
 use perennial_types::{Home, TaskManagerId, VertexId};
+use tokio::sync::watch;
 
-use super::Leader;
-use crate::masters::JobView;
+use crate::masters::{JobView, Masters};
+use crate::resource_manager::ResourceManagerHandle;
+use crate::settings::Settings;
 
 /// Time between two assignments.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -28,31 +29,29 @@ pub(super) type Plan = HashMap<TaskManagerId, Vec<StoredRun>>;
 /// The runs of each of a job's slots, by TaskManager, in the order in which the job fills its slots.
 type JobSlots = HashMap<TaskManagerId, Vec<Vec<StoredRun>>>;
 
-/// Runs until the leadership ends.
-pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Infallible> {
-    let balancing = if leader.settings.provisioning.is_some() { Balancing::Pack } else { Balancing::Spread };
-    while leader.token().run_until_cancelled(tokio::time::sleep(INTERVAL)).await.is_some() {
-        let mut views: Vec<_> = leader.masters.all().iter().map(|master| Arc::clone(&master.view.borrow())).collect();
+pub(super) async fn run(
+    settings: Arc<Settings>,
+    masters: Arc<Masters>,
+    resources: ResourceManagerHandle,
+    plans: watch::Sender<Plan>,
+) {
+    let balancing = if settings.provisioning.is_some() { Balancing::Pack } else { Balancing::Spread };
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let mut views: Vec<_> = masters.all().iter().map(|master| Arc::clone(&master.view.borrow())).collect();
         views.sort_by_key(|view| (view.summary.start_ms, view.summary.job));
         let mut plan = Plan::new();
         if views
             .iter()
             .any(|view| view.newest_checkpoint.as_ref().is_some_and(|it| Home::of(&it.location) == Home::Cluster))
         {
-            let taskmanagers = leader.resources.describe().await.unwrap_or_default().into_iter();
+            let taskmanagers = resources.describe().await.unwrap_or_default().into_iter();
             let bins =
                 taskmanagers.map(|it| (it.id, Bin { total: it.slots, used: it.slots.saturating_sub(it.free_slots) }));
             let jobs: Vec<_> = views.iter().map(|view| slots_of(view)).collect();
             plan = assign(&bins.collect(), &jobs, balancing);
         }
-        *leader.prefetch_plan.lock().unwrap_or_else(PoisonError::into_inner) = plan;
-    }
-    Ok(())
-}
-
-impl Leader {
-    pub(super) fn runs_to_prefetch(&self, taskmanager: &TaskManagerId) -> Vec<StoredRun> {
-        self.prefetch_plan.lock().unwrap_or_else(PoisonError::into_inner).get(taskmanager).cloned().unwrap_or_default()
+        plans.send_replace(plan);
     }
 }
 

@@ -1,10 +1,11 @@
 //! From the log to JobMasters: every job that has not ended is taken over; one that cannot be does not hold up the others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial_base::unix_ms;
+use perennial_base::{OnError, unix_ms};
 use perennial_coordination::checkpoint::CheckpointRecord;
 use perennial_coordination::execution_graph::{Assignment, Recovered};
 use perennial_coordination::job::{Job, Record};
@@ -15,17 +16,20 @@ use perennial_meta::{ArtifactRecord, Command, DesiredState, JobRecord, MetaStore
 use perennial_state::Places;
 use perennial_types::config::options;
 use perennial_types::{
-    AllocationId, ExceptionEntry, ExceptionKind, Home, JobException, JobExceptions, JobGraph, JobId, JobStatus,
-    PlanRequest, Rescale, local_path,
+    AllocationId, ExceptionEntry, ExceptionKind, Home, JobException, JobExceptions, JobId, JobStatus, Rescale,
+    local_path,
 };
-use tracing::{error, warn};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{Instrument, error, info_span, warn};
 
-use super::Leader;
 use super::deployments::unverified_jobs;
 use super::history::Awaited;
+use super::jobs::Dispatcher;
 use super::sql_defaults;
 use crate::checkpoints::{self, CannotRecover, JobDirectory};
+use crate::ended::EndedJob;
 use crate::job_master::{About, JobMaster};
+use crate::masters::JobMasterHandle;
 use crate::settings::{checkpointing, default_to_incremental, needs_backed_up_checkpoint, restart_policy};
 
 /// Time for an object store to complete the requests that an executor had sent when it ended.
@@ -105,38 +109,14 @@ fn time_of(record: &JobRecord, entered: JobStatus) -> Option<u64> {
     record.status_times.iter().find_map(|(status, at_ms)| (*status == entered).then_some(*at_ms))
 }
 
-impl Leader {
-    /// Options of a job: the cluster's, over them those given at submission, over them those the job set itself.
-    pub(super) fn effective_config(&self, plan: &PlanRequest, graph: &JobGraph) -> BTreeMap<String, String> {
-        let mut config = self.settings.cluster_options.clone();
-        config.extend(plan.config.clone());
-        config.extend(graph.config.clone());
-        config
-    }
-
-    /// Gives a SQL job checkpoints, unless it or the cluster sets an interval. The job stores the options, so every leader agrees on it.
-    pub(super) fn default_to_checkpoints(
-        &self,
-        plan: &PlanRequest,
-        graph: &mut JobGraph,
-        origin: sql_defaults::Origin,
-    ) {
-        sql_defaults::apply(&self.effective_config(plan, graph), graph, origin);
-    }
-
-    /// The external directory of all jobs' checkpoints that the options of a job name, if they name one.
-    pub(super) fn external_directory(&self, plan: &PlanRequest, graph: &JobGraph) -> Option<String> {
-        let named = self.effective_config(plan, graph).remove(options::CHECKPOINTING_DIR.key)?;
-        (Home::of(&named) == Home::Storage).then(|| named.trim_end_matches('/').to_owned())
-    }
-
+impl Dispatcher {
     /// Gives a job of the log its JobMaster, or ends it with the reason why it cannot have one. `lost` are promises that hold no slot.
     /// `unverified` are jobs that are rolled back unless they complete a checkpoint.
     pub(super) fn take_over(self: &Arc<Self>, found: Found, lost: &BTreeSet<AllocationId>, unverified: &[JobId]) {
         let Found { record, executions, artifact, checkpoints, exceptions, rescale, index, is_new, is_inherited } =
             found;
         let job_id = record.job;
-        let mut config = self.effective_config(&record.plan, &record.graph);
+        let mut config = self.settings.effective_config(&record.plan, &record.graph);
         let problem = match (validate(&record.graph), &artifact, &checkpoints) {
             (Err(error), ..) => Some(format!("the job cannot be recovered: {error}")),
             (_, None, _) => Some(format!("the job cannot be recovered: its executable (artifact {}) is not recorded \
@@ -155,9 +135,9 @@ impl Leader {
                 return self.takeover.report(job_id, Err(problem));
             }
             let this = Arc::clone(self);
-            self.tasks.spawn("end-job", perennial_base::OnError::Report, async move {
+            self.leadership.tasks.spawn("end-job", OnError::Report, async move {
                 this.end_unstarted(job_id, &problem).await;
-                Ok::<(), std::convert::Infallible>(())
+                Ok::<(), Infallible>(())
             });
             return;
         };
@@ -216,7 +196,7 @@ impl Leader {
         let about = About {
             job: job_id,
             origin,
-            cluster: self.cluster,
+            cluster: self.leadership.cluster,
             config,
             plan: record.plan,
             artifact,
@@ -226,21 +206,56 @@ impl Leader {
             blobs: self.settings.blobs.clone(),
             moves_from,
             has_directory: is_named,
-            cluster_places: self.cluster_places.clone(),
+            cluster_places: self.leadership.cluster_places.clone(),
             checkpoints_shown: self.settings.checkpoints_shown,
             is_found: !is_new,
             in_use: Arc::clone(&self.in_use),
             takeover: self.takeover.clone(),
         };
-        let (meta, resources, sessions) = (self.meta.clone(), self.resources.clone(), Arc::clone(&self.sessions));
-        let (master, handle) = JobMaster::new(about, job, places, meta, resources, sessions);
+        let (resources, sessions) = (self.taskmanagers.resources.clone(), Arc::clone(&self.taskmanagers.sessions));
+        let (master, handle) = JobMaster::new(about, job, places, self.meta.clone(), resources, sessions);
         self.run_master(master, handle);
+    }
+
+    /// Runs a JobMaster until its job is over. Without effect when the job has one.
+    fn run_master(self: &Arc<Self>, master: JobMaster, handle: JobMasterHandle) {
+        let job = handle.about.job;
+        if !self.masters.insert(handle) {
+            return;
+        }
+        let this = Arc::clone(self);
+        self.leadership.tasks.spawn("job-master", OnError::Report, async move {
+            let span = info_span!(parent: None, "job", job_id = %job, epoch = %this.leadership.epoch);
+            // A task of its own, so that a panic ends one job and not its supervision.
+            let running = AbortOnDropHandle::new(perennial_base::spawn(master.run().instrument(span)));
+            tokio::select! {
+                () = this.leadership.token().cancelled() => return Ok::<(), Infallible>(()),
+                ended = running => if let Err(panic) = ended {
+                    this.bury(job, &panic.to_string()).await;
+                },
+            }
+            if let Some(view) = this.masters.retire(job) {
+                this.ended.insert(job, Some(EndedJob::from(&*view)));
+            }
+            this.job_ended.notify_one();
+            this.leadership.token().run_until_cancelled(this.clean_up_late_uploads(job)).await;
+            Ok(())
+        });
+    }
+
+    /// Ends a job whose JobMaster has failed: a bug here costs one job.
+    async fn bury(&self, job: JobId, reason: &str) {
+        error!(job_id = %job, reason, "JobMaster failed");
+        self.end_unstarted(job, &format!("its JobMaster failed: {reason}")).await;
+        for taskmanager in self.taskmanagers.sessions.names() {
+            self.taskmanagers.stop_orphan(&taskmanager, job);
+        }
     }
 
     /// Deletes what the checkpoints of ended jobs have left: a leader that dies right after such an end does not come to it.
     pub(super) fn clean_up_ended(self: &Arc<Self>) {
         let this = Arc::clone(self);
-        self.tasks.spawn("clean-up", perennial_base::OnError::Report, async move {
+        self.leadership.tasks.spawn("clean-up", OnError::Report, async move {
             let cleaning = perennial_base::spawn_blocking(move || {
                 this.meta.state().job_heads()?.into_iter().try_for_each(|head| this.clean_up_if_ended(head.job))
             });
@@ -249,7 +264,7 @@ impl Leader {
                 Ok(Err(error)) => warn!(%error, "cannot read the ended jobs from the metadata store"),
                 Err(error) => warn!(%error, "cannot clean up the files of ended jobs"),
             }
-            Ok::<(), std::convert::Infallible>(())
+            Ok::<(), Infallible>(())
         });
     }
 
@@ -283,7 +298,10 @@ impl Leader {
             && let Some(head) = state.checkpoint_head(job)?
         {
             let places = self.settings.places.clone();
-            checkpoints::clean_up(&state, &JobDirectory { job, cluster: self.cluster, path: head.directory, places });
+            checkpoints::clean_up(
+                &state,
+                &JobDirectory { job, cluster: self.leadership.cluster, path: head.directory, places },
+            );
         }
         Ok(())
     }
@@ -339,10 +357,10 @@ impl Leader {
         let command =
             Command::RecordExceptions { job, news, kept: self.settings.exceptions_kept, then: Some(Box::new(end)) };
         let write = crate::job_master::record(&self.meta, job, command);
-        if let Some(Err(reason)) = self.token().run_until_cancelled(write).await {
+        if let Some(Err(reason)) = self.leadership.token().run_until_cancelled(write).await {
             warn!(job_id = %job, reason, "cannot record that the job has ended");
         }
-        self.resources.release(job).await;
+        self.taskmanagers.resources.release(job).await;
         self.job_ended.notify_one();
     }
 }

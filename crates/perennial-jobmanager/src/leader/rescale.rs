@@ -9,12 +9,12 @@ use perennial_meta::{Command, JobRecord, Outcome, ReadError};
 use perennial_rpc::dispatcher::RescaleJobError;
 use perennial_types::{JobId, JobStatus, Parallelism, RequestId, VertexParallelism};
 
-use super::Leader;
-use super::jobs::{to_the_end, unexpected, unreadable, unwritten};
+use super::jobs::Dispatcher;
+use crate::error::{unexpected, unreadable, unwritten};
 use crate::masters::Mail;
-use crate::settings::checkpointing;
+use crate::tasks::to_the_end;
 
-impl Leader {
+impl Dispatcher {
     /// Records a wish for another parallelism. What cannot be is refused before anything is written.
     pub(crate) async fn rescale(
         self: &Arc<Self>,
@@ -32,7 +32,7 @@ impl Leader {
             let record = state.job(job).map_err(unreadable)?.ok_or(RescaleJobError::UnknownJob { job })?;
             let wanted = this.plan_rescale(&record, &wanted)?;
             let command = Command::RescaleJob { job, request, wanted, at_ms: unix_ms() };
-            let written = this.write(command).await?;
+            let written = this.leadership.write(command).await?;
             match written.outcome {
                 Outcome::Done | Outcome::Ignored => {}
                 Outcome::UnknownJob(job) => return Err(RescaleJobError::UnknownJob { job }),
@@ -78,8 +78,7 @@ impl Leader {
                 "the job would need {slots} slots, which exceeds slotmanager.number-of-slots.max"
             )));
         }
-        let config = self.effective_config(&record.plan, &record.graph);
-        let checkpoints = checkpointing(&config, &self.settings.checkpoint_dir);
+        let checkpoints = self.settings.checkpointing(&record.plan, &record.graph);
         // One that has not begun has nothing to lose.
         if checkpoints.when.interval.is_none() && status != JobStatus::Initializing {
             return Err(refused(

@@ -3,7 +3,6 @@
 //! The log has all that the cluster stores itself. It forgets external ones with their job, so the configured directories are read too.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use perennial_base::spawn_blocking;
 use perennial_meta::ReadError;
@@ -14,88 +13,87 @@ use perennial_types::config::options;
 use perennial_types::{ClusterId, Home, JobId, error_chain};
 use tokio::time::timeout;
 
-use super::jobs::{unreadable, unwritten};
+use super::deployments::deployment_states;
+use super::jobs::Dispatcher;
 use super::snapshots::savepoint_at;
-use super::{Leader, STORAGE_DEADLINE};
-use crate::checkpoints::{self, CannotClaim};
+use crate::checkpoints::{self, CannotClaim, STORAGE_DEADLINE};
+use crate::error::{unreadable, unwritten};
 
 /// Snapshots by their normalized location.
 type Snapshots = BTreeMap<String, RetainedSnapshot>;
 
-impl Leader {
-    pub(crate) async fn retained_snapshots(self: &Arc<Self>) -> Result<RetainedSnapshots, Unavailable> {
-        self.meta.read_barrier().await.map_err(unwritten)?;
-        let mut answer = RetainedSnapshots::default();
-        let (mut snapshots, scan) = self.logged_snapshots().map_err(unreadable)?;
-        let logged = snapshots.clone();
-        match timeout(STORAGE_DEADLINE, spawn_blocking(move || scan.run(logged))).await {
-            Ok(Ok(scanned)) => (snapshots, answer.problems) = scanned,
-            Ok(Err(panic)) => answer.problems.push(panic.to_string()),
-            Err(_) => answer.problems.push(format!(
-                "listing the savepoints and checkpoints in external storage did not finish within {} s",
-                STORAGE_DEADLINE.as_secs()
-            )),
-        }
-        for (name, location) in self.deployment_states().map_err(unreadable)? {
-            let needed = snapshots.get_mut(&savepoint_at(&location));
-            if let Some(snapshot) = needed.filter(|it| it.owner == SnapshotOwner::User && !it.is_savepoint) {
-                snapshot.owner = SnapshotOwner::Deployment(name);
-            }
-        }
-        answer.outlive_deployments = true;
-        answer.snapshots = snapshots.into_values().collect();
-        answer.snapshots.sort_by_key(|snapshot| snapshot.at_ms);
-        Ok(answer)
+pub(crate) async fn retained_snapshots(dispatcher: &Dispatcher) -> Result<RetainedSnapshots, Unavailable> {
+    dispatcher.meta.read_barrier().await.map_err(unwritten)?;
+    let mut answer = RetainedSnapshots::default();
+    let (mut snapshots, scan) = logged_snapshots(dispatcher).map_err(unreadable)?;
+    let logged = snapshots.clone();
+    match timeout(STORAGE_DEADLINE, spawn_blocking(move || scan.run(logged))).await {
+        Ok(Ok(scanned)) => (snapshots, answer.problems) = scanned,
+        Ok(Err(panic)) => answer.problems.push(panic.to_string()),
+        Err(_) => answer.problems.push(format!(
+            "listing the savepoints and checkpoints in external storage did not finish within {} s",
+            STORAGE_DEADLINE.as_secs()
+        )),
     }
+    for (name, location) in deployment_states(&dispatcher.meta.state()).map_err(unreadable)? {
+        let needed = snapshots.get_mut(&savepoint_at(&location));
+        if let Some(snapshot) = needed.filter(|it| it.owner == SnapshotOwner::User && !it.is_savepoint) {
+            snapshot.owner = SnapshotOwner::Deployment(name);
+        }
+    }
+    answer.outlive_deployments = true;
+    answer.snapshots = snapshots.into_values().collect();
+    answer.snapshots.sort_by_key(|snapshot| snapshot.at_ms);
+    Ok(answer)
+}
 
-    /// The snapshots that jobs in the log have taken, and where to look for others.
-    fn logged_snapshots(&self) -> Result<(Snapshots, Scan), ReadError> {
-        let state = self.meta.state();
-        let deployments = state.deployments()?;
-        let mut scan = Scan {
-            places: self.settings.places.clone(),
-            clusters: state.predecessors()?.iter().map(|known| known.cluster).chain([self.cluster]).collect(),
-            directories: BTreeSet::new(),
-            running: BTreeSet::new(),
-            awaiting_takeover: BTreeSet::new(),
+/// The snapshots that jobs in the log have taken, and where to look for others.
+fn logged_snapshots(dispatcher: &Dispatcher) -> Result<(Snapshots, Scan), ReadError> {
+    let Dispatcher { leadership, meta, settings, .. } = dispatcher;
+    let state = meta.state();
+    let deployments = state.deployments()?;
+    let mut scan = Scan {
+        places: settings.places.clone(),
+        clusters: state.predecessors()?.iter().map(|known| known.cluster).chain([leadership.cluster]).collect(),
+        directories: BTreeSet::new(),
+        running: BTreeSet::new(),
+        awaiting_takeover: BTreeSet::new(),
+    };
+    scan.add_directories(&settings.cluster_options);
+    let mut snapshots = Snapshots::new();
+    for record in state.jobs()? {
+        let job = record.job;
+        scan.add_directories(&settings.effective_config(&record.plan, &record.graph));
+        let owner = match deployments.iter().find(|known| known.pinned_jobs().any(|pinned| pinned == job)) {
+            _ if !record.status.is_globally_terminal() => SnapshotOwner::Job,
+            Some(known) => SnapshotOwner::Deployment(known.name.clone()),
+            None => SnapshotOwner::User,
         };
-        scan.add_directories(&self.settings.cluster_options);
-        let mut snapshots = Snapshots::new();
-        for record in state.jobs()? {
-            let job = record.job;
-            scan.add_directories(&self.effective_config(&record.plan, &record.graph));
-            let owner = match deployments.iter().find(|known| known.pinned_jobs().any(|pinned| pinned == job)) {
-                _ if !record.status.is_globally_terminal() => SnapshotOwner::Job,
-                Some(known) => SnapshotOwner::Deployment(known.name.clone()),
-                None => SnapshotOwner::User,
-            };
-            if owner == SnapshotOwner::Job {
-                if state.is_as_restored(job)? { &mut scan.awaiting_takeover } else { &mut scan.running }.insert(job);
-            }
-            let restored = state.checkpoint_head(job)?.and_then(|head| head.restored).map(|from| from.checkpoint);
-            let has_ended = record.status.is_globally_terminal();
-            let pending =
-                if has_ended { checkpoints::final_checkpoint::pending_sinks(&state, job)? } else { Vec::new() };
-            let newest = state.recovery_points(job)?.pop().map(|newest| newest.id);
-            for completed in state.checkpoints(job)? {
-                // The log lists what a job was started from as its savepoint, whoever took it.
-                if Some(completed.id) == restored && completed.kind.is_savepoint() {
-                    continue;
-                }
-                let mut snapshot = RetainedSnapshot::new(completed.location, job, completed.at_ms, completed.bytes);
-                snapshot.is_savepoint = completed.kind.is_savepoint();
-                snapshot.job_name = Some(record.graph.name.clone());
-                if Some(completed.id) == newest {
-                    snapshot.uncommitted_sinks = pending.iter().map(|sink| sink.uid.clone()).collect();
-                }
-                if !snapshot.is_savepoint {
-                    snapshot.owner = owner.clone();
-                }
-                snapshots.insert(savepoint_at(&snapshot.location), snapshot);
-            }
+        if owner == SnapshotOwner::Job {
+            if state.is_as_restored(job)? { &mut scan.awaiting_takeover } else { &mut scan.running }.insert(job);
         }
-        Ok((snapshots, scan))
+        let restored = state.checkpoint_head(job)?.and_then(|head| head.restored).map(|from| from.checkpoint);
+        let has_ended = record.status.is_globally_terminal();
+        let pending = if has_ended { checkpoints::final_checkpoint::pending_sinks(&state, job)? } else { Vec::new() };
+        let newest = state.recovery_points(job)?.pop().map(|newest| newest.id);
+        for completed in state.checkpoints(job)? {
+            // The log lists what a job was started from as its savepoint, whoever took it.
+            if Some(completed.id) == restored && completed.kind.is_savepoint() {
+                continue;
+            }
+            let mut snapshot = RetainedSnapshot::new(completed.location, job, completed.at_ms, completed.bytes);
+            snapshot.is_savepoint = completed.kind.is_savepoint();
+            snapshot.job_name = Some(record.graph.name.clone());
+            if Some(completed.id) == newest {
+                snapshot.uncommitted_sinks = pending.iter().map(|sink| sink.uid.clone()).collect();
+            }
+            if !snapshot.is_savepoint {
+                snapshot.owner = owner.clone();
+            }
+            snapshots.insert(savepoint_at(&snapshot.location), snapshot);
+        }
     }
+    Ok((snapshots, scan))
 }
 
 /// A search of external storage.

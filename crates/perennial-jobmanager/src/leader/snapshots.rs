@@ -13,15 +13,19 @@ use perennial_rpc::dispatcher::{
 };
 use perennial_rpc::dispatcher::{ErrorCode, RequestError};
 use perennial_state::{METADATA_FILE, MetadataError, Places, delete_checkpoint, read_metadata};
-use perennial_types::{CheckpointMetadata, Home, JobId, JobStatus, RequestId, SnapshotRequest, local_path};
+use perennial_types::sql_result::SINK_UID;
+use perennial_types::{
+    CheckpointMetadata, Home, JobGraph, JobId, JobStatus, RequestId, SnapshotRequest, VertexId, local_path,
+};
 
-use super::Leader;
-use super::jobs::{STORAGE_DEADLINE, to_the_end, unexpected, unreadable, unwritten};
-use super::sql_gateway::result_vertex;
-use crate::checkpoints::{self, CannotClaim, final_checkpoint, open_requests, recovered};
+use super::deployments::deployment_states;
+use super::jobs::Dispatcher;
+use crate::checkpoints::{self, CannotClaim, STORAGE_DEADLINE, final_checkpoint, open_requests, recovered};
+use crate::error::{unexpected, unreadable, unwritten};
 use crate::masters::Mail;
+use crate::tasks::to_the_end;
 
-impl Leader {
+impl Dispatcher {
     /// Records that a user wants a snapshot.
     pub(crate) async fn request_snapshot(self: &Arc<Self>, take: TakeSnapshot) -> Result<(), RequestSnapshotError> {
         let this = Arc::clone(self);
@@ -49,7 +53,7 @@ impl Leader {
     }
 
     async fn log_request(&self, job: JobId, request: SnapshotRequest) -> Result<(), RequestSnapshotError> {
-        match self.write(Command::RequestSnapshot { job, request, at_ms: unix_ms() }).await?.outcome {
+        match self.leadership.write(Command::RequestSnapshot { job, request, at_ms: unix_ms() }).await?.outcome {
             Outcome::Done => Ok(self.tell_requests(job).await.map_err(unreadable)?),
             Outcome::UnknownJob(job) => Err(RequestSnapshotError::UnknownJob { job }),
             Outcome::AlreadyEnded(job, status) => Err(RequestSnapshotError::AlreadyEnded { job, status }),
@@ -96,8 +100,8 @@ impl Leader {
         }
         let configured = || master.about.checkpointing.savepoint_directory.clone();
         // A new leader learns in its first moments whether the cluster keeps snapshots itself.
-        self.cluster_places.known().await;
-        let is_kept = master.about.is_for_cluster(&self.sessions);
+        self.leadership.cluster_places.known().await;
+        let is_kept = master.about.is_for_cluster(&self.taskmanagers.sessions);
         let in_cluster = || is_kept.then(|| Home::CLUSTER.to_owned());
         let directory =
             wanted.or_else(configured).or_else(in_cluster).ok_or(RequestSnapshotError::NoDirectory { job })?;
@@ -165,7 +169,7 @@ impl Leader {
 
     /// Says which deployment needs the snapshot at a location, if one does.
     async fn deployment_need(&self, location: &str) -> Result<Option<String>, Unavailable> {
-        for (name, needed) in self.deployment_states().map_err(unreadable)? {
+        for (name, needed) in deployment_states(&self.meta.state()).map_err(unreadable)? {
             if is_same_snapshot(&needed, location).await? {
                 return Ok(Some(format!("deployment {name} needs {location} to resume or roll back")));
             }
@@ -220,7 +224,8 @@ impl Leader {
     fn delete_empty_directory(&self, job: JobId, deleted: &str) {
         let Some((path, _)) = deleted.rsplit_once('/') else { return };
         let places = self.settings.places.clone();
-        checkpoints::JobDirectory { job, cluster: self.cluster, path: path.to_owned(), places }.delete_if_unused();
+        checkpoints::JobDirectory { job, cluster: self.leadership.cluster, path: path.to_owned(), places }
+            .delete_if_unused();
     }
 
     /// Checks that this member can read the checkpoint or savepoint at a location.
@@ -239,7 +244,7 @@ impl Leader {
         let state = self.meta.state();
         let has_ended = state.job_head(job).map_err(unreadable)?.is_none_or(|head| head.status.is_globally_terminal());
         let directory = location.rsplit_once('/').map_or(location, |(directory, _)| directory);
-        let is_own = match checkpoints::check(&self.settings.places, directory, self.cluster) {
+        let is_own = match checkpoints::check(&self.settings.places, directory, self.leadership.cluster) {
             Err(CannotClaim::Other { owner, .. }) if self.takeover.obstacle().is_none() => {
                 state.predecessors().map_err(unreadable)?.iter().any(|known| known.cluster == owner)
             }
@@ -251,7 +256,7 @@ impl Leader {
     /// The states of all deployments but one, and the snapshots that running jobs have started from and have not replaced yet.
     pub(super) fn needed_locations(&self, except: Option<&str>) -> Result<Vec<String>, ReadError> {
         let state = self.meta.state();
-        let others = self.deployment_states()?.into_iter().filter(|(name, _)| Some(name.as_str()) != except);
+        let others = deployment_states(&state)?.into_iter().filter(|(name, _)| Some(name.as_str()) != except);
         let mut needed: Vec<String> = others.map(|(_, location)| location).collect();
         for head in state.job_heads()?.into_iter().filter(|head| !head.status.is_globally_terminal()) {
             let Some(from) = state.checkpoint_head(head.job)?.and_then(|head| head.restored) else { continue };
@@ -279,7 +284,7 @@ impl Leader {
             return Err(DisposeSavepointError::Refused { reason });
         }
         let (this, dispose) = (Arc::clone(self), Command::DisposeCheckpoint { job, checkpoint: found.id });
-        to_the_end(async move { Ok(this.write(dispose).await.map(drop)?) }).await
+        to_the_end(async move { Ok(this.leadership.write(dispose).await.map(drop)?) }).await
     }
 
     /// What a checkpoint or savepoint consists of that the cluster keeps.
@@ -315,6 +320,11 @@ impl Leader {
         let progress = served.map(|(_, progress)| progress).unwrap_or_default();
         Ok(Some(SnapshotOperation { kind: known.request.kind, status: status(known, ended, progress) }))
     }
+}
+
+/// The vertex that serves the rows of a `SELECT`.
+pub(crate) fn result_vertex(graph: &JobGraph) -> Option<VertexId> {
+    Some(graph.vertices.iter().find(|vertex| vertex.operators.iter().any(|operator| operator.uid == SINK_UID))?.id)
 }
 
 fn savepoint_below(directory: &str, job: JobId) -> String {

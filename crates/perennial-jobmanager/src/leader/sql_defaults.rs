@@ -19,14 +19,14 @@ const LEGACY_LIMIT_KEY: &str = options::RESTART_FIXED_DELAY_ATTEMPTS.key;
 
 /// How a job reaches the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     /// The client may wait for the job's end.
     Submission,
     Deployment,
 }
 
 /// Adds the defaults to a job's own options. `config` has its effective options.
-pub(super) fn apply(config: &BTreeMap<String, String>, graph: &mut JobGraph, origin: Origin) {
+pub(crate) fn apply(config: &BTreeMap<String, String>, graph: &mut JobGraph, origin: Origin) {
     let interval = options::CHECKPOINTING_INTERVAL.key;
     if !graph.config.contains_key(options::PIPELINE_SQL_SCRIPT.key) || config.contains_key(interval) {
         return;
@@ -42,7 +42,7 @@ pub(super) fn apply(config: &BTreeMap<String, String>, graph: &mut JobGraph, ori
 }
 
 /// How often failed tasks may restart a job that makes no progress. `config` has its effective options.
-pub(super) fn attempts_without_progress(config: &BTreeMap<String, String>, graph: &JobGraph) -> Option<u32> {
+pub(crate) fn attempts_without_progress(config: &BTreeMap<String, String>, graph: &JobGraph) -> Option<u32> {
     let has_legacy_limit = is_legacy(graph) && !config.contains_key(options::RESTART_STRATEGY.key);
     let legacy_limit =
         graph.config.get(LEGACY_LIMIT_KEY).filter(|limit| has_legacy_limit && *limit == ATTEMPTS_WITHOUT_PROGRESS);

@@ -11,17 +11,25 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use perennial_base::{BoxFuture, boxed};
-use perennial_meta::{Command, Outcome};
+use perennial_meta::{Command, Outcome, StateReader};
 use perennial_rpc::dispatcher::sql::{Ending, Output, SessionAction, SessionRequest, SessionResponse};
 use perennial_rpc::dispatcher::{ErrorCode, RequestError, Unavailable};
 use perennial_rpc::taskmanager::{Finding, Inquiry, LogName};
+use perennial_types::RequestId;
 use perennial_types::config::options;
-use perennial_types::sql_result::{FILE_PREFIX, Page, PageRequest, SINK_UID};
-use perennial_types::{Configuration, JobGraph, RequestId, VertexId};
+use perennial_types::sql_result::{FILE_PREFIX, Page, PageRequest};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::{Leader, to_the_end, unreadable};
+use super::attach::TaskManagers;
+use super::deployments::check_sql;
+use super::jobs::Dispatcher;
+use super::snapshots::result_vertex;
+use crate::error::unreadable;
+use crate::leadership::Leadership;
+use crate::masters::Masters;
+use crate::settings::{Settings, SqlGatewayLimits};
+use crate::tasks::to_the_end;
 pub(crate) use driver::supervise;
 use runner::SessionState;
 use session::{Operation, Phase, Session, check_size, query_job};
@@ -33,32 +41,15 @@ const FETCH_INTERVAL: Duration = Duration::from_millis(40);
 /// Attempts at changing a session that other requests change too.
 const ATTEMPTS: usize = 16;
 
-/// The `sql-gateway.*` options.
-#[derive(Debug, Clone)]
-pub(crate) struct Limits {
-    sessions_max: usize,
-    queries_max: usize,
-    session_timeout: Duration,
-    query_timeout: Duration,
-    slot_timeout: Duration,
-}
-
-impl Limits {
-    pub(crate) fn new(config: &Configuration) -> Self {
-        let or_never = |timeout: Duration| if timeout.is_zero() { Duration::MAX } else { timeout };
-        Self {
-            sessions_max: config.get(&options::SQL_GATEWAY_SESSIONS_MAX) as usize,
-            queries_max: config.get(&options::SQL_GATEWAY_QUERIES_MAX) as usize,
-            session_timeout: or_never(config.get(&options::SQL_GATEWAY_SESSION_IDLE_TIMEOUT)),
-            query_timeout: or_never(config.get(&options::SQL_GATEWAY_QUERY_IDLE_TIMEOUT)),
-            slot_timeout: config.get(&options::SQL_GATEWAY_QUERY_SLOT_TIMEOUT),
-        }
-    }
-}
-
-/// What a leader knows of the sessions beyond the log.
-#[derive(Default)]
-pub(super) struct Gateway {
+pub(crate) struct SqlGateway {
+    leadership: Arc<Leadership>,
+    limits: SqlGatewayLimits,
+    /// Cancels the jobs of queries.
+    dispatcher: Arc<Dispatcher>,
+    /// Finds the task that has the rows of a query.
+    masters: Arc<Masters>,
+    /// Reads those rows.
+    taskmanagers: Arc<TaskManagers>,
     activity: Mutex<Activity>,
     /// Woken when a session may have been created.
     opened: Notify,
@@ -74,32 +65,45 @@ struct Activity {
     queries: BTreeMap<RequestId, Option<(Instant, Instant)>>,
 }
 
-impl Gateway {
+type Update<'a> = &'a (dyn Fn(&mut Session) -> Result<(), RequestError> + Sync);
+
+impl SqlGateway {
+    pub(crate) fn new(
+        leadership: &Arc<Leadership>,
+        settings: &Arc<Settings>,
+        dispatcher: &Arc<Dispatcher>,
+        masters: &Arc<Masters>,
+        taskmanagers: &Arc<TaskManagers>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            leadership: Arc::clone(leadership),
+            limits: settings.sql_gateway.clone(),
+            dispatcher: Arc::clone(dispatcher),
+            masters: Arc::clone(masters),
+            taskmanagers: Arc::clone(taskmanagers),
+            activity: Mutex::default(),
+            opened: Notify::new(),
+            opening: tokio::sync::Mutex::default(),
+        })
+    }
+
+    fn state(&self) -> StateReader {
+        self.leadership.meta.state()
+    }
+
     fn activity(&self) -> MutexGuard<'_, Activity> {
         self.activity.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
 
-type Update<'a> = &'a (dyn Fn(&mut Session) -> Result<(), RequestError> + Sync);
-
-/// The vertex that serves the rows of a `SELECT`.
-pub(super) fn result_vertex(graph: &JobGraph) -> Option<VertexId> {
-    Some(graph.vertices.iter().find(|vertex| vertex.operators.iter().any(|operator| operator.uid == SINK_UID))?.id)
-}
-
-impl Leader {
     /// Answers a request of the gateway's REST API.
-    pub(crate) async fn sql_session(
-        self: &Arc<Self>,
-        request: SessionRequest,
-    ) -> Result<SessionResponse, RequestError> {
+    pub(crate) async fn handle(self: &Arc<Self>, request: SessionRequest) -> Result<SessionResponse, RequestError> {
         let this = Arc::clone(self);
         to_the_end(boxed(async move { this.act_on_session(request).await })).await
     }
 
     async fn act_on_session(&self, request: SessionRequest) -> Result<SessionResponse, RequestError> {
         let SessionRequest { session: id, owner, action } = request;
-        self.check_sql().await?;
+        check_sql(&self.leadership).await?;
         let owned = self.owned_session(id, &owner);
         match action {
             SessionAction::Open { properties, is_read_only } => self.open(id, owner, properties, is_read_only).await?,
@@ -141,18 +145,19 @@ impl Leader {
     ) -> Result<(), RequestError> {
         let state = SessionState { options: properties.clone(), properties, ..SessionState::default() };
         check_size("the options of a session", &state)?;
-        let _opening = self.sql_gateway.opening.lock().await;
-        let open = self.meta.state().sql_sessions().map_err(unreadable)?;
+        let _opening = self.opening.lock().await;
+        let open = self.state().sql_sessions().map_err(unreadable)?;
         // Viewers must not be able to lock submitters out.
-        let limit = self.settings.sql_gateway.sessions_max / if is_read_only { 2 } else { 1 };
+        let limit = self.limits.sessions_max / if is_read_only { 2 } else { 1 };
         if !open.contains(&id) && open.len() >= limit {
             let key = options::SQL_GATEWAY_SESSIONS_MAX.key;
             let message = format!("the limit of open sessions ({limit}) is reached; close one, or raise {key}");
             return Err(RequestError::refused(ErrorCode::Limit, message));
         }
-        let session = Session { owner, cluster: self.cluster, state, operations: Vec::new(), is_closed: false };
+        let cluster = self.leadership.cluster;
+        let session = Session { owner, cluster, state, operations: Vec::new(), is_closed: false };
         let stored = self.store_session(id, 0, &session).await;
-        self.sql_gateway.opened.notify_one();
+        self.opened.notify_one();
         Ok(stored.map(drop)?)
     }
 
@@ -167,7 +172,7 @@ impl Leader {
         loop {
             let response = match phase(self.owned_session(id, owner)?, operation)? {
                 Phase::Query { columns } => {
-                    if let Some(Some((_, read))) = self.sql_gateway.activity().queries.get_mut(&operation) {
+                    if let Some(Some((_, read))) = self.activity().queries.get_mut(&operation) {
                         *read = Instant::now();
                     }
                     let page = self.read_page(request).await;
@@ -208,7 +213,7 @@ impl Leader {
             let sink = result_vertex(&details.graph)?;
             let taskmanager = details.executions.into_iter().find(|it| it.vertex == sink)?.taskmanager?;
             let file = LogName::Named(format!("{FILE_PREFIX}{}", serde_json::to_string(&request).ok()?));
-            match self.inspect(&taskmanager, Inquiry::ReadLog { file, offset: 0 }).await {
+            match self.taskmanagers.inspect(&taskmanager, Inquiry::ReadLog { file, offset: 0 }).await {
                 Ok(Some(Finding::Chunk { bytes, .. })) => serde_json::from_slice(&bytes).ok(),
                 _ => None,
             }
@@ -221,12 +226,12 @@ impl Leader {
         let found = self.read_session(id)?.filter(|(_, session)| session.owner == owner && !session.is_closed);
         let message = "the session does not exist: it was closed, has expired, or belongs to another access token";
         let (_, session) = found.ok_or_else(|| RequestError::refused(ErrorCode::NotFound, message))?;
-        self.sql_gateway.activity().sessions.entry(id).and_modify(|(used, _)| *used = Instant::now());
+        self.activity().sessions.entry(id).and_modify(|(used, _)| *used = Instant::now());
         Ok(session)
     }
 
     fn read_session(&self, id: RequestId) -> Result<Option<(u64, Session)>, Unavailable> {
-        let Some((index, json)) = self.meta.state().sql_session(id).map_err(unreadable)? else { return Ok(None) };
+        let Some((index, json)) = self.state().sql_session(id).map_err(unreadable)? else { return Ok(None) };
         Ok(Some((index, serde_json::from_str(&json).map_err(|error| invalid_session(&error))?)))
     }
 
@@ -234,8 +239,8 @@ impl Leader {
     async fn store_session(&self, id: RequestId, index: u64, session: &Session) -> Result<bool, Unavailable> {
         let json = serde_json::to_string(session).map_err(|error| invalid_session(&error))?;
         let json = (!session.is_closed || !session.operations.is_empty()).then_some(json);
-        let written = self.write(Command::StoreSqlSession { id, index, json }).await?;
-        self.sql_gateway.activity().sessions.get(&id).inspect(|(_, changed)| changed.notify_one());
+        let written = self.leadership.write(Command::StoreSqlSession { id, index, json }).await?;
+        self.activity().sessions.get(&id).inspect(|(_, changed)| changed.notify_one());
         Ok(written.outcome == Outcome::Done)
     }
 
@@ -253,12 +258,8 @@ impl Leader {
                     return Ok(());
                 }
             }
-            Err(Unavailable::Store {
-                reason: "the session is being changed concurrently by another request; try \
-                again"
-                    .to_owned(),
-            }
-            .into())
+            let reason = "the session is being changed concurrently by another request; try again".to_owned();
+            Err(Unavailable::Store { reason }.into())
         })
     }
 

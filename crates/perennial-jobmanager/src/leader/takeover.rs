@@ -1,26 +1,28 @@
 //! Ends a restore: watches the predecessors, and records the takeover of their jobs. In a drill it checks the jobs instead.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_base::{boxed, spawn_blocking, unix_ms};
 use perennial_coordination::replication_slots::check_retained;
-use perennial_meta::{CORRECTIONS, Command, JobRecord, Predecessor, REVISIONS, ReadError};
+use perennial_meta::{CORRECTIONS, Command, JobRecord, MetaStore, Predecessor, REVISIONS, ReadError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::group::GroupError;
 use perennial_types::deployment::record::Deployment;
 use perennial_types::{ClaimMode, ClusterId, Home, JobId, RestoreSettings, error_chain, format_duration};
+use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::Leader;
-use super::deployments::{FollowError, OnUnreadable};
-use super::jobs::{to_the_end, unreadable, unwritten};
+use super::deployments::{Deployments, FollowError, OnUnreadable};
 use crate::checkpoints::{self, Observer, Verdict};
-use crate::settings::checkpointing;
-use crate::takeover::{Finding, Phase};
+use crate::error::{unreadable, unwritten};
+use crate::leadership::Leadership;
+use crate::masters::Masters;
+use crate::settings::Settings;
+use crate::takeover::{Finding, Phase, Takeover};
+use crate::tasks::to_the_end;
 
 /// Pause between two looks at the predecessors.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,30 +47,55 @@ enum TakeoverError {
     TimedOut(#[from] tokio::time::error::Elapsed),
 }
 
-/// Runs until the log has the takeover, or the leadership ends.
-pub(super) async fn run(leader: Arc<Leader>) -> Result<(), Infallible> {
-    let work = async {
-        if leader.takeover.is_drill() {
-            return leader.drill().await;
+pub(crate) struct TakeoverCoordinator {
+    pub(crate) takeover: Takeover,
+    leadership: Arc<Leadership>,
+    meta: MetaStore,
+    settings: Arc<Settings>,
+    masters: Arc<Masters>,
+    deployments: Arc<Deployments>,
+    /// Held while the takeover is completed, which a user and the leader's own task may both begin.
+    completing: Mutex<()>,
+}
+
+impl TakeoverCoordinator {
+    pub(crate) fn new(
+        leadership: &Arc<Leadership>,
+        settings: &Arc<Settings>,
+        masters: &Arc<Masters>,
+        deployments: &Arc<Deployments>,
+        takeover: &Takeover,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            takeover: takeover.clone(),
+            leadership: Arc::clone(leadership),
+            meta: leadership.meta.clone(),
+            settings: Arc::clone(settings),
+            masters: Arc::clone(masters),
+            deployments: Arc::clone(deployments),
+            completing: Mutex::default(),
+        })
+    }
+
+    /// Runs until the log has the takeover.
+    pub(crate) async fn run(self: Arc<Self>) {
+        if self.takeover.is_drill() {
+            return self.drill().await;
         }
         let mut observers = BTreeMap::new();
         loop {
-            match leader.advance_takeover(&mut observers).await {
+            match self.advance_takeover(&mut observers).await {
                 Ok(true) => return,
                 Ok(false) => {}
-                Err(error) => leader.takeover.enter(Phase::Pending(format!(
+                Err(error) => self.takeover.enter(Phase::Pending(format!(
                     "storage to become accessible ({error}), or for you to start the restored jobs with `perennial \
                      backup take-over`"
                 ))),
             }
             sleep(LOOK_INTERVAL).await;
         }
-    };
-    leader.token().run_until_cancelled(Box::pin(work)).await;
-    Ok(())
-}
+    }
 
-impl Leader {
     /// A user declares the predecessors lost for good.
     pub(crate) async fn take_over_jobs(self: &Arc<Self>) -> Result<(), GroupError> {
         let this = Arc::clone(self);
@@ -105,16 +132,13 @@ impl Leader {
     }
 
     /// Looks at the predecessors once. Returns whether the log has the takeover.
-    async fn advance_takeover(
-        self: &Arc<Self>,
-        observers: &mut BTreeMap<ClusterId, Observer>,
-    ) -> Result<bool, TakeoverError> {
+    async fn advance_takeover(&self, observers: &mut BTreeMap<ClusterId, Observer>) -> Result<bool, TakeoverError> {
         if self.takeover.obstacle().is_none() {
             return self.record_takeover().await;
         }
-        let (this, mut directories) = (Arc::clone(self), self.inherited_directories()?);
+        let (deployments, mut directories) = (Arc::clone(&self.deployments), self.inherited_directories()?);
         // A predecessor that has moved its jobs to another storage writes its heartbeat only there.
-        let later = timeout(STORAGE_TIMEOUT, spawn_blocking(move || this.successor_directories())).await?;
+        let later = timeout(STORAGE_TIMEOUT, spawn_blocking(move || deployments.successor_directories())).await?;
         // An unreadable record is reported when the deployments are followed, and must not hide a predecessor that is alive.
         for directory in later.map_err(FollowError::from)?.unwrap_or_default() {
             directories.entry(directory).or_default();
@@ -138,7 +162,7 @@ impl Leader {
                 }
                 Verdict::Lives => {
                     if !known.was_met && checkpoints::outdated_member(&self.meta, CORRECTIONS).await.is_none() {
-                        self.write(Command::MeetPredecessor { cluster }).await?;
+                        self.leadership.write(Command::MeetPredecessor { cluster }).await?;
                         info!(%cluster, "the cluster that this one was restored from is alive, so its jobs do not run here");
                     }
                     obstacle = Some(format!(
@@ -154,10 +178,10 @@ impl Leader {
     }
 
     /// Lets the inherited jobs start. Returns whether the log has the takeover.
-    async fn complete_takeover(self: &Arc<Self>, on_unreadable: OnUnreadable) -> Result<bool, TakeoverError> {
-        let _completing = self.completing_takeover.lock().await;
+    async fn complete_takeover(&self, on_unreadable: OnUnreadable) -> Result<bool, TakeoverError> {
+        let _completing = self.completing.lock().await;
         if self.takeover.obstacle().is_some() {
-            self.follow_successors(on_unreadable).await?;
+            self.deployments.follow_successors(on_unreadable).await?;
         }
         let is_recorded = self.record_takeover().await?;
         self.takeover.enter(Phase::Done);
@@ -170,7 +194,7 @@ impl Leader {
             if self.meta.state().level()? < REVISIONS {
                 return Ok(false);
             }
-            self.write(Command::RetirePredecessor { cluster }).await?;
+            self.leadership.write(Command::RetirePredecessor { cluster }).await?;
             info!(%cluster, "the jobs of the cluster that this one was restored from are taken over");
         }
         Ok(true)
@@ -196,8 +220,10 @@ impl Leader {
         let newest = checkpoints.iter().rfind(|checkpoint| !checkpoint.kind.is_savepoint());
         let used = newest.and_then(|newest| Some(newest.location.rsplit_once('/')?.0.to_owned()));
         let used = used.filter(|used| Home::of(used) == Home::Storage && used.ends_with(&record.job.to_string()));
-        let named =
-            self.external_directory(&record.plan, &record.graph).map(|all| checkpoints::directory(&all, record.job));
+        let named = self
+            .settings
+            .external_directory(&record.plan, &record.graph)
+            .map(|all| checkpoints::directory(&all, record.job));
         let mut directories: Vec<String> = used.into_iter().chain(named).collect();
         directories.dedup();
         Ok(directories)
@@ -207,8 +233,7 @@ impl Leader {
     fn inherited_directories(&self) -> Result<BTreeMap<String, Duration>, ReadError> {
         let mut directories = BTreeMap::new();
         for record in self.inherited_jobs()? {
-            let config = self.effective_config(&record.plan, &record.graph);
-            let interval = checkpointing(&config, &self.settings.checkpoint_dir).when.interval;
+            let interval = self.settings.checkpointing(&record.plan, &record.graph).when.interval;
             let interval = interval.filter(|_| !record.status.is_globally_terminal()).unwrap_or_default();
             directories.extend(self.directories_of(&record)?.into_iter().map(|directory| (directory, interval)));
         }
@@ -244,7 +269,7 @@ impl Leader {
         let (places, state) = (&self.settings.places, self.meta.state());
         let deployments = state.deployments().map_err(|error| error.to_string())?;
         if let Some(deployment) = deployments.iter().find(|deployment| deployment.job == Some(record.job))
-            && let Some(successor) = self.find_successor(deployment).map_err(|error| error.to_string())?
+            && let Some(successor) = self.deployments.find_successor(deployment).map_err(|error| error.to_string())?
         {
             return Ok(Some(format!(
                 "{}, the state of a version that was deployed after the backup",
@@ -264,8 +289,7 @@ impl Leader {
         let restored =
             checkpoints::open_restored(places, &restore, &mut record.graph).map_err(|error| error_chain(&error))?;
         // An external directory has the original's newest checkpoint. The backup has only one from its own time.
-        let config = self.effective_config(&record.plan, &record.graph);
-        if let Some(interval) = checkpointing(&config, &self.settings.checkpoint_dir).when.interval
+        if let Some(interval) = self.settings.checkpointing(&record.plan, &record.graph).when.interval
             && Home::of(&restored.location) == Home::Cluster
         {
             let age = Duration::from_millis(unix_ms().saturating_sub(restored.at_ms));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use perennial_base::boxed;
-use perennial_meta::{CatalogWrite, Command, Outcome, ReadError, SQL};
+use perennial_meta::{CatalogWrite, Command, Outcome, ReadError, SQL, StateReader};
 use perennial_rpc::dispatcher::sql::{CatalogChange, CatalogOutcome};
 use perennial_rpc::dispatcher::{ApplyDeployment, DeploymentError, ErrorCode, RequestError};
 use perennial_types::config::options::PIPELINE_SQL_CONNECTIONS;
@@ -13,8 +13,11 @@ use perennial_types::deployment::{DeploymentPlan, DeploymentSpec, DeploymentStat
 use perennial_types::sql_catalog::{Catalog, Change, Entry, Kind, Name};
 use perennial_types::{JobId, RequestId};
 
-use super::{Leader, refused, secrets, to_the_end, unexpected, unreadable, unwritten};
+use super::{Deployments, check_members, refused, secrets};
+use crate::error::{unexpected, unreadable, unwritten};
 use crate::leader::sql_defaults;
+use crate::leadership::Leadership;
+use crate::tasks::to_the_end;
 
 /// Every statement is planned against the whole catalog.
 const ENTRIES_MAX: usize = 1000;
@@ -24,17 +27,11 @@ const CATALOG_BYTES_MAX: usize = 4 << 20;
 /// The response to a change, and what has to be written first.
 pub(super) type Decision = (CatalogOutcome, Option<CatalogWrite>);
 
-impl Leader {
+impl Deployments {
     /// The catalog with its secrets.
     pub(crate) async fn catalog(&self) -> Result<Catalog, RequestError> {
-        self.check_sql().await?;
+        check_sql(&self.leadership).await?;
         Ok(self.meta.state().catalog().map_err(unreadable)?)
-    }
-
-    /// Confirms the leadership, and refuses unless all members support the catalog and the gateway.
-    pub(in crate::leader) async fn check_sql(&self) -> Result<(), RequestError> {
-        self.meta.read_barrier().await.map_err(unwritten)?;
-        boxed(self.check_members(SQL)).await.map_err(request_error)
     }
 
     /// Applies a change, unless the catalog has changed since it was planned.
@@ -52,8 +49,8 @@ impl Leader {
                     decided => decided.map_err(request_error)?,
                 };
                 let Some(write) = write else { return Ok(outcome) };
-                let written = this.write(Command::ChangeCatalog { version, request, write }).await;
-                this.deployment_changed.notify_one();
+                let written = this.leadership.write(Command::ChangeCatalog { version, request, write }).await;
+                this.changed.notify_one();
                 match written?.outcome {
                     Outcome::Done => return Ok(outcome),
                     Outcome::UnknownArtifact(_) => return Ok(CatalogOutcome::UnknownArtifact),
@@ -62,22 +59,10 @@ impl Leader {
                 }
             }
             // The newer version may be from an earlier attempt at this request.
-            Ok(this.applied_change(request).map_err(unreadable)?.unwrap_or(CatalogOutcome::Outdated))
+            let applied = applied_change(&this.meta.state(), request).map_err(unreadable)?;
+            Ok(applied.unwrap_or(CatalogOutcome::Outdated))
         }))
         .await
-    }
-
-    /// The response to a change that is in the log.
-    pub(in crate::leader) fn applied_change(&self, request: RequestId) -> Result<Option<CatalogOutcome>, ReadError> {
-        let state = self.meta.state();
-        if !state.has_changed_catalog(request)? {
-            return Ok(None);
-        }
-        let rollout = state.deployments()?.into_iter().find_map(|Deployment { name, history, .. }| {
-            let revision = history.iter().find(|revision| revision.request == request)?;
-            Some(CatalogOutcome::Rollout(name, DeploymentPlan::new(revision.action, revision.number)))
-        });
-        Ok(Some(rollout.unwrap_or(CatalogOutcome::Done(Vec::new()))))
     }
 
     async fn decide(
@@ -86,7 +71,7 @@ impl Leader {
         request: RequestId,
         change: Change,
     ) -> Result<Decision, DeploymentError> {
-        if let Some(outcome) = self.applied_change(request).map_err(unreadable)? {
+        if let Some(outcome) = applied_change(&self.meta.state(), request).map_err(unreadable)? {
             return Ok((outcome, None));
         }
         let done = CatalogOutcome::Done(Vec::new());
@@ -123,7 +108,7 @@ impl Leader {
                     // A suspended table stays suspended.
                     spec.state = current.spec.state;
                 }
-                self.default_to_checkpoints(&spec.plan, &mut spec.graph, sql_defaults::Origin::Deployment);
+                self.settings.default_to_checkpoints(&spec.plan, &mut spec.graph, sql_defaults::Origin::Deployment);
                 (name, *spec)
             }
             Change::Rebuild { specs, is_forced } => {
@@ -143,7 +128,7 @@ impl Leader {
         let mut apply = ApplyDeployment::new(name.to_string(), spec);
         apply.request = request;
         boxed(self.follow_ended_job(&apply.name)).await.map_err(refused)?;
-        let (mut plan, next) = boxed(self.plan_deployment(&apply)).await?;
+        let (mut plan, next) = boxed(self.plan(&apply)).await?;
         if let (Some(old), Some(new)) = (catalog.entry(&name), &apply.spec.table) {
             plan.differences.extend(changed_options(old, new));
         }
@@ -169,6 +154,24 @@ impl Leader {
         }
         Ok(jobs)
     }
+}
+
+/// Confirms the leadership, and refuses unless all members support the catalog and the gateway.
+pub(crate) async fn check_sql(leadership: &Leadership) -> Result<(), RequestError> {
+    leadership.meta.read_barrier().await.map_err(unwritten)?;
+    boxed(check_members(leadership, SQL)).await.map_err(request_error)
+}
+
+/// The response to a change that is in the log.
+pub(crate) fn applied_change(state: &StateReader, request: RequestId) -> Result<Option<CatalogOutcome>, ReadError> {
+    if !state.has_changed_catalog(request)? {
+        return Ok(None);
+    }
+    let rollout = state.deployments()?.into_iter().find_map(|Deployment { name, history, .. }| {
+        let revision = history.iter().find(|revision| revision.request == request)?;
+        Some(CatalogOutcome::Rollout(name, DeploymentPlan::new(revision.action, revision.number)))
+    });
+    Ok(Some(rollout.unwrap_or(CatalogOutcome::Done(Vec::new()))))
 }
 
 /// Refuses to replace a materialized table with another job, or the reverse: the new version would take over the state.

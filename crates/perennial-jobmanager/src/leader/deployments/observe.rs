@@ -94,8 +94,20 @@ pub(super) fn job(state: &StateReader, deployment: &Deployment) -> Result<Option
     }))
 }
 
+/// The name of each deployment that has state, with the location of that state, and of a savepoint that it is about to restore.
+pub(crate) fn deployment_states(state: &StateReader) -> Result<Vec<(String, String)>, ReadError> {
+    let mut states = Vec::new();
+    for known in state.deployments()? {
+        let latest = latest_state(&known, job(state, &known)?.as_ref());
+        let wanted = known.rollout.and_then(|rollout| rollout.target.savepoint);
+        let locations = latest.map(|latest| latest.location).into_iter().chain(wanted);
+        states.extend(locations.map(|location| (known.name.clone(), location)));
+    }
+    Ok(states)
+}
+
 /// The jobs of revisions that are still in progress.
-pub(in crate::leader) fn unverified_jobs(state: &StateReader) -> Result<Vec<JobId>, ReadError> {
+pub(crate) fn unverified_jobs(state: &StateReader) -> Result<Vec<JobId>, ReadError> {
     let changing = state.deployments()?.into_iter().filter(|deployment| deployment.rollout.is_some());
     Ok(changing.filter_map(|deployment| deployment.history.last()?.job).collect())
 }

@@ -1,8 +1,6 @@
 //! Accepts the rebuild of a materialized table and its dependents. One log entry begins all their rollouts, so the cascade needs
 //! neither its client nor this leader afterwards.
 
-use std::sync::Arc;
-
 use perennial_base::boxed;
 use perennial_meta::{CatalogWrite, REBUILDS};
 use perennial_rpc::dispatcher::sql::CatalogOutcome;
@@ -13,18 +11,18 @@ use perennial_types::deployment::{DeploymentPlan, DeploymentSpec, UpgradeMode};
 use perennial_types::sql_catalog::Catalog;
 
 use super::catalog::{Decision, changed_options, check_entry};
-use super::{Leader, refused};
+use super::{Deployments, check_members, refused};
 use crate::leader::sql_defaults;
 
-impl Leader {
+impl Deployments {
     pub(super) async fn plan_rebuild(
-        self: &Arc<Self>,
+        &self,
         catalog: &Catalog,
         request: RequestId,
         specs: Vec<DeploymentSpec>,
         is_forced: bool,
     ) -> Result<Decision, DeploymentError> {
-        boxed(self.check_members(REBUILDS)).await.map_err(|error| match error {
+        boxed(check_members(&self.leadership, REBUILDS)).await.map_err(|error| match error {
             DeploymentError::Unsupported { reason } => {
                 refused(format!("REBUILD needs all JobManagers to be upgraded: {reason}"))
             }
@@ -48,7 +46,7 @@ impl Leader {
     }
 
     async fn begin_rebuild(
-        self: &Arc<Self>,
+        &self,
         catalog: &Catalog,
         request: RequestId,
         mut spec: DeploymentSpec,
@@ -57,7 +55,7 @@ impl Leader {
         let entry = spec.table.clone().ok_or_else(|| refused("only a materialized table can be rebuilt"))?;
         check_entry(catalog, &entry)?;
         let name = entry.name.to_string();
-        self.default_to_checkpoints(&spec.plan, &mut spec.graph, sql_defaults::Origin::Deployment);
+        self.settings.default_to_checkpoints(&spec.plan, &mut spec.graph, sql_defaults::Origin::Deployment);
         if self.checkpoint_interval(&spec).is_none() {
             return Err(refused(format!("`{name}` needs checkpoints; give it a FRESHNESS")));
         }
@@ -68,7 +66,7 @@ impl Leader {
         spec.allow_non_restored_state = false;
         let mut apply = ApplyDeployment::new(name.clone(), spec);
         apply.request = request;
-        let (mut plan, next) = boxed(self.plan_deployment(&apply)).await?;
+        let (mut plan, next) = boxed(self.plan(&apply)).await?;
         let mut next = next.ok_or(DeploymentError::Busy { name })?;
         if let Some(rollout) = &mut next.rollout {
             rollout.rebuild = Some(rebuild);

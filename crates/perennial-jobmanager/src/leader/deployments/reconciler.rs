@@ -1,7 +1,6 @@
 //! Performs the steps that `coordination` decides, in one task for each deployment that has any.
 
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,10 +20,8 @@ use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
 use super::standby::{Standby, StartFailed};
-use super::{FitError, observe, submission};
+use super::{Deployments, FitError, observe, submission};
 use crate::checkpoints::{CannotStart, Check};
-use crate::leader::Leader;
-use crate::settings::checkpointing;
 
 /// How often all deployments are read. A write with an unknown outcome notifies nobody when it is committed.
 const RESYNC: Duration = Duration::from_secs(5);
@@ -82,12 +79,12 @@ impl StepError {
     }
 }
 
-/// Runs the reconcilers until the leadership ends.
-pub(in crate::leader) async fn supervise(leader: Arc<Leader>) -> Result<(), Infallible> {
+/// Runs the reconcilers for as long as this future is polled.
+pub(crate) async fn supervise(deployments: Arc<Deployments>) {
     let mut tasks = JoinSet::new();
     let mut running = HashMap::<Id, String>::new();
     loop {
-        let state = leader.meta.state();
+        let state = deployments.meta.state();
         let all = state
             .deployments()
             .inspect_err(|error| warn!(%error, "cannot read the deployments from the metadata store"));
@@ -95,17 +92,16 @@ pub(in crate::leader) async fn supervise(leader: Arc<Leader>) -> Result<(), Infa
             let is_idle =
                 || observe::all(&state, &deployment, false).is_ok_and(|it| reconcile(&deployment, &it) == Step::Idle);
             if running.values().all(|name| *name != deployment.name)
-                && (!is_idle() || leader.needs_new_secrets(&deployment))
+                && (!is_idle() || deployments.needs_new_secrets(&deployment))
             {
                 let name = deployment.name;
                 let reconciler =
-                    Reconciler { leader: Arc::clone(&leader), name: name.clone(), standbys: BTreeMap::new() };
+                    Reconciler { deployments: Arc::clone(&deployments), name: name.clone(), standbys: BTreeMap::new() };
                 running.insert(tasks.spawn(boxed(reconciler.run())).id(), name);
             }
         }
         tokio::select! {
-            () = leader.token().cancelled() => return Ok(()),
-            () = leader.deployment_changed.notified() => {}
+            () = deployments.changed.notified() => {}
             () = sleep(RESYNC) => {}
             Some(ended) = tasks.join_next_with_id() => match ended {
                 Ok((id, ())) => _ = running.remove(&id),
@@ -126,14 +122,14 @@ fn awaits_checkpoint(deployment: &Deployment) -> bool {
 }
 
 struct Reconciler {
-    leader: Arc<Leader>,
+    deployments: Arc<Deployments>,
     name: String,
     standbys: BTreeMap<JobId, Standby>,
 }
 
 impl Reconciler {
     async fn run(mut self) {
-        let mut applied = self.leader.meta.applied();
+        let mut applied = self.deployments.meta.applied();
         loop {
             applied.mark_unchanged();
             match self.advance().await {
@@ -149,15 +145,18 @@ impl Reconciler {
 
     /// Takes one step. Returns whether the deployment is idle.
     async fn advance(&mut self) -> Result<bool, StepError> {
-        let state = self.leader.meta.state();
+        let state = self.deployments.meta.state();
         let deployment = state.deployment(&self.name)?.map(Box::new);
         let next_job = deployment.as_ref().and_then(|deployment| Some(deployment.rollout.as_ref()?.next_job));
         self.release_standbys(next_job).await?;
         let Some(deployment) = deployment else { return Ok(true) };
         let is_prepared = next_job.and_then(|job| self.standbys.get(&job)).is_some_and(Standby::is_prepared);
         let observed = observe::all(&state, &deployment, is_prepared)?;
-        if let Some(obstacle) = self.leader.obstacle(&deployment) {
-            let is_own = deployment.rollout.as_ref().is_some_and(|rollout| rollout.cluster == self.leader.cluster);
+        if let Some(obstacle) = self.deployments.obstacle(&deployment) {
+            let is_own = deployment
+                .rollout
+                .as_ref()
+                .is_some_and(|rollout| rollout.cluster == self.deployments.leadership.cluster);
             let reason = format!("the job was waiting for {obstacle}");
             if let Some(next) = step_failed(&deployment, &observed, &reason, true).filter(|_| is_own) {
                 self.store(&deployment, Box::new(next), None).await?;
@@ -172,8 +171,8 @@ impl Reconciler {
         }
         let step = reconcile(&deployment, &observed);
         let is_idle = step == Step::Idle;
-        if matches!(step, Step::Idle | Step::Wait) && self.leader.needs_new_secrets(&deployment) {
-            self.leader.restart_with_new_secrets(&deployment).await?;
+        if matches!(step, Step::Idle | Step::Wait) && self.deployments.needs_new_secrets(&deployment) {
+            self.deployments.restart_with_new_secrets(&deployment).await?;
             return Ok(false);
         }
         let performed = timeout(STEP_TIMEOUT, Box::pin(self.perform(&deployment, step))).await;
@@ -187,7 +186,7 @@ impl Reconciler {
     async fn release_standbys(&mut self, needed: Option<JobId>) -> Result<(), ReadError> {
         let mut released = Vec::new();
         for (job, standby) in &self.standbys {
-            if Some(*job) != needed && standby.release(&self.leader, *job).await? {
+            if Some(*job) != needed && standby.release(&self.deployments, *job).await? {
                 released.push(*job);
             }
         }
@@ -196,26 +195,26 @@ impl Reconciler {
     }
 
     async fn perform(&mut self, deployment: &Deployment, step: Step) -> Result<(), StepError> {
-        let leader = &self.leader;
+        let Deployments { leadership, dispatcher, .. } = &*self.deployments;
         match step {
             Step::Idle | Step::Wait => {}
             Step::Prepare(old) => {
                 if let Some(rollout) = &deployment.rollout {
                     let standby = self.standbys.entry(rollout.next_job).or_default();
                     standby.check_executors()?;
-                    standby.prepare(leader, old, rollout.next_job, &first_version(rollout)).await?;
+                    standby.prepare(&self.deployments, old, rollout.next_job, &first_version(rollout)).await?;
                 }
             }
             Step::Snapshot(job, request, kind) => {
-                leader.request_snapshot(TakeSnapshot { job, request, kind, directory: None }).await?;
+                dispatcher.request_snapshot(TakeSnapshot { job, request, kind, directory: None }).await?;
             }
             Step::Stop { job, request, successor } => {
                 if let Some(successor) = successor {
                     // The standby frees the slots if the successor is never submitted.
                     self.standbys.entry(successor).or_default();
-                    leader.resources.transfer_on_release(job, successor).await;
+                    self.deployments.taskmanagers.resources.transfer_on_release(job, successor).await;
                 }
-                match leader.request_final_checkpoint(job, request).await {
+                match dispatcher.request_final_checkpoint(job, request).await {
                     // No timeout ends a deletion before its request is recorded.
                     Err(RequestSnapshotError::TooMany { .. }) if deployment.is_deleting => {
                         self.cancel(job, None).await?
@@ -225,17 +224,19 @@ impl Reconciler {
                 }
             }
             Step::Rescale(job, request, wanted) => {
-                leader.rescale(job, request, Parallelism::Vertices(wanted.into_iter().collect())).await?;
+                dispatcher.rescale(job, request, Parallelism::Vertices(wanted.into_iter().collect())).await?;
             }
             Step::Store(next) => self.store(deployment, next, None).await?,
             Step::StoreIfFits(next) => {
                 if let Some(rollout) = &deployment.rollout {
-                    leader.check_fit(deployment, &rollout.target, Check::Final).await.map_err(|error| match error {
-                        FitError::CannotStart(CannotStart::Fit {
-                            source: pending @ CannotRestore::PendingRecords { .. },
-                            ..
-                        }) => StepError::NotYet(pending),
-                        error => error.into(),
+                    self.deployments.check_fit(deployment, &rollout.target, Check::Final).await.map_err(|error| {
+                        match error {
+                            FitError::CannotStart(CannotStart::Fit {
+                                source: pending @ CannotRestore::PendingRecords { .. },
+                                ..
+                            }) => StepError::NotYet(pending),
+                            error => error.into(),
+                        }
                     })?;
                 }
                 self.store(deployment, next, None).await?;
@@ -246,20 +247,22 @@ impl Reconciler {
                 if let Some((old, new)) =
                     deployment.job.zip(next.job).filter(|(_, new)| self.standbys.contains_key(new))
                 {
-                    leader.resources.transfer(old, new).await;
+                    self.deployments.taskmanagers.resources.transfer(old, new).await;
                 }
-                let submit = leader.submission_entry(submission(&version, next.job, restore));
-                let (submit, ()) = tokio::join!(submit, leader.record_successor(deployment, &next, &version));
+                let submit = dispatcher.submission_entry(submission(&version, next.job, restore));
+                let (submit, ()) = tokio::join!(submit, self.deployments.record_successor(deployment, &next, &version));
                 if matches!(submit, Err(SubmitJobError::CannotRestore { .. })) {
                     // Tells state that does not fit from a storage that is down.
-                    leader.check_fit(deployment, &version, Check::Final).await?;
+                    self.deployments.check_fit(deployment, &version, Check::Final).await?;
                 }
                 self.store(deployment, next, Some(Box::new(submit?))).await?;
             }
             Step::Remove => {
-                leader.delete_successor_records(deployment).await;
-                leader.idle_slots.remember_deleted(deployment);
-                leader.write(Command::RemoveDeployment { name: self.name.clone(), index: deployment.index }).await?;
+                self.deployments.delete_successor_records(deployment).await;
+                self.deployments.idle_slots.remember_deleted(deployment);
+                leadership
+                    .write(Command::RemoveDeployment { name: self.name.clone(), index: deployment.index })
+                    .await?;
             }
         }
         Ok(())
@@ -269,10 +272,10 @@ impl Reconciler {
         if let Some(successor) = successor {
             self.transfer_slots(job, successor).await;
         }
-        if self.leader.meta.state().job_head(job)?.is_none_or(|head| head.desired == DesiredState::Canceled) {
+        if self.deployments.meta.state().job_head(job)?.is_none_or(|head| head.desired == DesiredState::Canceled) {
             return Ok(());
         }
-        match self.leader.cancel(job, RequestId::random()).await {
+        match self.deployments.dispatcher.cancel(job, RequestId::random()).await {
             Ok(()) | Err(CancelJobError::AlreadyEnded { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -292,9 +295,9 @@ impl Reconciler {
             next.add_retained_jobs(&unpinned);
         }
         if !unpinned.is_empty() {
-            self.leader.record_stop(before, &next).await?;
+            self.deployments.record_stop(before, &next).await?;
         }
-        if !self.leader.store_deployment(next.clone(), submit, retain).await? {
+        if !self.deployments.store(next.clone(), submit, retain).await? {
             return Ok(());
         }
         // A version that could not be submitted leaves its slots to the rollback.
@@ -305,7 +308,7 @@ impl Reconciler {
             self.transfer_slots(old.next_job, new.next_job).await;
         }
         if let Some(job) = submitted {
-            self.leader.catch_up(job).await?;
+            self.deployments.dispatcher.catch_up(job).await?;
         }
         if let Some(revision) = next.history.last().filter(|_| before.rollout.is_some()) {
             info!(
@@ -319,7 +322,7 @@ impl Reconciler {
         }
         for job in unpinned {
             // A new leader repeats this for all ended jobs.
-            self.leader.start_clean_up(job);
+            self.deployments.dispatcher.start_clean_up(job);
         }
         Ok(())
     }
@@ -327,7 +330,7 @@ impl Reconciler {
     async fn transfer_slots(&mut self, job: JobId, successor: JobId) {
         // The standby frees the slots if the successor is never submitted.
         self.standbys.entry(successor).or_default();
-        self.leader.resources.transfer(job, successor).await;
+        self.deployments.taskmanagers.resources.transfer(job, successor).await;
     }
 
     /// Whether replaced jobs retain their checkpoints: if no job continues their state or commits their output, if their options say
@@ -336,20 +339,19 @@ impl Reconciler {
         if replaced.is_empty() {
             return Ok(false);
         }
-        let needed = self.leader.needed_locations(Some(&self.name))?;
-        let mut retains = retains_state(deployment, replaced, self.leader.settings.prunes_deployment_checkpoints);
+        let needed = self.deployments.dispatcher.needed_locations(Some(&self.name))?;
+        let mut retains = retains_state(deployment, replaced, self.deployments.settings.prunes_deployment_checkpoints);
         if deployment.is_deleting {
-            let state = self.leader.meta.state();
+            let state = self.deployments.meta.state();
             let job = observe::job(&state, deployment)?;
             retains |= !observe::pending_sinks(&state, deployment, job.as_ref())?.is_empty();
         }
         for job in replaced {
             let directory = format!("/{job}/chk-");
             retains |= needed.iter().any(|needed| needed.contains(&directory));
-            if let Some(record) = self.leader.meta.state().job(*job)? {
-                let config = self.leader.effective_config(&record.plan, &record.graph);
-                retains |=
-                    checkpointing(&config, &self.leader.settings.checkpoint_dir).externalized.keeps(record.status);
+            if let Some(record) = self.deployments.meta.state().job(*job)? {
+                let checkpointing = self.deployments.settings.checkpointing(&record.plan, &record.graph);
+                retains |= checkpointing.externalized.keeps(record.status);
             }
         }
         Ok(retains)

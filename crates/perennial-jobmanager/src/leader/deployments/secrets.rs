@@ -1,6 +1,5 @@
 //! Gives the job of a materialized table the current secrets of its connections, so that a password changes without planning.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_base::{boxed, unix_ms};
@@ -11,7 +10,7 @@ use perennial_types::deployment::record::Deployment;
 use perennial_types::deployment::{DeploymentSpec, DeploymentState, RevisionOutcome};
 use perennial_types::sql_catalog::{Catalog, Entry, Name};
 
-use super::Leader;
+use super::Deployments;
 
 /// Time after a restart that the new secrets have not helped; it grows with each. The database may get its password after the catalog.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -42,7 +41,7 @@ pub(super) fn updated(spec: &DeploymentSpec, catalog: &Catalog) -> Option<Deploy
     })
 }
 
-impl Leader {
+impl Deployments {
     /// The deployed spec with new secrets, if its job fails with the old ones. A job that runs keeps its connections.
     fn spec_with_new_secrets(&self, known: &Deployment) -> Option<DeploymentSpec> {
         let spec = &known.current.as_ref().filter(|_| known.rollout.is_none() && !known.is_deleting)?.spec;
@@ -68,11 +67,11 @@ impl Leader {
     }
 
     /// Begins a revision, unless a user has changed the deployment since it was read.
-    pub(super) async fn restart_with_new_secrets(self: &Arc<Self>, known: &Deployment) -> Result<(), DeploymentError> {
+    pub(super) async fn restart_with_new_secrets(&self, known: &Deployment) -> Result<(), DeploymentError> {
         let Some(spec) = self.spec_with_new_secrets(known) else { return Ok(()) };
-        let (_, next) = boxed(self.plan_deployment(&ApplyDeployment::new(known.name.clone(), spec))).await?;
+        let (_, next) = boxed(self.plan(&ApplyDeployment::new(known.name.clone(), spec))).await?;
         if let Some(next) = next.filter(|next| next.index == known.index && self.needs_new_secrets(known)) {
-            self.store_deployment(next, None, false).await?;
+            self.store(next, None, false).await?;
         }
         Ok(())
     }

@@ -6,18 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_base::unix_ms;
 use perennial_coordination::slot::Priority;
-use perennial_meta::ReadError;
+use perennial_meta::{ReadError, StateReader};
 use perennial_rpc::taskmanager::Action;
 use perennial_types::config::options;
 use perennial_types::deployment::record::Version;
 use perennial_types::{JobId, JobStatus, TaskManagerId};
 use tokio::sync::watch;
 
+use super::Deployments;
 use crate::job_master::wire;
-use crate::leader::Leader;
 use crate::resource_manager::Offer;
 use crate::session::Call;
-use crate::settings::{checkpointing, default_to_incremental};
+use crate::settings::{Settings, checkpointing, default_to_incremental};
 
 /// Attempts to start the executors. One may fail because a JobManager dies during the download.
 const START_ATTEMPTS: u32 = 3;
@@ -69,29 +69,29 @@ impl Standby {
     /// Reserves the slots that `job` needs beyond those of `old`, and starts its executors where it will run. Waits for neither.
     pub(super) async fn prepare(
         &mut self,
-        leader: &Leader,
+        deployments: &Deployments,
         old: JobId,
         job: JobId,
         version: &Version,
     ) -> Result<(), ReadError> {
-        let state = leader.meta.state();
+        let (state, resources) = (deployments.meta.state(), &deployments.taskmanagers.resources);
         let held = state.job(old)?.map_or(0, |old| old.graph.slots_needed());
         let missing = version.graph().slots_needed().saturating_sub(held);
         if missing > 0 && self.offer.is_none() {
             let (sender, offer) = watch::channel(Offer::default());
-            leader.resources.request(job, missing, Priority { since_ms: unix_ms(), idle_slots: None }, sender).await;
+            resources.request(job, missing, Priority { since_ms: unix_ms(), idle_slots: None }, sender).await;
             self.offer = Some(offer);
         }
         let granted = self.offer.as_ref().map(|offer| offer.borrow().granted.clone()).unwrap_or_default();
         self.is_requested = missing == 0 || !granted.is_empty();
 
-        let mut taskmanagers = taskmanagers_of(leader, old)?;
+        let mut taskmanagers = taskmanagers_of(&state, old)?;
         taskmanagers.extend(granted.into_iter().map(|slot| slot.assignment.taskmanager));
         taskmanagers.retain(|taskmanager| self.executors.get(taskmanager).is_none_or(Option::is_none));
-        let Some(start) = start_executor(leader, version)? else { return Ok(()) };
+        let Some(start) = start_executor(&state, &deployments.settings, version)? else { return Ok(()) };
         for taskmanager in taskmanagers {
-            if let Some(session) = leader.session(&taskmanager).await {
-                let call = leader.sessions.call(&session, state.applied(), job, start.clone());
+            if let Some(session) = deployments.taskmanagers.session(&taskmanager).await {
+                let call = deployments.taskmanagers.sessions.call(&session, state.applied(), job, start.clone());
                 self.executors.insert(taskmanager, Some(call));
             }
         }
@@ -99,37 +99,34 @@ impl Standby {
     }
 
     /// Frees what the job does not use, after it was submitted or abandoned. Returns false while that is not known.
-    pub(super) async fn release(&self, leader: &Leader, job: JobId) -> Result<bool, ReadError> {
-        match leader.meta.state().job_head(job)?.map(|head| head.status) {
-            None => leader.resources.release(job).await,
-            Some(status) if status.is_globally_terminal() => leader.resources.release(job).await,
+    pub(super) async fn release(&self, deployments: &Deployments, job: JobId) -> Result<bool, ReadError> {
+        let (state, taskmanagers) = (deployments.meta.state(), &deployments.taskmanagers);
+        match state.job_head(job)?.map(|head| head.status) {
+            None => taskmanagers.resources.release(job).await,
+            Some(status) if status.is_globally_terminal() => taskmanagers.resources.release(job).await,
             Some(JobStatus::Running) => {}
             Some(_) => return Ok(false),
         }
-        let used = taskmanagers_of(leader, job)?;
+        let used = taskmanagers_of(&state, job)?;
         for unused in self.executors.keys().filter(|taskmanager| !used.contains(taskmanager)) {
-            leader.stop_orphan(unused, job);
+            taskmanagers.stop_orphan(unused, job);
         }
         Ok(true)
     }
 }
 
-fn taskmanagers_of(leader: &Leader, job: JobId) -> Result<BTreeSet<TaskManagerId>, ReadError> {
-    Ok(leader.meta.state().executions(job)?.into_iter().map(|placed| placed.record.taskmanager).collect())
+fn taskmanagers_of(state: &StateReader, job: JobId) -> Result<BTreeSet<TaskManagerId>, ReadError> {
+    Ok(state.executions(job)?.into_iter().map(|placed| placed.record.taskmanager).collect())
 }
 
 /// The command that the job's JobMaster will send, which then finds the executor running.
-fn start_executor(leader: &Leader, version: &Version) -> Result<Option<Action>, ReadError> {
+fn start_executor(state: &StateReader, settings: &Settings, version: &Version) -> Result<Option<Action>, ReadError> {
     let spec = &version.spec;
     let mut request = spec.plan.clone();
-    leader.drop_cluster_directory(&mut request);
-    let mut config = leader.effective_config(&request, &spec.graph);
+    settings.drop_cluster_directory(&mut request);
+    let mut config = settings.effective_config(&request, &spec.graph);
     default_to_incremental(&mut config);
-    let directory = checkpointing(&config, &leader.settings.checkpoint_dir).directory;
+    let directory = checkpointing(&config, &settings.checkpoint_dir).directory;
     config.insert(options::CHECKPOINTING_DIR.key.to_owned(), directory);
-    Ok(leader
-        .meta
-        .state()
-        .artifact(spec.artifact)?
-        .map(|artifact| wire::start_executor(&artifact, &request, &spec.graph, &config)))
+    Ok(state.artifact(spec.artifact)?.map(|artifact| wire::start_executor(&artifact, &request, &spec.graph, &config)))
 }

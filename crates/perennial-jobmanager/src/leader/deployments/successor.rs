@@ -24,9 +24,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::observe;
-use crate::checkpoints::{self, CannotClaim};
-use crate::leader::{Leader, STORAGE_DEADLINE};
+use super::{Deployments, observe};
+use crate::checkpoints::{self, CannotClaim, STORAGE_DEADLINE};
 
 /// Pause while the outdated job is being cancelled.
 const POLL: Duration = Duration::from_millis(50);
@@ -36,7 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What to do with a deployment whose newest state cannot be determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::leader) enum OnUnreadable {
+pub(crate) enum OnUnreadable {
     /// The takeover waits.
     Fail,
     /// Its job is cancelled with its checkpoints retained, so that the other jobs can start.
@@ -61,8 +60,8 @@ struct Record {
 }
 
 /// The state that a deployment has reached after the backup.
-pub(in crate::leader) struct Successor {
-    pub(in crate::leader) location: String,
+pub(crate) struct Successor {
+    pub(crate) location: String,
     /// The external directory of the job that has reached it.
     directory: Option<String>,
     /// That job's program. `None` for the job in the backup, which a user has ended and which must not restart.
@@ -71,7 +70,7 @@ pub(in crate::leader) struct Successor {
 
 /// Why a deployment was not followed.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::leader) enum FollowError {
+pub(crate) enum FollowError {
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error("cannot read {path}, which names the newest job of a deployment: {}", error_chain(.source))]
@@ -98,7 +97,7 @@ fn program(spec: &DeploymentSpec) -> FileDigest {
     FileDigest::from_bytes(Sha256::digest(&serde_json::to_vec(&(spec.artifact, &spec.plan)).unwrap_or_default()))
 }
 
-impl Leader {
+impl Deployments {
     /// Names the job that is submitted next in the external directories of the old and the new version.
     pub(super) async fn record_successor(&self, before: &Deployment, next: &Deployment, version: &Version) {
         let Some(job) = next.job else { return };
@@ -106,7 +105,7 @@ impl Leader {
             at_ms: unix_ms(),
             revision: next.history.last().map_or(0, |revision| revision.number),
             job,
-            directory: self.external_directory(&version.spec.plan, &version.spec.graph),
+            directory: self.settings.external_directory(&version.spec.plan, &version.spec.graph),
             restore: next.restore.as_ref().map(|restore| restore.location.clone()),
             program: program(&version.spec),
         };
@@ -142,7 +141,7 @@ impl Leader {
         if directories.is_empty() {
             return;
         }
-        let name = file_name(self.cluster, &deployment.name);
+        let name = file_name(self.leadership.cluster, &deployment.name);
         let updating = spawn_blocking(move || {
             for directory in directories {
                 if let Err(error) = places.open(&directory).and_then(|storage| update(&*storage, &name)) {
@@ -167,11 +166,13 @@ impl Leader {
 
     fn external_directories(&self, deployment: &Deployment) -> BTreeSet<String> {
         let versions = deployment.current.iter().chain(deployment.rollout.as_ref().map(|rollout| &rollout.target));
-        versions.filter_map(|version| self.external_directory(&version.spec.plan, &version.spec.graph)).collect()
+        versions
+            .filter_map(|version| self.settings.external_directory(&version.spec.plan, &version.spec.graph))
+            .collect()
     }
 
     /// The newest state of an inherited deployment, unless its job finds that itself when it resumes. Blocks.
-    pub(in crate::leader) fn find_successor(&self, deployment: &Deployment) -> Result<Option<Successor>, FollowError> {
+    pub(crate) fn find_successor(&self, deployment: &Deployment) -> Result<Option<Successor>, FollowError> {
         self.find_replacement(deployment)?.map_or_else(|| self.find_unlogged(deployment), |found| Ok(Some(found)))
     }
 
@@ -182,7 +183,7 @@ impl Leader {
         if !record.status.is_globally_terminal() || !state.is_as_restored(record.job)? {
             return Ok(None);
         }
-        let Some(all) = self.external_directory(&record.plan, &record.graph) else { return Ok(None) };
+        let Some(all) = self.settings.external_directory(&record.plan, &record.graph) else { return Ok(None) };
         let directory = checkpoints::directory(&all, record.job);
         let Some(location) = checkpoints::newest_complete(places, record.job, &directory)? else { return Ok(None) };
         let found = read_metadata(places, &location)?.metadata.checkpoint;
@@ -223,7 +224,7 @@ impl Leader {
     }
 
     /// The directories of the jobs that the predecessors have submitted last for the inherited deployments. Blocks.
-    pub(in crate::leader) fn successor_directories(&self) -> Result<Vec<String>, FollowError> {
+    pub(crate) fn successor_directories(&self) -> Result<Vec<String>, FollowError> {
         let mut directories = Vec::new();
         for deployment in self.meta.state().deployments()? {
             if let Some(Record { directory: Some(all), job, .. }) = self.newest_record(&deployment)? {
@@ -258,10 +259,7 @@ impl Leader {
     }
 
     /// Gives each inherited deployment the state that it has reached after the backup. Can be repeated after any step.
-    pub(in crate::leader) async fn follow_successors(
-        self: &Arc<Self>,
-        on_unreadable: OnUnreadable,
-    ) -> Result<(), FollowError> {
+    pub(crate) async fn follow_successors(self: &Arc<Self>, on_unreadable: OnUnreadable) -> Result<(), FollowError> {
         for known in self.meta.state().deployments()?.into_iter().filter(|known| !known.is_deleting) {
             self.follow(known, Self::find_successor, on_unreadable).await?;
         }
@@ -301,13 +299,13 @@ impl Leader {
 
     /// Cancels the job that the backup has, and then stores the deployment without it.
     async fn replace_job(
-        self: &Arc<Self>,
+        &self,
         name: &str,
         job: Option<JobId>,
         successor: Result<&Successor, &FollowError>,
     ) -> Result<(), FollowError> {
         if let Some(job) = job {
-            match self.cancel(job, RequestId::random()).await {
+            match self.dispatcher.cancel(job, RequestId::random()).await {
                 Ok(()) | Err(CancelJobError::AlreadyEnded { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -317,7 +315,7 @@ impl Leader {
             let outdated = observe::job(&state, &known)?;
             if outdated.as_ref().is_none_or(|job| !job.is_live()) {
                 known.restore = deployment::latest_state(&known, outdated.as_ref());
-                if self.store_deployment(Box::new(self.with_successor(known, successor)), None, true).await? {
+                if self.store(Box::new(self.with_successor(known, successor)), None, true).await? {
                     info!(deployment = name, "the job in the backup may be outdated, and was cancelled");
                     break;
                 }
@@ -331,9 +329,9 @@ impl Leader {
     fn claim_successor(&self, directory: &str) -> Result<(), CannotClaim> {
         let places = &self.settings.places;
         let predecessors = self.meta.state().predecessors().map_err(io::Error::other)?;
-        match checkpoints::check(places, directory, self.cluster) {
+        match checkpoints::check(places, directory, self.leadership.cluster) {
             Err(CannotClaim::Other { owner, .. }) if predecessors.iter().any(|known| known.cluster == owner) => {
-                checkpoints::take_over(places, directory, owner, self.cluster)
+                checkpoints::take_over(places, directory, owner, self.leadership.cluster)
             }
             checked => checked.map(drop),
         }

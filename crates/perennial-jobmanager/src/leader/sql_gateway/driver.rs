@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use perennial_base::{boxed, next_output};
 use perennial_rpc::dispatcher::sql::{Ending, Output, Statement};
-use perennial_rpc::dispatcher::{CancelJobError, ErrorCode, RequestError};
+use perennial_rpc::dispatcher::{CancelJobError, DispatcherGateway, ErrorCode, RequestError};
 use perennial_types::config::options;
 use perennial_types::sql_result::PageRequest;
 use perennial_types::{JobId, JobStatus, RequestId, format_duration};
@@ -15,10 +15,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
+use super::SqlGateway;
 use super::runner::{SessionState, Started, StatementRunner, Task, Wait};
 use super::session::{Operation, Phase, Session, query_job};
-use crate::DispatcherHandle;
-use crate::leader::{Leader, unreadable};
+use crate::error::unreadable;
+use crate::leader::deployments::applied_change;
 
 /// How often a driver checks an unfinished operation, and an idle session.
 const BUSY_INTERVAL: Duration = Duration::from_millis(200);
@@ -34,15 +35,18 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(60);
 const FINISH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Gives each session of the log a driver, for as long as this future is polled.
-pub(crate) async fn supervise(leader: &Arc<Leader>, dispatcher: &DispatcherHandle, runner: &Arc<dyn StatementRunner>) {
-    let gateway = &leader.sql_gateway;
+pub(crate) async fn supervise(
+    gateway: &Arc<SqlGateway>,
+    dispatcher: &Arc<dyn DispatcherGateway>,
+    runner: &Arc<dyn StatementRunner>,
+) {
     let mut drivers = JoinSet::new();
     loop {
-        for id in leader.meta.state().sql_sessions().unwrap_or_default() {
+        for id in gateway.state().sql_sessions().unwrap_or_default() {
             if let Entry::Vacant(vacant) = gateway.activity().sessions.entry(id) {
                 let (_, changed) = vacant.insert((Instant::now(), Arc::default())).clone();
-                let (leader, dispatcher, runner) = (Arc::clone(leader), dispatcher.clone(), Arc::clone(runner));
-                drivers.spawn(boxed(Driver { id, leader, dispatcher, runner }.run(changed)));
+                let (gateway, dispatcher, runner) = (Arc::clone(gateway), Arc::clone(dispatcher), Arc::clone(runner));
+                drivers.spawn(boxed(Driver { id, gateway, dispatcher, runner }.run(changed)));
             }
         }
         tokio::select! {
@@ -55,8 +59,9 @@ pub(crate) async fn supervise(leader: &Arc<Leader>, dispatcher: &DispatcherHandl
 struct Driver {
     /// The session's handle.
     id: RequestId,
-    leader: Arc<Leader>,
-    dispatcher: DispatcherHandle,
+    gateway: Arc<SqlGateway>,
+    /// Takes the requests of statements, as it does those of clients.
+    dispatcher: Arc<dyn DispatcherGateway>,
     runner: Arc<dyn StatementRunner>,
 }
 
@@ -64,7 +69,7 @@ impl Driver {
     /// Returns the session's handle once the session is removed.
     async fn run(self, changed: Arc<Notify>) -> RequestId {
         let mut failing_since: Option<Instant> = None;
-        while let Some(read) = self.leader.read_session(self.id).transpose() {
+        while let Some(read) = self.gateway.read_session(self.id).transpose() {
             let failing_for = failing_since.map(|since| since.elapsed()).unwrap_or_default();
             let stepped = async { self.step(read?.1, failing_for > RETRY_TIMEOUT).await }.await;
             failing_since = stepped.is_err().then(|| failing_since.unwrap_or_else(Instant::now));
@@ -79,11 +84,11 @@ impl Driver {
 
     /// Returns the time until the next step.
     async fn step(&self, session: Session, is_last_attempt: bool) -> Result<Duration, RequestError> {
-        let leader = &self.leader;
-        let idle = leader.sql_gateway.activity().sessions.get(&self.id).map(|(used, _)| used.elapsed());
-        let has_expired = idle > Some(leader.settings.sql_gateway.session_timeout) || session.cluster != leader.cluster;
+        let gateway = &self.gateway;
+        let idle = gateway.activity().sessions.get(&self.id).map(|(used, _)| used.elapsed());
+        let has_expired = idle > Some(gateway.limits.session_timeout) || session.cluster != gateway.leadership.cluster;
         if has_expired && !session.is_closed {
-            return leader.close_session(self.id).await.map(|()| Duration::ZERO);
+            return gateway.close_session(self.id).await.map(|()| Duration::ZERO);
         }
         for operation in session.operations.iter().filter(|operation| operation.may_have_job) {
             if operation.has_ended() {
@@ -91,7 +96,7 @@ impl Driver {
             } else if let Phase::Query { .. } = operation.phase
                 && let Some(reason) = self.query_failure(operation.id)?
             {
-                leader.end_operation(self.id, operation.id, Ending::Failed(reason)).await?;
+                gateway.end_operation(self.id, operation.id, Ending::Failed(reason)).await?;
             }
         }
         for Operation { id, phase, .. } in &session.operations {
@@ -102,11 +107,11 @@ impl Driver {
             };
             match advanced {
                 Err(RequestError::Refused { message, .. }) => {
-                    leader.end_operation(self.id, *id, Ending::Failed(message)).await?;
+                    gateway.end_operation(self.id, *id, Ending::Failed(message)).await?;
                 }
                 Err(error) if is_last_attempt => {
                     let message = format!("the statement has timed out, and may or may not have taken effect: {error}");
-                    leader.end_operation(self.id, *id, Ending::Failed(message)).await?;
+                    gateway.end_operation(self.id, *id, Ending::Failed(message)).await?;
                 }
                 other => other?,
             }
@@ -118,7 +123,7 @@ impl Driver {
     async fn start(&self, request: RequestId, statement: &Statement, state: &SessionState) -> Result<(), RequestError> {
         let admit_query = || self.admit_query(request);
         let check_cancelled = || {
-            let session = self.leader.read_session(self.id)?;
+            let session = self.gateway.read_session(self.id)?;
             let mut operations = session.iter().flat_map(|(_, session)| &session.operations);
             let is_pending = operations.any(|operation| operation.id == request && !operation.has_ended());
             is_pending
@@ -132,9 +137,9 @@ impl Driver {
             admit_query: &admit_query,
             check_cancelled: &check_cancelled,
         };
-        let started = match self.leader.applied_change(request).map_err(unreadable)? {
+        let started = match applied_change(&self.gateway.state(), request).map_err(unreadable)? {
             Some(outcome) => Ok((state.clone(), Started::Waiting(Wait::Change(outcome, Vec::new())))),
-            None => self.runner.start(&self.dispatcher, task).await,
+            None => self.runner.start(&*self.dispatcher, task).await,
         };
         let (state, started) = match started {
             // An earlier attempt may have taken effect although the statement is not valid now.
@@ -147,26 +152,26 @@ impl Driver {
             session.record_start(request, &state, &started);
             Ok(())
         };
-        self.leader.update_session(self.id, &record).await
+        self.gateway.update_session(self.id, &record).await
     }
 
     fn earlier_effect(&self, request: RequestId) -> Result<Option<Started>, RequestError> {
-        let change = self.leader.applied_change(request).map_err(unreadable)?;
+        let change = applied_change(&self.gateway.state(), request).map_err(unreadable)?;
         let insert =
-            self.leader.meta.state().request(request).map_err(unreadable)?.filter(|job| *job != query_job(request));
+            self.gateway.state().request(request).map_err(unreadable)?.filter(|job| *job != query_job(request));
         Ok(change
             .map(|it| Started::Waiting(Wait::Change(it, Vec::new())))
             .or(insert.map(|it| Started::Finished(Output::of_job(it)))))
     }
 
     async fn poll(&self, operation: RequestId, wait: &Wait, state: &SessionState) -> Result<(), RequestError> {
-        let Some(output) = self.runner.poll(&self.dispatcher, state, wait).await? else { return Ok(()) };
-        self.leader.end_operation(self.id, operation, Ending::Finished(output)).await
+        let Some(output) = self.runner.poll(&*self.dispatcher, state, wait).await? else { return Ok(()) };
+        self.gateway.end_operation(self.id, operation, Ending::Finished(output)).await
     }
 
     fn admit_query(&self, operation: RequestId) -> Result<JobId, RequestError> {
-        let limit = self.leader.settings.sql_gateway.queries_max;
-        let queries = &mut self.leader.sql_gateway.activity().queries;
+        let limit = self.gateway.limits.queries_max;
+        let queries = &mut self.gateway.activity().queries;
         if !queries.contains_key(&operation) && queries.len() >= limit {
             let key = options::SQL_GATEWAY_QUERIES_MAX.key;
             let message = format!("the limit of running queries ({limit}) is reached; cancel one, or raise {key}");
@@ -178,11 +183,10 @@ impl Driver {
 
     /// Why a query cannot continue, if so.
     fn query_failure(&self, operation: RequestId) -> Result<Option<String>, RequestError> {
-        let (leader, job, now) = (&self.leader, query_job(operation), Instant::now());
-        let limits = &leader.settings.sql_gateway;
-        let (started, read) =
-            *leader.sql_gateway.activity().queries.entry(operation).or_default().get_or_insert((now, now));
-        let head = leader.meta.state().job_head(job).map_err(unreadable)?;
+        let (gateway, job, now) = (&self.gateway, query_job(operation), Instant::now());
+        let limits = &gateway.limits;
+        let (started, read) = *gateway.activity().queries.entry(operation).or_default().get_or_insert((now, now));
+        let head = gateway.state().job_head(job).map_err(unreadable)?;
         Ok(match head {
             Some(head) if head.status == JobStatus::Failed => {
                 Some(format!("the query has failed: {}", head.failure.unwrap_or_default()))
@@ -196,7 +200,7 @@ impl Driver {
                 options::SQL_GATEWAY_QUERY_IDLE_TIMEOUT.key
             )),
             _ if started.elapsed() > limits.slot_timeout => {
-                let details = leader.masters.get(job).map(|master| master.details());
+                let details = gateway.masters.get(job).map(|master| master.details());
                 let unplaced = details.filter(|details| details.executions.iter().all(|it| it.taskmanager.is_none()));
                 unplaced.map(|details| {
                     let (timeout, reason) = (format_duration(limits.slot_timeout), details.summary.waiting_for);
@@ -216,20 +220,20 @@ impl Driver {
                 session.record_start(operation.id, &session.state.clone(), &started);
                 Ok(())
             };
-            return self.leader.update_session(self.id, &record).await;
+            return self.gateway.update_session(self.id, &record).await;
         }
-        let (leader, job) = (&self.leader, query_job(operation.id));
+        let (gateway, job) = (&self.gateway, query_job(operation.id));
         if let Phase::Drained { token, .. } = operation.phase {
-            leader.read_page(PageRequest { job, token: token + 1, is_plain_text: false }).await;
+            gateway.read_page(PageRequest { job, token: token + 1, is_plain_text: false }).await;
             let deadline = Instant::now() + FINISH_TIMEOUT;
-            while leader.masters.get(job).is_some() && Instant::now() < deadline {
+            while gateway.masters.get(job).is_some() && Instant::now() < deadline {
                 sleep(super::FETCH_INTERVAL).await;
             }
         }
-        if let Err(CancelJobError::Unavailable(error)) = leader.cancel(job, operation.id).await {
+        if let Err(CancelJobError::Unavailable(error)) = gateway.dispatcher.cancel(job, operation.id).await {
             return Err(error.into());
         }
-        leader.sql_gateway.activity().queries.remove(&operation.id);
-        leader.update_operation(self.id, operation.id, &|operation| operation.may_have_job = false).await
+        gateway.activity().queries.remove(&operation.id);
+        gateway.update_operation(self.id, operation.id, &|operation| operation.may_have_job = false).await
     }
 }

@@ -1,0 +1,59 @@
+//! The constants of a job, which its JobMaster shares with the other services.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use perennial_blobs::BlobHandle;
+use perennial_meta::ArtifactRecord;
+use perennial_state::Places;
+use perennial_types::{CheckpointId, ClusterId, JobId, JobOrigin, PlanRequest};
+
+use crate::checkpoints::{self, ClusterPlaces, InUse};
+use crate::session::Sessions;
+use crate::settings::Checkpointing;
+use crate::takeover::Takeover;
+
+/// What does not change about a job.
+pub(crate) struct About {
+    pub(crate) job: JobId,
+    pub(crate) cluster: ClusterId,
+    pub(crate) plan: PlanRequest,
+    pub(crate) artifact: ArtifactRecord,
+    pub(crate) submitted_ms: u64,
+    /// Effective options of the job.
+    pub(crate) config: BTreeMap<String, String>,
+    /// What it was started from, with its number.
+    pub(crate) origin: Option<(CheckpointId, JobOrigin)>,
+    /// How its checkpoints are taken and kept.
+    pub(crate) checkpointing: Checkpointing,
+    /// Where checkpoints and savepoints may lie.
+    pub(crate) places: Places,
+    /// The files of those that the cluster keeps.
+    pub(crate) blobs: BlobHandle,
+    /// Directory of all jobs' checkpoints in which the newest one of this job lies, if they go to another one now.
+    pub(crate) moves_from: Option<String>,
+    /// Whether somebody has named the directory; else the cluster keeps the checkpoints itself as soon as it can.
+    pub(crate) has_directory: bool,
+    /// Whether all members know such checkpoints.
+    pub(crate) cluster_places: ClusterPlaces,
+    /// Checkpoints of it that are shown after their end.
+    pub(crate) checkpoints_shown: u32,
+    /// Whether this leader has found it in the log, and was not given it by a user.
+    pub(crate) is_found: bool,
+    /// Where jobs of this leader keep checkpoints.
+    pub(crate) in_use: Arc<InUse>,
+    /// Whether jobs from a backup may start.
+    pub(crate) takeover: Takeover,
+}
+
+impl About {
+    /// Whether the cluster keeps the checkpoints of the job itself: nobody has named a directory, and all members and TaskManagers know how.
+    pub(crate) fn is_for_cluster(&self, sessions: &Sessions) -> bool {
+        !self.has_directory && self.cluster_places.are_known() && sessions.carry_checkpoints()
+    }
+
+    /// Directory of a checkpoint below that of all jobs; a savepoint has one of its own.
+    pub(super) fn location(&self, all: &str, checkpoint: CheckpointId, own: Option<String>) -> String {
+        own.unwrap_or_else(|| checkpoints::location(all, self.job, checkpoint))
+    }
+}
