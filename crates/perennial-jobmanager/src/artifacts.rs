@@ -29,7 +29,7 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::error::{unreadable, unwritten};
-use crate::role::{Role, RoleWatch, Route, lead_here, route};
+use crate::role::{Role, RoleWatch, Route, lead_here, route, route_for};
 use crate::room::Room;
 use crate::tasks::{spawn_until_stopped, to_the_end};
 
@@ -227,15 +227,12 @@ impl ArtifactHandle {
 async fn record_late_copies(meta: MetaStore, mut copies: JoinSet<Result<JobManagerId, String>>, late: Command) {
     let mut more = Vec::new();
     while let Some(copied) = copies.join_next().await {
-        match copied {
-            Ok(Ok(holder)) => more.push(holder),
-            Ok(Err(failure)) => warn!(
+        match copied.unwrap_or_else(|panic| Err(panic.to_string())) {
+            Ok(holder) => more.push(holder),
+            Err(failure) => warn!(
                 failure,
-                "cannot copy a job's executable to one JobManager; a majority of the \
-                JobManagers already has a copy"
+                "cannot copy a job's executable to one JobManager; a majority of the JobManagers already has a copy"
             ),
-            Err(error) => warn!(%error, "cannot copy a job's executable to one JobManager; a majority of the \
-                JobManagers already has a copy"),
         }
     }
     if let Command::AddArtifact { digest, name, size, .. } = late
@@ -254,9 +251,9 @@ impl ArtifactGateway for ArtifactHandle {
             return Ok(true);
         }
         match route(&self.role).await? {
-            Route::Here(leader) => {
-                leader.leadership.meta.read_barrier().await.map_err(unwritten)?;
-                Ok(leader.leadership.meta.state().artifact(digest).map_err(unreadable)?.is_some())
+            Route::Here(_) => {
+                self.meta.read_barrier().await.map_err(unwritten)?;
+                Ok(self.meta.state().artifact(digest).map_err(unreadable)?.is_some())
             }
             Route::There(address) if self.forwards => client(&address)?.has(digest).await,
             Route::There(_) => Ok(false),
@@ -269,14 +266,10 @@ impl ArtifactGateway for ArtifactHandle {
                 self.room.check()?;
                 self.store.write(&artifact, bytes).await
             }
-            PutScope::Replicated if self.forwards => match route(&self.role).await? {
+            PutScope::Replicated => match route_for(&self.role, self.forwards).await? {
                 Route::Here(_) => self.put_replicated(artifact, bytes).await,
                 Route::There(address) => client(&address)?.put(artifact, bytes).await,
             },
-            PutScope::Replicated => {
-                lead_here(&self.role).await?;
-                self.put_replicated(artifact, bytes).await
-            }
         }
     }
 

@@ -269,27 +269,18 @@ pub(crate) fn copy(
         Ok(head) => head.is_some_and(|head| head.in_flight.iter().any(|reserved| reserved.id == id)),
         Err(_) => true,
     };
-    if Home::of(&location) == Home::Cluster && Home::of(&of.location) == Home::Cluster {
+    let is_in_cluster = Home::of(&location) == Home::Cluster && Home::of(&of.location) == Home::Cluster;
+    let (location, EncodedMetadata { metadata, encoded, crc }) = if is_in_cluster {
         // The store has the files already, and keeps them as long as the log names them.
-        let (location, EncodedMetadata { metadata, encoded, crc }) =
-            keep_metadata(places, location, as_savepoint(of.metadata.clone()))?;
-        let (kind, started_ms) = (metadata.kind, of.started_ms);
-        return Ok(Arc::new(StoredCheckpoint {
-            id,
-            metadata,
-            kind,
-            started_ms,
-            encoded: encoded.into(),
-            crc,
-            location,
-        }));
-    }
-    let copied = copy_as_savepoint(places, &of.location, &of.metadata, &location, &is_wanted);
-    if !is_wanted() {
-        // Whoever has given it up may have deleted it before the last file came.
-        places.open(&location)?.delete_all("")?;
-    }
-    let EncodedMetadata { metadata, encoded, crc } = copied?;
+        keep_metadata(places, location, as_savepoint(of.metadata.clone()))?
+    } else {
+        let copied = copy_as_savepoint(places, &of.location, &of.metadata, &location, &is_wanted);
+        if !is_wanted() {
+            // Whoever has given it up may have deleted it before the last file came.
+            places.open(&location)?.delete_all("")?;
+        }
+        (location, copied?)
+    };
     let (kind, started_ms) = (metadata.kind, of.started_ms);
     Ok(Arc::new(StoredCheckpoint { id, metadata, kind, started_ms, encoded: encoded.into(), crc, location }))
 }

@@ -17,7 +17,7 @@ use perennial_types::JobId;
 use perennial_types::planted::Bug;
 
 use crate::leader::sql_gateway;
-use crate::role::{Role, RoleWatch, Route, at_leader};
+use crate::role::{RoleWatch, Route, at_leader, while_leading};
 use crate::sql::StatementRunner;
 pub(crate) use local::Local;
 
@@ -58,21 +58,14 @@ impl DispatcherHandle {
     /// Carries out the statements of the SQL gateway with `runner` whenever this member leads, and lets it reach the replication
     /// slots of SQL deployments. Ends with the JobManager.
     pub fn serve_sql(&self, runner: Arc<dyn StatementRunner>) -> BoxFuture<'static, ()> {
-        let mut role = self.role.clone();
         let dispatcher: Arc<dyn DispatcherGateway> = Arc::new(self.without_forwarding());
-        boxed(async move {
-            loop {
-                let current = role.borrow_and_update().clone();
-                if let Role::Leader(leader) = current {
-                    let statements = sql_gateway::supervise(&leader.sql_gateway, &dispatcher, &runner);
-                    let both = async { tokio::join!(statements, leader.deployments.idle_slots.watch(&runner)) };
-                    leader.leadership.token().run_until_cancelled(both).await;
-                }
-                if role.changed().await.is_err() {
-                    return;
-                }
+        boxed(while_leading(self.role.clone(), move |leader| {
+            let (dispatcher, runner) = (Arc::clone(&dispatcher), Arc::clone(&runner));
+            async move {
+                let statements = sql_gateway::supervise(&leader.sql_gateway, &dispatcher, &runner);
+                tokio::join!(statements, leader.deployments.idle_slots.watch(&runner));
             }
-        })
+        }))
     }
 
     async fn route(&self, mut request: AnyRequest) -> Result<AnyResponse, RequestError> {

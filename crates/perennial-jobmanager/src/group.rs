@@ -24,7 +24,7 @@ use tracing::{info, warn};
 use crate::artifacts::ArtifactHandle;
 use crate::backup::Leases;
 use crate::maintenance::{self, Maintenance};
-use crate::role::{Role, RoleWatch, Route, at_leader, lead_here, route};
+use crate::role::{Role, RoleWatch, Route, at_leader, route_for};
 use crate::tasks::to_the_end;
 
 /// Time another member has to confirm a step of a lease.
@@ -63,17 +63,8 @@ impl GroupHandle {
         blobs: BlobHandle,
         leases: Leases,
     ) -> Self {
-        Self {
-            meta,
-            artifacts,
-            repair,
-            role,
-            forwards: true,
-            told_to_end: CancellationToken::new(),
-            maintenance,
-            blobs,
-            leases,
-        }
+        let told_to_end = CancellationToken::new();
+        Self { meta, artifacts, repair, role, forwards: true, told_to_end, maintenance, blobs, leases }
     }
 
     /// The same for other members.
@@ -84,30 +75,6 @@ impl GroupHandle {
     /// Resolves when somebody has asked the group to end.
     pub(crate) async fn told_to_end(&self) {
         self.told_to_end.cancelled().await;
-    }
-
-    /// Who leads; for other members only this member counts.
-    async fn route(&self) -> Result<Route, Unavailable> {
-        match self.forwards {
-            true => route(&self.role).await,
-            false => lead_here(&self.role).await.map(Route::Here),
-        }
-    }
-
-    /// Carries a request out here or at the leader, again when the leader changed meanwhile.
-    async fn at_leader<T, F>(&self, ask: impl Fn(Option<GroupClient>) -> F) -> Result<T, GroupError>
-    where
-        F: Future<Output = Result<T, GroupError>>,
-    {
-        let ask = &ask;
-        // An attempt is not abandoned when the leader changes, because some of these requests change it.
-        let attempt = |route| async move {
-            match route {
-                Route::Here(_) => ask(None).await,
-                Route::There(address) => ask(Some(client(&address)?)).await,
-            }
-        };
-        at_leader(&self.role, self.forwards, attempt).await
     }
 
     /// Changes a member. This member leads.
@@ -192,32 +159,27 @@ fn client(address: &str) -> Result<GroupClient, Unavailable> {
     Ok(GroupClient::new(transport::member(address).map_err(unreachable)?, address))
 }
 
+// An attempt is not abandoned when the leader changes, because some of these requests change it.
 #[async_trait]
 impl GroupGateway for GroupHandle {
     async fn transfer_leader(&self, to: Option<String>) -> Result<LeaderTransfer, GroupError> {
-        self.at_leader(|leader| {
-            let (this, to) = (self.clone(), to.clone());
-            async move {
-                match leader {
-                    Some(leader) => leader.transfer_leader(to).await,
-                    None => to_the_end(async move { this.meta.transfer_leader(to.as_deref()).await }).await,
-                }
+        let attempt = |route, meta: MetaStore, to: Option<String>| async move {
+            match route {
+                Route::Here(_) => to_the_end(async move { meta.transfer_leader(to.as_deref()).await }).await,
+                Route::There(address) => client(&address)?.transfer_leader(to).await,
             }
-        })
-        .await
+        };
+        at_leader(&self.role, self.forwards, |route| attempt(route, self.meta.clone(), to.clone())).await
     }
 
     async fn change_member(&self, change: MemberChange) -> Result<ChangedMember, GroupError> {
-        self.at_leader(|leader| {
-            let (this, change) = (self.clone(), change.clone());
-            async move {
-                match leader {
-                    Some(leader) => leader.change_member(change).await,
-                    None => to_the_end(async move { this.change_here(change).await }).await,
-                }
+        let attempt = |route, this: Self, change: MemberChange| async move {
+            match route {
+                Route::Here(_) => to_the_end(async move { this.change_here(change).await }).await,
+                Route::There(address) => client(&address)?.change_member(change).await,
             }
-        })
-        .await
+        };
+        at_leader(&self.role, self.forwards, |route| attempt(route, self.clone(), change.clone())).await
     }
 
     async fn find_place(&self, name: String) -> Result<Option<Place>, GroupError> {
@@ -225,16 +187,13 @@ impl GroupGateway for GroupHandle {
     }
 
     async fn save_snapshot(&self) -> Result<SnapshotContent, GroupError> {
-        self.at_leader(|leader| {
-            let meta = self.meta.clone();
-            async move {
-                match leader {
-                    Some(leader) => leader.save_snapshot().await,
-                    None => meta.save_snapshot().await,
-                }
+        let attempt = |route| async move {
+            match route {
+                Route::Here(_) => self.meta.save_snapshot().await,
+                Route::There(address) => client(&address)?.save_snapshot().await,
             }
-        })
-        .await
+        };
+        at_leader(&self.role, self.forwards, attempt).await
     }
 
     async fn lease_files(&self, lease: RequestId, step: LeaseStep) -> Result<(), GroupError> {
@@ -253,7 +212,7 @@ impl GroupGateway for GroupHandle {
             Node::JobManager(who) => return self.instruct_member(&who, instruction).await,
             Node::TaskManager(taskmanager) => taskmanager,
         };
-        match self.route().await? {
+        match route_for(&self.role, self.forwards).await? {
             Route::Here(leader) => leader.taskmanagers.instruct(&taskmanager, instruction).await,
             Route::There(address) => client(&address)?.instruct(Node::TaskManager(taskmanager), instruction).await,
         }

@@ -209,7 +209,7 @@ impl JobManager {
                 blobs: Arc::new(blobs.clone()),
                 status: backup_status,
             });
-            let backups = while_leading(watched.clone(), move || Arc::clone(&schedule).run());
+            let backups = while_leading(watched.clone(), move |_| Arc::clone(&schedule).run());
             spawn_until_stopped(&tasks, "backup-schedule", backups);
             let process = metrics::measure_process(&tasks);
             let metrics = JobManagerMetrics {

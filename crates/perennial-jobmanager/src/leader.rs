@@ -105,8 +105,9 @@ impl Leader {
         leadership.spawn("deployments", deployments::supervise(Arc::clone(&deployments)));
         leadership.spawn("takeover", Arc::clone(&restore).run());
         let sessions = Arc::clone(&taskmanagers.sessions);
-        FailoverTimer { leadership: Arc::clone(&leadership), sessions, masters: Arc::clone(&masters), ended }
-            .start(awaited);
+        let timer =
+            FailoverTimer { leadership: Arc::clone(&leadership), sessions, masters: Arc::clone(&masters), ended };
+        timer.start(awaited);
         dispatcher.clean_up_ended();
         info!(%epoch, jobs, elapsed_ms = begun.elapsed().as_millis() as u64, "leading");
         Ok(Arc::new(Self {

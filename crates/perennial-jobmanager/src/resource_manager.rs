@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::failure_detector::FailureDetectorHandle;
+use crate::leadership::Leadership;
 use crate::masters::{Mail, Masters};
 use crate::provisioning::Status;
 use crate::session::{Session, Sessions};
@@ -200,22 +201,21 @@ pub(crate) struct ResourceManager {
 }
 
 impl ResourceManager {
-    /// A ResourceManager whose jobs hold slots already, on the TaskManagers that are `expected`; `token` ends it.
+    /// A ResourceManager whose jobs hold slots already, on the TaskManagers that are `expected`.
     pub(crate) fn new(
-        (cluster, epoch): (ClusterId, LeaderEpoch),
+        leadership: &Leadership,
         settings: &Settings,
         mut ledger: Ledger,
         expected: BTreeSet<TaskManagerId>,
         sessions: Arc<Sessions>,
         masters: Arc<Masters>,
-        token: CancellationToken,
     ) -> (Self, ResourceManagerHandle) {
         let (sender, inbox) = mpsc::channel(INBOX_CAPACITY);
         let (known, offers) = (BTreeMap::new(), HashMap::new());
         settings.failure_detector.apply(failure_detector::Event::Elected { expected });
         let this = Self {
-            cluster,
-            epoch,
+            cluster: leadership.cluster,
+            epoch: leadership.epoch,
             promises: 0,
             heartbeat_timeout: settings.heartbeat_timeout,
             detector: settings.failure_detector.clone(),
@@ -229,7 +229,7 @@ impl ResourceManager {
             sessions,
             masters,
             inbox,
-            token,
+            token: leadership.token().clone(),
         };
         (this, ResourceManagerHandle { inbox: sender })
     }

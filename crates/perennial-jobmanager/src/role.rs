@@ -49,13 +49,15 @@ impl Standby {
 /// Watches the role.
 pub(crate) type RoleWatch = watch::Receiver<Role>;
 
-/// Runs `work` whenever this member leads, and drops it when the member no longer does.
-pub(crate) async fn while_leading<F: Future<Output = ()>>(mut role: RoleWatch, work: impl Fn() -> F) {
-    let leads = |role: &Role| matches!(role, Role::Leader(_));
-    while role.wait_for(leads).await.is_ok() {
-        tokio::select! {
-            () = work() => {}
-            _ = role.wait_for(|role| !leads(role)) => {}
+/// Runs `work` for each leadership of this member, and drops it when that leadership is over. Ends with the JobManager.
+pub(crate) async fn while_leading<F: Future>(mut role: RoleWatch, work: impl Fn(Arc<Leader>) -> F) {
+    loop {
+        let current = role.borrow_and_update().clone();
+        if let Role::Leader(leader) = current {
+            leader.leadership.token().clone().run_until_cancelled(work(leader)).await;
+        }
+        if role.changed().await.is_err() {
+            return;
         }
     }
 }
@@ -122,6 +124,11 @@ pub(crate) async fn lead_here(role: &RoleWatch) -> Result<Arc<Leader>, Unavailab
             reason: format!("this JobManager is not the leader; the leader is at {address}"),
         }),
     }
+}
+
+/// Finds the leader for a handle. Unless the handle `forwards`, the leader must be this member.
+pub(crate) async fn route_for(role: &RoleWatch, forwards: bool) -> Result<Route, Unavailable> {
+    if forwards { route(role).await } else { lead_here(role).await.map(Route::Here) }
 }
 
 /// Makes an attempt at the leader, and another if the leader has changed or was not reached. Unless it `forwards`, there is one attempt,

@@ -64,14 +64,12 @@ impl Cluster for Schedule {
 }
 
 impl Schedule {
-    /// Writes backups for as long as this future is polled, if the options ask for them. Never returns.
+    /// Writes backups for as long as this future is polled, if the options ask for them.
     pub(crate) async fn run(self: Arc<Self>) {
         let interval = self.config.get(&options::JOBMANAGER_BACKUP_INTERVAL);
         let directory = self.config.get(&options::JOBMANAGER_BACKUP_DIR);
         let is_drill = self.config.get(&options::JOBMANAGER_BACKUP_DRILL);
-        let Some(directory) = directory.filter(|_| !interval.is_zero() && !is_drill) else {
-            return std::future::pending().await;
-        };
+        let Some(directory) = directory.filter(|_| !interval.is_zero() && !is_drill) else { return };
         let status = &self.status;
         status.send_modify(|status| {
             status.scheduled = Some((interval, Instant::now()));

@@ -71,17 +71,10 @@ impl TaskManagers {
         ledger: Ledger,
         expected: BTreeSet<TaskManagerId>,
     ) -> Arc<Self> {
-        let epoch = leadership.epoch;
-        let sessions = Arc::new(Sessions::new(epoch, settings.command_deadline, settings.blobs.transfer_pause()));
-        let (manager, resources) = ResourceManager::new(
-            (leadership.cluster, epoch),
-            settings,
-            ledger,
-            expected,
-            Arc::clone(&sessions),
-            Arc::clone(masters),
-            leadership.token().clone(),
-        );
+        let pause = settings.blobs.transfer_pause();
+        let sessions = Arc::new(Sessions::new(leadership.epoch, settings.command_deadline, pause));
+        let (manager, resources) =
+            ResourceManager::new(leadership, settings, ledger, expected, Arc::clone(&sessions), Arc::clone(masters));
         leadership.tasks.spawn("resource-manager", OnError::Report, manager.run());
         if let Some(options) = &settings.provisioning {
             let work = provisioning::run(options.provider(), resources.clone(), leadership.meta.clone());
@@ -91,8 +84,8 @@ impl TaskManagers {
         leadership.spawn("leases", leases::run(Arc::clone(leadership), Arc::clone(masters), inbox));
         let links = Arc::<Links>::default();
         if let Some(interval) = settings.link_probe_interval {
-            leadership
-                .spawn("link-probes", Arc::clone(&links).probe(interval, resources.clone(), Arc::clone(&sessions)));
+            let probing = Arc::clone(&links).probe(interval, resources.clone(), Arc::clone(&sessions));
+            leadership.spawn("link-probes", probing);
         }
         let (plans, prefetch_plan) = watch::channel(prefetch::Plan::new());
         let prefetching = prefetch::run(Arc::clone(settings), Arc::clone(masters), resources.clone(), plans);
