@@ -1,136 +1,225 @@
-//! The Dispatcher as this member offers it: takes each request to the member that answers it.
+//! The Dispatcher on the leader: accepts, cancels and shows jobs.
 //!
-//! Clients and REST get a handle that forwards. Other members get one that does not, so no request can travel in circles.
+//! Every change is one entry of the log, and is answered after its commit. A request is carried out by a task of its own,
+//! so a client that goes away leaves nothing half done.
 
+mod answers;
+pub(crate) mod autoscale;
+pub(crate) mod ended;
+mod handle;
 mod handlers;
 mod local;
+pub(crate) mod recover;
+pub(crate) mod replication_slots;
+mod rescale;
+mod retained;
+pub(crate) mod retention;
+pub(crate) mod snapshots;
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::io::ErrorKind;
+use std::sync::Arc;
 
-use perennial_base::{BoxFuture, boxed};
-use perennial_rpc::dispatcher::request::{self, AnyRequest, AnyResponse, Responder};
-use perennial_rpc::dispatcher::{Answer, DispatcherClient, DispatcherGateway, Query, RequestError, Unavailable, query};
-use perennial_rpc::group::Node;
-use perennial_rpc::transport;
-use perennial_types::JobId;
-use perennial_types::planted::Bug;
+use perennial_base::unix_ms;
+use perennial_coordination::job::Event;
+use perennial_coordination::validate;
+use perennial_meta::{Command, CompletedCheckpoint, MetaStore, Outcome};
+use perennial_rpc::dispatcher::{CancelJobError, SubmitJob, SubmitJobError};
+use perennial_state::Places;
+use perennial_types::{ClaimMode, JobGraph, JobId, RequestId, RestoreSettings, error_chain};
+use tokio::sync::Notify;
+use tracing::warn;
 
-use crate::leader::sql_gateway;
-use crate::role::{RoleWatch, Route, at_leader, while_leading};
-use crate::sql::StatementRunner;
+use crate::checkpoints::{self, CannotClaim, InUse, STORAGE_DEADLINE};
+use crate::error::{unexpected, unreadable};
+use crate::job_master::masters::{Mail, Masters};
+use crate::leadership::Leadership;
+use crate::resource_manager::taskmanagers::TaskManagers;
+use crate::settings::{STORE_OPTIONS, Settings, sql_defaults};
+use crate::takeover::Takeover;
+use crate::tasks::to_the_end;
+use ended::EndedJobs;
+use replication_slots::check_slots_are_free;
+
+pub use handle::DispatcherHandle;
 pub(crate) use local::Local;
 
-/// Connections to other members kept for forwarding: more than a group has members.
-const CLIENTS_MAX: usize = 16;
-
-/// The Dispatcher, wherever the leader is. Cheap to clone.
-///
-/// A request waits up to two seconds for an election to end. It is retried if the leader changes or is not reached, which is safe
-/// because every request is idempotent.
-#[derive(Clone)]
-pub struct DispatcherHandle {
-    local: Local,
-    role: RoleWatch,
-    /// Whether requests are forwarded to other members.
-    forwards: bool,
-    clients: Arc<Mutex<HashMap<String, DispatcherClient>>>,
+pub(crate) struct Dispatcher {
+    leadership: Arc<Leadership>,
+    meta: MetaStore,
+    settings: Arc<Settings>,
+    taskmanagers: Arc<TaskManagers>,
+    masters: Arc<Masters>,
+    /// Jobs that have ended, under this leader or another.
+    ended: EndedJobs,
+    takeover: Takeover,
+    /// Woken when a job has ended.
+    job_ended: Notify,
+    /// Where its jobs keep checkpoints.
+    in_use: Arc<InUse>,
 }
 
-impl std::fmt::Debug for DispatcherHandle {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("DispatcherHandle").field("this", &self.local.this).finish_non_exhaustive()
-    }
-}
-
-perennial_rpc::dispatcher_gateway!(DispatcherHandle, route);
-
-impl DispatcherHandle {
-    pub(crate) fn new(local: Local, role: RoleWatch) -> Self {
-        Self { local, role, forwards: true, clients: Arc::default() }
-    }
-
-    /// The handle for other members. Unless this member leads, it refuses the leader's requests, and names the leader.
-    pub(crate) fn without_forwarding(&self) -> Self {
-        Self { forwards: false, ..self.clone() }
-    }
-
-    /// Carries out the statements of the SQL gateway with `runner` whenever this member leads, and lets it reach the replication
-    /// slots of SQL deployments. Ends with the JobManager.
-    pub fn serve_sql(&self, runner: Arc<dyn StatementRunner>) -> BoxFuture<'static, ()> {
-        let dispatcher: Arc<dyn DispatcherGateway> = Arc::new(self.without_forwarding());
-        boxed(while_leading(self.role.clone(), move |leader| {
-            let (dispatcher, runner) = (Arc::clone(&dispatcher), Arc::clone(&runner));
-            async move {
-                let statements = sql_gateway::supervise(&leader.sql_gateway, &dispatcher, &runner);
-                tokio::join!(statements, leader.deployments.idle_slots.watch(&runner));
-            }
-        }))
-    }
-
-    async fn route(&self, mut request: AnyRequest) -> Result<AnyResponse, RequestError> {
-        match &mut request {
-            // The id is chosen before the first attempt, so that whichever attempt is recorded creates the same job.
-            AnyRequest::Submit(request::Submit(submit)) => _ = submit.job.get_or_insert_with(JobId::random),
-            AnyRequest::Query(Query::Job(query::Job(job))) if Bug::FollowerAnswersReads.is_planted() => {
-                return Ok(AnyResponse::Query(Box::new(Answer::Job(self.local.applied_job(*job)?.value))));
-            }
-            AnyRequest::Query(Query::Inspect(query::Inspect(Node::JobManager(who), _))) if self.forwards => {
-                if let Some(other) = self.local.meta.member(who).filter(|member| member.id != self.local.this) {
-                    *who = other.name;
-                    return self.inspect_other(&other.address, request).await;
-                }
-            }
-            _ => {}
-        }
-        match request.responder() {
-            Responder::AnyMember => boxed(handlers::handle(&self.local, None, request)).await,
-            Responder::Leader => {
-                at_leader(&self.role, self.forwards, |route| self.attempt(route, request.clone())).await
-            }
-        }
-    }
-
-    fn attempt(&self, route: Route, request: AnyRequest) -> BoxFuture<'_, Result<AnyResponse, RequestError>> {
-        boxed(async move {
-            match &route {
-                Route::Here(leader) => handlers::handle(&self.local, Some(leader), request).await,
-                Route::There(address) => {
-                    let client = self.client(address)?;
-                    tokio::select! {
-                        response = client.dispatch(request) => response,
-                        // A leader that is paused or cut off would never answer.
-                        () = route.over(&self.role) => {
-                            Err(Unavailable::NoLeader { reason: "the leader has changed while the request was in \
-                                progress".to_owned() }.into())
-                        }
-                    }
-                }
-            }
+impl Dispatcher {
+    pub(crate) fn start(
+        leadership: &Arc<Leadership>,
+        settings: &Arc<Settings>,
+        taskmanagers: &Arc<TaskManagers>,
+        masters: &Arc<Masters>,
+        ended: &EndedJobs,
+        takeover: &Takeover,
+    ) -> Arc<Self> {
+        let in_use = Arc::<InUse>::default();
+        let signs = checkpoints::leave_signs(settings.places.clone(), Arc::clone(&in_use), leadership.cluster);
+        leadership.spawn("signs-of-life", signs);
+        Arc::new(Self {
+            leadership: Arc::clone(leadership),
+            meta: leadership.meta.clone(),
+            settings: Arc::clone(settings),
+            taskmanagers: Arc::clone(taskmanagers),
+            masters: Arc::clone(masters),
+            ended: ended.clone(),
+            takeover: takeover.clone(),
+            job_ended: Notify::new(),
+            in_use,
         })
     }
 
-    async fn inspect_other(&self, address: &str, request: AnyRequest) -> Result<AnyResponse, RequestError> {
-        match self.client(address)?.dispatch(request).await {
-            // Not `Unreachable`: the client has reached this member, and would retry at another one in vain.
-            Err(RequestError::Unavailable(Unavailable::Unreachable { .. })) => {
-                Ok(AnyResponse::Query(Box::new(Answer::Inspect(None))))
+    /// Accepts a job.
+    pub(crate) async fn submit(self: &Arc<Self>, submit: SubmitJob) -> Result<JobId, SubmitJobError> {
+        validate(&submit.graph).map_err(|error| SubmitJobError::InvalidGraph { reason: error.to_string() })?;
+        let this = Arc::clone(self);
+        to_the_end(async move { this.write_submission(submit).await }).await
+    }
+
+    async fn write_submission(self: Arc<Self>, submit: SubmitJob) -> Result<JobId, SubmitJobError> {
+        // A savepoint may be the owner's own state, and a repeated request would find its job as the owner.
+        let same_id = submit.job.map(|job| self.meta.state().job_head(job)).transpose().map_err(unreadable)?.flatten();
+        let is_repeated = same_id.is_some() || self.meta.state().request(submit.request).map_err(unreadable)?.is_some();
+        if submit.restore.is_none() && !is_repeated {
+            let checked = check_slots_are_free(&self.meta.state(), &submit.graph.replication_slots(), None);
+            checked
+                .map_err(unreadable)?
+                .map_err(|owned| SubmitJobError::CannotCheckpoint { reason: owned.to_string() })?;
+        }
+        let command = self.submission_entry(submit).await?;
+        let job = match self.leadership.write(command).await?.outcome {
+            Outcome::Accepted(job) | Outcome::SameRequest(job) => job,
+            Outcome::DuplicateJob(job) => return Err(SubmitJobError::Duplicate { job }),
+            Outcome::UnknownArtifact(digest) => return Err(SubmitJobError::UnknownArtifact { digest }),
+            outcome => return Err(unexpected(&outcome).into()),
+        };
+        self.catch_up(job).await.map_err(unreadable)?;
+        Ok(job)
+    }
+
+    /// Checks a submission, and returns its log entry.
+    pub(crate) async fn submission_entry(&self, mut submit: SubmitJob) -> Result<Command, SubmitJobError> {
+        let restored = match submit.restore.take() {
+            // Said again, it finds its job, whatever has become of the files since.
+            Some(_) if self.meta.state().request(submit.request).map_err(unreadable)?.is_some() => None,
+            Some(restore) => {
+                if restore.claim == ClaimMode::Claim
+                    && let Some(reason) = self.claim_refusal(&restore.path).await?
+                {
+                    return Err(SubmitJobError::CannotRestore { reason });
+                }
+                Some(open_restored(self.settings.places.clone(), restore, &mut submit.graph).await?)
             }
-            response => response,
+            None => None,
+        };
+        self.settings.drop_cluster_directory(&mut submit.plan);
+        self.settings.default_to_checkpoints(&submit.plan, &mut submit.graph, sql_defaults::Origin::Submission);
+        // Its first checkpoint may be due before a member that is down has failed to answer.
+        self.leadership.cluster_places.known().await;
+        let job = submit.job.unwrap_or_else(JobId::random);
+        self.check_checkpoint_directory(job, &submit).await?;
+        Ok(Command::SubmitJob {
+            request: submit.request,
+            job,
+            artifact: submit.artifact,
+            plan: submit.plan,
+            graph: submit.graph,
+            restored: restored.map(Box::new),
+            at_ms: unix_ms(),
+        })
+    }
+
+    /// Refuses a job whose checkpoints would lie where those of another cluster do, or at no place there is for them here. That a
+    /// storage is not reached is no news of the job: it runs, and its checkpoints fail.
+    pub(crate) async fn check_checkpoint_directory(
+        &self,
+        job: JobId,
+        submit: &SubmitJob,
+    ) -> Result<(), SubmitJobError> {
+        let mut own = submit.plan.config.keys().chain(submit.graph.config.keys());
+        if let Some(key) = own.find(|key| key.starts_with(STORE_OPTIONS)) {
+            let reason = format!(
+                "`{key}` is not a job option: JobManagers and TaskManagers access the object store with their own \
+                 configuration; move the option to that configuration"
+            );
+            return Err(SubmitJobError::CannotCheckpoint { reason });
+        }
+        let checkpointing = self.settings.checkpointing(&submit.plan, &submit.graph);
+        if checkpointing.when.interval.is_none() {
+            return Ok(());
+        }
+        let (directory, cluster) = (checkpoints::directory(&checkpointing.directory, job), self.leadership.cluster);
+        let places = self.settings.places.clone();
+        let checking = perennial_base::spawn_blocking(move || checkpoints::check(&places, &directory, cluster));
+        match tokio::time::timeout(STORAGE_DEADLINE, checking).await {
+            Ok(Ok(Err(error @ CannotClaim::Other { .. }))) => {
+                Err(SubmitJobError::CannotCheckpoint { reason: error.to_string() })
+            }
+            Ok(Ok(Err(CannotClaim::Storage(error))))
+                if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::InvalidInput) =>
+            {
+                let reason = format!("execution.checkpointing.dir: {}", error_chain(&error));
+                Err(SubmitJobError::CannotCheckpoint { reason })
+            }
+            Ok(Ok(Err(CannotClaim::Storage(error)))) => {
+                warn!(job_id = %job, error = error_chain(&error), "cannot access the job's checkpoint directory");
+                Ok(())
+            }
+            _ => Ok(()),
         }
     }
 
-    fn client(&self, address: &str) -> Result<DispatcherClient, Unavailable> {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(client) = clients.get(address) {
-            return Ok(client.clone());
-        }
-        let unreachable = |error: transport::AddressError| Unavailable::Unreachable { reason: error.to_string() };
-        let client = DispatcherClient::new(transport::member(address).map_err(unreachable)?, address);
-        if clients.len() >= CLIENTS_MAX {
-            clients.clear();
-        }
-        clients.insert(address.to_owned(), client.clone());
-        Ok(client)
+    /// Records the wish to cancel a job.
+    pub(crate) async fn cancel(self: &Arc<Self>, job: JobId, request: RequestId) -> Result<(), CancelJobError> {
+        let this = Arc::clone(self);
+        to_the_end(async move {
+            let written = this.leadership.write(Command::CancelJob { job, request, at_ms: unix_ms() }).await?;
+            match written.outcome {
+                Outcome::Done | Outcome::Ignored => {
+                    this.tell_cancelled(job, written.index).await;
+                    Ok(())
+                }
+                Outcome::UnknownJob(job) => Err(CancelJobError::UnknownJob { job }),
+                Outcome::AlreadyEnded(job, status) => Err(CancelJobError::AlreadyEnded { job, status }),
+                outcome => Err(unexpected(&outcome).into()),
+            }
+        })
+        .await
     }
+
+    async fn tell_cancelled(&self, job: JobId, index: u64) {
+        self.masters.tell(job, Mail::Event(Event::CancelRequested { index })).await;
+    }
+}
+
+/// Looks at what a job is to be started from, and makes the job fit.
+async fn open_restored(
+    places: Places,
+    restore: RestoreSettings,
+    graph: &mut JobGraph,
+) -> Result<CompletedCheckpoint, SubmitJobError> {
+    let mut adapted = graph.clone();
+    let opening = perennial_base::spawn_blocking(move || {
+        let restored = checkpoints::open_restored(&places, &restore, &mut adapted);
+        restored.map(|restored| (restored, adapted))
+    });
+    let refused = |reason: String| SubmitJobError::CannotRestore { reason };
+    let opened = opening.await.map_err(|panic| refused(panic.to_string()))?;
+    let (restored, adapted) = opened.map_err(|error| refused(error.to_string()))?;
+    *graph = adapted;
+    Ok(restored)
 }

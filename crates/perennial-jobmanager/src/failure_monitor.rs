@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 
 use crate::failure_detector::{FailureDetectorHandle, member_status};
-use crate::masters::{Mail, Masters};
+use crate::job_master::masters::{Mail, Masters};
 use crate::resource_manager::ResourceManagerHandle;
 use crate::role::{Role, RoleWatch};
 

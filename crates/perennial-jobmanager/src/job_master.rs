@@ -5,6 +5,7 @@ mod claiming;
 pub(crate) mod crash_points;
 mod entries;
 mod log_writer;
+pub(crate) mod masters;
 mod statistics;
 mod storage;
 mod triggers;
@@ -29,13 +30,13 @@ use tracing::{debug, error, info, warn};
 
 use crate::checkpoints::{self, CannotClaim};
 use crate::failure_detector::probe;
-use crate::masters::{JobMasterHandle, JobView, Mail};
+use crate::resource_manager::session::Sessions;
 use crate::resource_manager::{GrantedSlot, Offer, ResourceManagerHandle};
-use crate::session::Sessions;
-use crate::takeover::{self};
+use crate::takeover;
 pub(crate) use about::About;
 use log_writer::LogWriter;
 pub(crate) use log_writer::record;
+use masters::{JobMasterHandle, JobView, Mail};
 use statistics::Statistics;
 
 /// Mail waiting for a JobMaster: the reports of a large job's deployment; senders wait when it is full.

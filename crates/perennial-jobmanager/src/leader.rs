@@ -3,24 +3,7 @@
 //! It is made when this member may command and dropped, with all its tasks, when it may not any more. Whatever it knows
 //! beyond the log comes back from the TaskManagers, so nothing has to be handed over.
 
-mod answers;
-mod attach;
-mod autoscale;
-mod deployments;
 mod history;
-mod idle_slots;
-mod jobs;
-mod leases;
-mod links;
-mod prefetch;
-mod recover;
-mod replication_slots;
-mod rescale;
-mod retained;
-mod snapshots;
-pub(crate) mod sql_defaults;
-pub(crate) mod sql_gateway;
-mod takeover;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -29,23 +12,20 @@ use perennial_meta::{MetaStore, ReadError};
 use perennial_types::LeaderEpoch;
 use tracing::info;
 
-use crate::ended::EndedJobs;
+use crate::deployments::{self, Deployments};
+use crate::dispatcher::autoscale::Autoscalers;
+use crate::dispatcher::ended::EndedJobs;
+use crate::dispatcher::{Dispatcher, recover, retention};
+use crate::job_master::masters::Masters;
 use crate::leadership::Leadership;
-use crate::masters::Masters;
-use crate::retention;
+use crate::resource_manager::taskmanagers::TaskManagers;
 use crate::settings::Settings;
+use crate::sql_gateway::SqlGateway;
 use crate::takeover::Takeover;
-use attach::TaskManagers;
-use autoscale::Autoscalers;
-use deployments::Deployments;
+use crate::takeover::coordinator::TakeoverCoordinator;
 use history::FailoverTimer;
-use sql_gateway::SqlGateway;
-use takeover::TakeoverCoordinator;
 
-pub(crate) use answers::{recorded_details, recorded_summary};
-pub(crate) use attach::NotRegistered;
-pub(crate) use jobs::Dispatcher;
-pub(crate) use retained::retained_snapshots;
+pub(crate) use history::Awaited;
 
 /// The services of one leadership. None of them refers to this struct. See the [module](self).
 pub(crate) struct Leader {

@@ -21,14 +21,12 @@
 //!
 //! Start reading in `job_manager.rs`, then `leader.rs` and `job_master.rs`.
 
-mod alignment;
 mod artifacts;
 pub mod backup;
 mod blobs;
 mod checkpoints;
-mod connection;
+mod deployments;
 mod dispatcher;
-mod ended;
 mod error;
 mod failure_detector;
 mod failure_monitor;
@@ -39,15 +37,13 @@ mod job_master;
 mod leader;
 mod leadership;
 mod maintenance;
-mod masters;
 mod metrics;
 mod provisioning;
 mod resource_manager;
-mod retention;
 mod role;
 mod room;
-mod session;
 mod settings;
+mod sql_gateway;
 mod takeover;
 mod tasks;
 
@@ -56,7 +52,7 @@ pub use blobs::owner::OwnerError;
 pub use dispatcher::DispatcherHandle;
 pub use group::GroupHandle;
 pub use job_manager::{JobManager, JobManagerHandle, StartError};
-pub use leader::sql_gateway::runner as sql;
 pub use metrics::JobManagerMetrics;
 pub use perennial_blobs::BlobHandle;
 pub use provisioning::ProvisioningError;
+pub use sql_gateway::runner as sql;

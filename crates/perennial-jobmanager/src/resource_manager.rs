@@ -2,6 +2,14 @@
 //!
 //! Waits for nobody. Slots reach a job through a `watch` of its own, in which a newer word replaces an older one.
 
+mod alignment;
+pub(crate) mod connection;
+mod leases;
+mod links;
+mod prefetch;
+pub(crate) mod session;
+pub(crate) mod taskmanagers;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,11 +28,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::failure_detector::FailureDetectorHandle;
+use crate::job_master::masters::{Mail, Masters};
 use crate::leadership::Leadership;
-use crate::masters::{Mail, Masters};
 use crate::provisioning::Status;
-use crate::session::{Session, Sessions};
 use crate::settings::Settings;
+use session::{Session, Sessions};
 
 /// Requests waiting: one for each job and stream at a time, with room for a burst after an election.
 const INBOX_CAPACITY: usize = 1024;

@@ -1,5 +1,7 @@
 //! The options of a JobManager, read once.
 
+pub(crate) mod sql_defaults;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -21,7 +23,6 @@ use tracing::warn;
 
 use crate::checkpoints::InCluster;
 use crate::failure_detector::FailureDetectorHandle;
-use crate::leader::sql_defaults;
 use crate::provisioning::Provisioning;
 
 /// Time a TaskManager has for a command beyond `executor.start-timeout`: fetching the artifact is part of starting.

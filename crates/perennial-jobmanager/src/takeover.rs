@@ -4,7 +4,9 @@
 //! Pending ── the predecessors stay silent, or an operator declares them lost ──> Done
 //! Drill      (as long as `jobmanager.backup.drill` is set)
 //! ```
-//! Only jobs that come from the backup wait, and only until the log has the takeover. `leader/takeover.rs` advances the phase.
+//! Only jobs that come from the backup wait, and only until the log has the takeover. The [`coordinator`] advances the phase.
+
+pub(crate) mod coordinator;
 
 use std::collections::BTreeMap;
 

@@ -12,8 +12,9 @@ use perennial_types::deployment::DeploymentPlan;
 use perennial_types::sql_catalog::Change;
 
 use super::Local;
+use super::retained::retained_snapshots;
 use crate::health;
-use crate::leader::{Leader, retained_snapshots};
+use crate::leader::Leader;
 
 /// Handles a request on this member. `leader` is there if the request's responder is the leader.
 pub(super) async fn handle(

@@ -15,10 +15,10 @@ use perennial_rpc::transport;
 use perennial_types::{JobId, JobManagerId};
 use tokio::sync::watch;
 
+use super::answers::{recorded_details, recorded_summary};
 use crate::backup::ScheduleStatus;
 use crate::error::unreadable;
 use crate::health::Peers;
-use crate::leader::{recorded_details, recorded_summary};
 use crate::room::Room;
 
 /// This member as others see it, with or without a leader.

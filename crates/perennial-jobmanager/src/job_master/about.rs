@@ -9,7 +9,7 @@ use perennial_state::Places;
 use perennial_types::{CheckpointId, ClusterId, JobId, JobOrigin, PlanRequest};
 
 use crate::checkpoints::{self, ClusterPlaces, InUse};
-use crate::session::Sessions;
+use crate::resource_manager::session::Sessions;
 use crate::settings::Checkpointing;
 use crate::takeover::Takeover;
 

@@ -9,8 +9,8 @@ use perennial_coordination::job::Job;
 use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
 use perennial_types::{ExecutionAttemptId, TaskManagerId};
 
+use super::masters::JobView;
 use super::{About, Place};
-use crate::masters::JobView;
 
 /// A view that takes longer to make is not made after each event.
 const TIME_MAX: Duration = Duration::from_millis(2);

@@ -14,10 +14,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::ended::EndedJobs;
+use crate::dispatcher::ended::EndedJobs;
+use crate::job_master::masters::Masters;
 use crate::leadership::Leadership;
-use crate::masters::Masters;
-use crate::session::Sessions;
+use crate::resource_manager::session::Sessions;
 
 /// A phase that takes longer is not recorded.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,11 +27,11 @@ const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a take-over is complete with.
 #[derive(Default)]
-pub(super) struct Awaited {
+pub(crate) struct Awaited {
     /// TaskManagers that run something by the log.
-    pub(super) taskmanagers: BTreeSet<TaskManagerId>,
+    pub(crate) taskmanagers: BTreeSet<TaskManagerId>,
     /// Jobs that have been deployed, and how often each had been restarted.
-    pub(super) jobs: Vec<(JobId, u32)>,
+    pub(crate) jobs: Vec<(JobId, u32)>,
 }
 
 pub(super) struct FailoverTimer {

@@ -18,10 +18,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
+use super::session::Session;
+use super::taskmanagers::NotRegistered;
 use crate::failure_detector::FailureDetectorHandle;
-use crate::leader::{Leader, NotRegistered};
+use crate::leader::Leader;
 use crate::role::{Role, RoleWatch};
-use crate::session::Session;
 
 /// How often commands are looked through for overdue answers; their deadline is a minute and more.
 const OVERDUE_CHECK: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use perennial_types::sql_catalog::Catalog;
 
 use super::catalog::{Decision, changed_options, check_entry};
 use super::{Deployments, check_members, refused};
-use crate::leader::sql_defaults;
+use crate::settings::sql_defaults;
 
 impl Deployments {
     pub(super) async fn plan_rebuild(

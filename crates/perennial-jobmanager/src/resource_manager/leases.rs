@@ -9,9 +9,9 @@ use perennial_rpc::taskmanager::{LeaseGrant, LeaseRequest, ToTaskManager};
 use perennial_types::{ExecutionAttemptId, JobId};
 use tokio::sync::mpsc;
 
+use super::session::Session;
+use crate::job_master::masters::Masters;
 use crate::leadership::Leadership;
-use crate::masters::Masters;
-use crate::session::Session;
 
 /// Requests that wait for the next round. Further ones are dropped, and their executors repeat them.
 pub(super) const REQUESTS_MAX: usize = 4096;

@@ -14,8 +14,8 @@ use perennial_types::{
 };
 use tokio::sync::{mpsc, watch};
 
-use crate::job_master::About;
-use crate::session::Session;
+use super::About;
+use crate::resource_manager::session::Session;
 
 /// Programs that spare TaskManagers are told of.
 const PROGRAMS_MAX: usize = 64;

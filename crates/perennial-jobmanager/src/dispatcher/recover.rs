@@ -22,21 +22,22 @@ use perennial_types::{
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, error, info_span, warn};
 
-use super::deployments::unverified_jobs;
-use super::history::Awaited;
-use super::jobs::Dispatcher;
-use super::sql_defaults;
+use super::Dispatcher;
+use super::ended::EndedJob;
 use crate::checkpoints::{self, CannotRecover, JobDirectory};
-use crate::ended::EndedJob;
+use crate::deployments::unverified_jobs;
+use crate::job_master::masters::JobMasterHandle;
 use crate::job_master::{About, JobMaster};
-use crate::masters::JobMasterHandle;
-use crate::settings::{checkpointing, default_to_incremental, needs_backed_up_checkpoint, restart_policy};
+use crate::leader::Awaited;
+use crate::settings::{
+    checkpointing, default_to_incremental, needs_backed_up_checkpoint, restart_policy, sql_defaults,
+};
 
 /// Time for an object store to complete the requests that an executor had sent when it ended.
 const LATE_UPLOADS: Duration = Duration::from_secs(10);
 
 /// A job as a new leader finds it.
-pub(super) struct Found {
+pub(crate) struct Found {
     record: JobRecord,
     executions: Vec<PlacedExecution>,
     artifact: Option<ArtifactRecord>,
@@ -53,7 +54,7 @@ pub(super) struct Found {
 }
 
 /// Reads every job that has not ended, which slots they hold, and which they have lost.
-pub(super) fn read(
+pub(crate) fn read(
     places: &Places,
     meta: &MetaStore,
 ) -> Result<(Vec<Found>, Ledger, BTreeSet<AllocationId>), ReadError> {
@@ -69,7 +70,7 @@ pub(super) fn read(
 }
 
 /// What the take-over of these jobs is complete with.
-pub(super) fn awaited(jobs: &[Found]) -> Awaited {
+pub(crate) fn awaited(jobs: &[Found]) -> Awaited {
     let mut awaited = Awaited::default();
     for found in jobs {
         let running = found.executions.iter().filter(|placed| !placed.finished);
@@ -112,7 +113,7 @@ fn time_of(record: &JobRecord, entered: JobStatus) -> Option<u64> {
 impl Dispatcher {
     /// Gives a job of the log its JobMaster, or ends it with the reason why it cannot have one. `lost` are promises that hold no slot.
     /// `unverified` are jobs that are rolled back unless they complete a checkpoint.
-    pub(super) fn take_over(self: &Arc<Self>, found: Found, lost: &BTreeSet<AllocationId>, unverified: &[JobId]) {
+    pub(crate) fn take_over(self: &Arc<Self>, found: Found, lost: &BTreeSet<AllocationId>, unverified: &[JobId]) {
         let Found { record, executions, artifact, checkpoints, exceptions, rescale, index, is_new, is_inherited } =
             found;
         let job_id = record.job;
@@ -253,7 +254,7 @@ impl Dispatcher {
     }
 
     /// Deletes what the checkpoints of ended jobs have left: a leader that dies right after such an end does not come to it.
-    pub(super) fn clean_up_ended(self: &Arc<Self>) {
+    pub(crate) fn clean_up_ended(self: &Arc<Self>) {
         let this = Arc::clone(self);
         self.leadership.tasks.spawn("clean-up", OnError::Report, async move {
             let cleaning = perennial_base::spawn_blocking(move || {
@@ -269,7 +270,7 @@ impl Dispatcher {
     }
 
     /// Repeats the cleanup of a job's checkpoints in an object store, which may complete an upload after its sender has ended.
-    pub(super) async fn clean_up_late_uploads(self: &Arc<Self>, job: JobId) {
+    async fn clean_up_late_uploads(self: &Arc<Self>, job: JobId) {
         let head = self.meta.state().checkpoint_head(job).ok().flatten().unwrap_or_default();
         if head.directory.is_empty()
             || Home::of(&head.directory) == Home::Cluster
@@ -282,7 +283,7 @@ impl Dispatcher {
     }
 
     /// Deletes the files of an ended job's checkpoints that the log does not retain, in the background.
-    pub(super) fn start_clean_up(self: &Arc<Self>, job: JobId) {
+    pub(crate) fn start_clean_up(self: &Arc<Self>, job: JobId) {
         let this = Arc::clone(self);
         drop(perennial_base::spawn_blocking(move || {
             if let Err(error) = this.clean_up_if_ended(job) {
@@ -307,7 +308,7 @@ impl Dispatcher {
     }
 
     /// Makes sure that a job of the log has its JobMaster and that the JobMaster knows what the user wants.
-    pub(super) async fn catch_up(self: &Arc<Self>, job: JobId) -> Result<(), ReadError> {
+    pub(crate) async fn catch_up(self: &Arc<Self>, job: JobId) -> Result<(), ReadError> {
         if self.masters.get(job).is_none() {
             match find(&self.settings.places, &self.meta, job)? {
                 // It was submitted to this leader, and has no place yet.
@@ -332,7 +333,7 @@ impl Dispatcher {
     }
 
     /// Looks for jobs of the log without a JobMaster, after a write whose outcome was not known.
-    pub(crate) async fn catch_up_all(self: &Arc<Self>) {
+    pub(super) async fn catch_up_all(self: &Arc<Self>) {
         let heads = match self.meta.state().job_heads() {
             Ok(heads) => heads,
             Err(error) => return warn!(%error, "cannot read the jobs from the metadata store"),
@@ -345,7 +346,7 @@ impl Dispatcher {
     }
 
     /// Records the end of a job that has no JobMaster, and frees its slots.
-    pub(super) async fn end_unstarted(&self, job: JobId, failure: &str) {
+    async fn end_unstarted(&self, job: JobId, failure: &str) {
         let (status, at_ms) = (JobStatus::Failed, unix_ms());
         // Without its exception history it ends all the same.
         let known = self.meta.state().exceptions(job).ok().flatten().unwrap_or_default();

@@ -9,7 +9,7 @@ use perennial_types::deployment::record::Deployment;
 use perennial_types::{Home, JobId};
 use tracing::{debug, warn};
 
-use crate::leader::Dispatcher;
+use super::Dispatcher;
 
 /// How often ended jobs are looked through when none has ended. The age of a job is not a matter of seconds.
 const PERIOD: Duration = Duration::from_secs(10);

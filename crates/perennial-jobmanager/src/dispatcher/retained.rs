@@ -13,10 +13,10 @@ use perennial_types::config::options;
 use perennial_types::{ClusterId, Home, JobId, error_chain};
 use tokio::time::timeout;
 
-use super::deployments::deployment_states;
-use super::jobs::Dispatcher;
+use super::Dispatcher;
 use super::snapshots::savepoint_at;
 use crate::checkpoints::{self, CannotClaim, STORAGE_DEADLINE};
+use crate::deployments::deployment_states;
 use crate::error::{unreadable, unwritten};
 
 /// Snapshots by their normalized location.

@@ -10,8 +10,8 @@ use perennial_types::ReplicationSlot;
 use perennial_types::deployment::DeploymentStatus;
 use perennial_types::deployment::record::Deployment;
 
-use super::replication_slots::check_slots_are_free;
-use super::sql_gateway::runner::{StatementRunner, SubmittedJob};
+use crate::dispatcher::replication_slots::check_slots_are_free;
+use crate::sql_gateway::runner::{StatementRunner, SubmittedJob};
 
 /// How often the leader looks for deployments whose job has ended.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -15,13 +15,13 @@ use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::deployments::{Deployments, FollowError, OnUnreadable};
+use super::{Finding, Phase, Takeover};
 use crate::checkpoints::{self, Observer, Verdict};
+use crate::deployments::{Deployments, FollowError, OnUnreadable};
 use crate::error::{unreadable, unwritten};
+use crate::job_master::masters::Masters;
 use crate::leadership::Leadership;
-use crate::masters::Masters;
 use crate::settings::Settings;
-use crate::takeover::{Finding, Phase, Takeover};
 use crate::tasks::to_the_end;
 
 /// Pause between two looks at the predecessors.

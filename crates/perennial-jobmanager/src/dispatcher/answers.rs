@@ -22,9 +22,9 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::jobs::Dispatcher;
+use super::Dispatcher;
 use crate::error::{unreadable, unwritten};
-use crate::masters::{JobMasterHandle, JobView};
+use crate::job_master::masters::{JobMasterHandle, JobView};
 
 impl Dispatcher {
     /// Answers what only the leader knows.

@@ -19,15 +19,14 @@ use perennial_types::{CheckpointId, Fence, JobId, TaskManagerId};
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, info, warn};
 
+use super::alignment::GroupWatermarks;
 use super::links::Links;
-use super::{leases, prefetch};
-use crate::alignment::GroupWatermarks;
+use super::session::{Pending, Session, Sessions};
+use super::{ResourceManager, ResourceManagerHandle, leases, prefetch};
 use crate::error::unreadable;
+use crate::job_master::masters::{Mail, Masters};
 use crate::leadership::Leadership;
-use crate::masters::{Mail, Masters};
 use crate::provisioning;
-use crate::resource_manager::{ResourceManager, ResourceManagerHandle};
-use crate::session::{Pending, Session, Sessions};
 use crate::settings::Settings;
 
 /// Time a TaskManager has to say something of its process: less than who forwards the question waits.

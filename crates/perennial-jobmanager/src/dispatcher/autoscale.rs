@@ -12,9 +12,9 @@ use perennial_types::deployment::record::Deployment;
 use perennial_types::{JobId, Parallelism};
 use tracing::{info, warn};
 
-use super::jobs::Dispatcher;
+use super::Dispatcher;
 use crate::error::{unreadable, unwritten};
-use crate::masters::JobMasterHandle;
+use crate::job_master::masters::JobMasterHandle;
 use crate::settings::autoscaling;
 
 /// Tasks are sampled as often.

@@ -18,8 +18,8 @@ use tracing::debug;
 use super::SqlGateway;
 use super::runner::{SessionState, Started, StatementRunner, Task, Wait};
 use super::session::{Operation, Phase, Session, query_job};
+use crate::deployments::applied_change;
 use crate::error::unreadable;
-use crate::leader::deployments::applied_change;
 
 /// How often a driver checks an unfinished operation, and an idle session.
 const BUSY_INTERVAL: Duration = Duration::from_millis(200);

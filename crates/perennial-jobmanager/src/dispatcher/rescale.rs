@@ -9,9 +9,9 @@ use perennial_meta::{Command, JobRecord, Outcome, ReadError};
 use perennial_rpc::dispatcher::RescaleJobError;
 use perennial_types::{JobId, JobStatus, Parallelism, RequestId, VertexParallelism};
 
-use super::jobs::Dispatcher;
+use super::Dispatcher;
 use crate::error::{unexpected, unreadable, unwritten};
-use crate::masters::Mail;
+use crate::job_master::masters::Mail;
 use crate::tasks::to_the_end;
 
 impl Dispatcher {
@@ -57,7 +57,7 @@ impl Dispatcher {
         Ok(())
     }
 
-    pub(super) fn plan_rescale(
+    pub(crate) fn plan_rescale(
         &self,
         record: &JobRecord,
         wanted: &Parallelism,

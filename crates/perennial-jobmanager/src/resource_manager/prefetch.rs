@@ -10,8 +10,8 @@ use perennial_rpc::taskmanager::StoredRun;
 use perennial_types::{Home, TaskManagerId, VertexId};
 use tokio::sync::watch;
 
-use crate::masters::{JobView, Masters};
-use crate::resource_manager::ResourceManagerHandle;
+use super::ResourceManagerHandle;
+use crate::job_master::masters::{JobView, Masters};
 use crate::settings::Settings;
 
 /// Time between two assignments.

@@ -8,8 +8,8 @@ use perennial_diagnosis::{LinkEndpoint, LinkMonitor};
 use perennial_rpc::taskmanager::ToTaskManager;
 use perennial_types::{TaskManagerId, with_port};
 
-use crate::resource_manager::ResourceManagerHandle;
-use crate::session::Sessions;
+use super::ResourceManagerHandle;
+use super::session::Sessions;
 
 #[derive(Default)]
 pub(crate) struct Links(Mutex<LinkMonitor>);

@@ -15,8 +15,8 @@ use perennial_types::{JobId, RequestId};
 
 use super::{Deployments, check_members, refused, secrets};
 use crate::error::{unexpected, unreadable, unwritten};
-use crate::leader::sql_defaults;
 use crate::leadership::Leadership;
+use crate::settings::sql_defaults;
 use crate::tasks::to_the_end;
 
 /// Every statement is planned against the whole catalog.

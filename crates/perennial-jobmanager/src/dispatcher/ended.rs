@@ -12,7 +12,7 @@ use perennial_rpc::dispatcher::{Ask, DispatcherGateway, ExecutionSummary, JobSum
 use perennial_types::{CheckpointStatistics, JobId};
 use tracing::debug;
 
-use crate::masters::JobView;
+use crate::job_master::masters::JobView;
 
 /// Time between two attempts to ask a leader that has just changed.
 const ASK_AGAIN: Duration = Duration::from_secs(1);

@@ -18,11 +18,11 @@ use perennial_types::{
     CheckpointMetadata, Home, JobGraph, JobId, JobStatus, RequestId, SnapshotRequest, VertexId, local_path,
 };
 
-use super::deployments::deployment_states;
-use super::jobs::Dispatcher;
+use super::Dispatcher;
 use crate::checkpoints::{self, CannotClaim, STORAGE_DEADLINE, final_checkpoint, open_requests, recovered};
+use crate::deployments::deployment_states;
 use crate::error::{unexpected, unreadable, unwritten};
-use crate::masters::Mail;
+use crate::job_master::masters::Mail;
 use crate::tasks::to_the_end;
 
 impl Dispatcher {
@@ -43,7 +43,7 @@ impl Dispatcher {
     }
 
     /// Stops a job with a [final checkpoint](final_checkpoint).
-    pub(super) async fn request_final_checkpoint(
+    pub(crate) async fn request_final_checkpoint(
         self: &Arc<Self>,
         job: JobId,
         request: RequestId,
@@ -73,7 +73,7 @@ impl Dispatcher {
     }
 
     /// What the location of a savepoint begins with.
-    pub(super) async fn savepoint_directory(
+    pub(crate) async fn savepoint_directory(
         self: &Arc<Self>,
         job: JobId,
         wanted: Option<String>,
@@ -254,7 +254,7 @@ impl Dispatcher {
     }
 
     /// The states of all deployments but one, and the snapshots that running jobs have started from and have not replaced yet.
-    pub(super) fn needed_locations(&self, except: Option<&str>) -> Result<Vec<String>, ReadError> {
+    pub(crate) fn needed_locations(&self, except: Option<&str>) -> Result<Vec<String>, ReadError> {
         let state = self.meta.state();
         let others = deployment_states(&state)?.into_iter().filter(|(name, _)| Some(name.as_str()) != except);
         let mut needed: Vec<String> = others.map(|(_, location)| location).collect();
@@ -340,7 +340,7 @@ fn probe(places: &Places, directory: &str) -> std::io::Result<()> {
 }
 
 /// A savepoint's directory, by whatever name: that of its metadata, as a path or as a URI.
-pub(super) fn savepoint_at(path: &str) -> String {
+pub(crate) fn savepoint_at(path: &str) -> String {
     let path = local_path(path).unwrap_or(path).trim_end_matches('/');
     path.strip_suffix(&format!("/{METADATA_FILE}")).unwrap_or(path).to_owned()
 }

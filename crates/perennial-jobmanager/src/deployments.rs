@@ -1,6 +1,7 @@
 //! Deployments on the leader: requests are checked and stored here, and a [`reconciler`] carries them out.
 
 mod catalog;
+mod idle_slots;
 mod observe;
 mod rebuild;
 mod reconciler;
@@ -31,19 +32,18 @@ use perennial_types::layout::OlderPlan;
 use perennial_types::{ClaimMode, JobId, Parallelism, ReplicationSlot, RequestId, RestoreSettings};
 use tokio::sync::Notify;
 
-use super::attach::TaskManagers;
-use super::idle_slots::IdleSlots;
-use super::jobs::Dispatcher;
-use super::replication_slots::check_slots_are_free;
-use super::snapshots::savepoint_at;
 use crate::checkpoints::{self, CannotStart, Check, Fit};
+use crate::dispatcher::Dispatcher;
+use crate::dispatcher::replication_slots::check_slots_are_free;
+use crate::dispatcher::snapshots::savepoint_at;
 use crate::error::{unexpected, unreadable, unwritten};
 use crate::job_master::crash_points;
-use crate::leader::sql_defaults;
 use crate::leadership::Leadership;
-use crate::settings::{Settings, autoscaling};
+use crate::resource_manager::taskmanagers::TaskManagers;
+use crate::settings::{Settings, autoscaling, sql_defaults};
 use crate::takeover::Takeover;
 use crate::tasks::to_the_end;
+use idle_slots::IdleSlots;
 
 pub(crate) use catalog::{applied_change, check_sql};
 pub(crate) use observe::{deployment_states, unverified_jobs};

@@ -21,13 +21,13 @@ use perennial_types::sql_result::{FILE_PREFIX, Page, PageRequest};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use super::attach::TaskManagers;
-use super::deployments::check_sql;
-use super::jobs::Dispatcher;
-use super::snapshots::result_vertex;
+use crate::deployments::check_sql;
+use crate::dispatcher::Dispatcher;
+use crate::dispatcher::snapshots::result_vertex;
 use crate::error::unreadable;
+use crate::job_master::masters::Masters;
 use crate::leadership::Leadership;
-use crate::masters::Masters;
+use crate::resource_manager::taskmanagers::TaskManagers;
 use crate::settings::{Settings, SqlGatewayLimits};
 use crate::tasks::to_the_end;
 pub(crate) use driver::supervise;

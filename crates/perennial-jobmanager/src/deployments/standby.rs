@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use super::Deployments;
 use crate::job_master::wire;
 use crate::resource_manager::Offer;
-use crate::session::Call;
+use crate::resource_manager::session::Call;
 use crate::settings::{Settings, checkpointing, default_to_incremental};
 
 /// Attempts to start the executors. One may fail because a JobManager dies during the download.
