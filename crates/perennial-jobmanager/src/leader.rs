@@ -1,4 +1,4 @@
-//! The leader: owns Dispatcher, ResourceManager and JobMasters while its epoch lasts.
+//! The leader: starts the Dispatcher, the ResourceManager and the other services of one epoch.
 //!
 //! It is made when this member may command and dropped, with all its tasks, when it may not any more. Whatever it knows
 //! beyond the log comes back from the TaskManagers, so nothing has to be handed over.
@@ -27,7 +27,7 @@ use history::FailoverTimer;
 
 pub(crate) use history::Awaited;
 
-/// The services of one leadership. None of them refers to this struct. See the [module](self).
+/// The services of one leadership. None of them refers to this struct.
 pub(crate) struct Leader {
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) settings: Arc<Settings>,
