@@ -2,6 +2,7 @@
 
 mod catalog;
 mod client;
+mod frontends;
 mod functions;
 mod gateway;
 mod materialized;
