@@ -43,6 +43,7 @@ use replication_slots::check_slots_are_free;
 pub use handle::DispatcherHandle;
 pub(crate) use local::Local;
 
+/// The Dispatcher of one leadership. Clients reach it through a [`DispatcherHandle`].
 pub(crate) struct Dispatcher {
     leadership: Arc<Leadership>,
     meta: MetaStore,

@@ -153,10 +153,8 @@ impl Reconciler {
         let is_prepared = next_job.and_then(|job| self.standbys.get(&job)).is_some_and(Standby::is_prepared);
         let observed = observe::all(&state, &deployment, is_prepared)?;
         if let Some(obstacle) = self.deployments.obstacle(&deployment) {
-            let is_own = deployment
-                .rollout
-                .as_ref()
-                .is_some_and(|rollout| rollout.cluster == self.deployments.leadership.cluster);
+            let cluster = self.deployments.leadership.cluster;
+            let is_own = deployment.rollout.as_ref().is_some_and(|rollout| rollout.cluster == cluster);
             let reason = format!("the job was waiting for {obstacle}");
             if let Some(next) = step_failed(&deployment, &observed, &reason, true).filter(|_| is_own) {
                 self.store(&deployment, Box::new(next), None).await?;
@@ -229,14 +227,13 @@ impl Reconciler {
             Step::Store(next) => self.store(deployment, next, None).await?,
             Step::StoreIfFits(next) => {
                 if let Some(rollout) = &deployment.rollout {
-                    self.deployments.check_fit(deployment, &rollout.target, Check::Final).await.map_err(|error| {
-                        match error {
-                            FitError::CannotStart(CannotStart::Fit {
-                                source: pending @ CannotRestore::PendingRecords { .. },
-                                ..
-                            }) => StepError::NotYet(pending),
-                            error => error.into(),
-                        }
+                    let fit = self.deployments.check_fit(deployment, &rollout.target, Check::Final).await;
+                    fit.map_err(|error| match error {
+                        FitError::CannotStart(CannotStart::Fit {
+                            source: pending @ CannotRestore::PendingRecords { .. },
+                            ..
+                        }) => StepError::NotYet(pending),
+                        error => error.into(),
                     })?;
                 }
                 self.store(deployment, next, None).await?;
@@ -260,9 +257,8 @@ impl Reconciler {
             Step::Remove => {
                 self.deployments.delete_successor_records(deployment).await;
                 self.deployments.idle_slots.remember_deleted(deployment);
-                leadership
-                    .write(Command::RemoveDeployment { name: self.name.clone(), index: deployment.index })
-                    .await?;
+                let remove = Command::RemoveDeployment { name: self.name.clone(), index: deployment.index };
+                leadership.write(remove).await?;
             }
         }
         Ok(())

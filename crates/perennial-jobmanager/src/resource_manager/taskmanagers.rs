@@ -280,7 +280,7 @@ impl TaskManagers {
         }
     }
 
-    /// Has an executor stopped that no job owns.
+    /// Stops an executor that no job owns.
     pub(crate) fn stop_orphan(&self, taskmanager: &TaskManagerId, job: JobId) {
         if let Some(session) = self.sessions.get(taskmanager) {
             self.sessions.command(&session, self.leadership.index, job, None, Action::StopExecutor);
