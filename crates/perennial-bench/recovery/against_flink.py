@@ -4,13 +4,12 @@
 import argparse
 import contextlib
 import tempfile
-import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from flink_cluster import FlinkCluster, download_jars
-from run import TIMEOUT_SECONDS, Cluster, Load, subtasks
+from run import Cluster, Load, subtasks
 
 # Two run the job, and one is a spare.
 TASKMANAGERS = 3
@@ -31,21 +30,6 @@ TUNED = {
 ENGINES = "perennial", "flink", "flink-tuned"
 
 
-def wait_for_bulk_load(load: Load) -> None:
-    """Adds no input meanwhile: Flink does not read files in order, so new ones could keep the bulk load waiting."""
-    start = last_progress = time.monotonic()
-    total = len(load.pending)
-    while missing := len(load.pending):
-        time.sleep(1)
-        load.read()
-        now = time.monotonic()
-        if len(load.pending) < missing:
-            last_progress = now
-            print(f"  bulk load: {1 - len(load.pending) / total:.0%} committed after {now - start:.0f} s", flush=True)
-        elif now - last_progress > TIMEOUT_SECONDS:
-            raise SystemExit(f"the bulk load has stalled, with {missing} of {total} rows missing from the output")
-
-
 def measure(cluster: Cluster | FlinkCluster, submit: Callable[[], None], leader: Callable[[], str], load: Load, seconds: float) -> None:
     events: dict[str, Callable[[], None]] = {
         "no fault": lambda: None,
@@ -54,7 +38,7 @@ def measure(cluster: Cluster | FlinkCluster, submit: Callable[[], None], leader:
     }
     submit()
     print("  submitted", flush=True)
-    wait_for_bulk_load(load)
+    load.wait_for_bulk_load(load.pending)
     with ThreadPoolExecutor(1) as background:
         # Warms the engine up.
         load.longest_pause(background.submit(events["no fault"]), 2 * seconds)

@@ -3,9 +3,9 @@
 
 Each size gets one cluster and one bulk load. The job has two subtasks and two spare slots. Its output is verified to be exactly once.
 
-workloads, with 10,000 keys for each megabyte:
+workloads:
   keyed       SQL deduplication of keys of 100 bytes. In all SQL workloads, each change adds a key
-  timers      the same in event time: each key has a row and a timer
+  timers      the same in event time: each key has a row and a timer. 3,000 megabytes are 6 million timers
   windows     each key is in an open tumbling window of SQL
   panes       the Rust job window_count, with much smaller keys in panes and sessions. Its bulk load ends with an upgrade
 
@@ -121,6 +121,7 @@ class Benchmark:
     cluster: Cluster
     load: SqlLoad | PanesLoad
     arguments: argparse.Namespace
+    settle_seconds: int
 
     def under_load(self, action: Callable[[], T]) -> T:
         with ThreadPoolExecutor(1) as background:
@@ -132,15 +133,15 @@ class Benchmark:
         """A commit renames a file, which sets its ctime."""
         return sorted(part.st_ctime for part in self.load.parts.values() if part.st_mtime > written_after)
 
-    def settle(self) -> None:
-        """Replaces the lost TaskManagers, and waits until downloads and compactions have died down."""
+    def settle(self, seconds: int) -> None:
+        """Replaces the lost TaskManagers, and waits at most so long until downloads and compactions have died down."""
         for name in TASKMANAGERS:
             if name not in self.cluster.pids:
                 self.cluster.start(name)
         self.load.run_until(lambda: self.cluster.get("/overview")["taskmanagers"] == len(TASKMANAGERS))
         self.load.run_for(self.arguments.seconds)
         loads: deque[float] = deque(maxlen=SETTLED_SECONDS)
-        for _ in range(self.arguments.settle):
+        for _ in range(seconds):
             sampler, start = Sampler(self.cluster, without=[]), time.time()
             with sampler.running(0.1):
                 self.load.run_for(1)
@@ -150,7 +151,7 @@ class Benchmark:
             loads.append(max(cpu / SETTLED_STATE_CPU_NS, sent / SETTLED_SENT_BYTES))
             if max(loads[-1], fmean(loads)) < 1:
                 return
-        print(f"\nthe cluster has not settled within {self.arguments.settle} s", flush=True)
+        print(f"\nthe cluster has not settled within {seconds} s", flush=True)
 
     def restart_after(self, job: str, fault: float) -> tuple[list[float], Any] | None:
         """The ends of the first four phases and the first new checkpoint, once there is one."""
@@ -187,7 +188,7 @@ class Benchmark:
 
     def run_case(self, case: str, is_repeated: bool) -> Recovery:
         if case not in ("bulk", "twice"):
-            self.settle()
+            self.settle(self.settle_seconds)
         if case == "savepoint":
             self.under_load(lambda: self.cluster.command("savepoint", running_job(self.cluster.get).removeprefix("/jobs/")))
         also_lost = [self.under_load(lambda: self.cluster.jobmanager(self.arguments.jobmanager))] if case == "jobmanager" else []
@@ -217,11 +218,15 @@ def measure(arguments: argparse.Namespace, megabytes: int) -> dict[str, list[flo
     summaries = {}
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory), contextlib.ExitStack() as cleanup:
         cluster = Cluster(arguments.binary, len(TASKMANAGERS), cluster_options(arguments, megabytes), cleanup)
-        load = PanesLoad(arguments.rate) if arguments.workload == "panes" else SqlLoad(0, arguments.rate, SCRIPTS[arguments.workload])
-        benchmark = Benchmark(cluster, load, arguments)
+        load = PanesLoad(arguments.rate) if arguments.workload == "panes" else SqlLoad(arguments.workload, arguments.rate)
+        # The state grows while the cluster settles, and has to stay near its nominal size.
+        settle_seconds = min(arguments.settle, megabytes * load.keys_per_megabyte // arguments.rate // 2)
+        benchmark = Benchmark(cluster, load, arguments, settle_seconds)
         load.start(cluster, megabytes)
         # Otherwise a short bulk load ends while the spares still download the program.
-        benchmark.settle()
+        keys_per_file, load.keys_per_file = load.keys_per_file, 0
+        benchmark.settle(arguments.settle)
+        load.keys_per_file = keys_per_file
         start = time.monotonic()
         load.bulk_load(cluster, megabytes)
         print(f"\n{megabytes} MB: loaded in {time.monotonic() - start:.0f} s", flush=True)

@@ -134,6 +134,7 @@ class Load:
     def __init__(self, megabytes: int, keys_per_second: int, script: str = SCRIPT) -> None:
         """Writes the job's script and the bulk load to the working directory."""
         self.keys_per_file = keys_per_second // FILES_PER_SECOND
+        self.keys_per_megabyte = KEYS_PER_MEGABYTE
         self.files = 0
         self.pending: set[str] = set()
         self.parts: dict[str, os.stat_result] = {}
@@ -187,6 +188,15 @@ class Load:
         """Runs until all input so far is committed."""
         expected = set(self.pending)
         self.run_until(lambda: expected.isdisjoint(self.pending))
+
+    def wait_for_bulk_load(self, expected: set[str]) -> None:
+        """Adds no input meanwhile: Flink does not read files in order, so new ones could keep the bulk load waiting."""
+        start = time.monotonic()
+        while expected := expected & self.pending:
+            if time.monotonic() - max([start, *self.commits[-1:]]) > TIMEOUT_SECONDS:
+                raise SystemExit(f"the bulk load has stalled, with {len(expected)} rows missing from the output")
+            time.sleep(0.05)
+            self.read()
 
     def longest_pause(self, event: Future[Any], seconds: float) -> float:
         """From the last commit until the event has ended, and the input of `seconds` more is committed."""

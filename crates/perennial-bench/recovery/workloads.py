@@ -1,10 +1,10 @@
-"""The jobs of count.py, with their bulk loads. Each has 10,000 keys for each megabyte of its nominal size."""
+"""The jobs of count.py, with their bulk loads."""
 
 import time
 from collections import Counter
 from pathlib import Path
 
-from run import KEYS_PER_MEGABYTE, SCRIPT, TIMEOUT_SECONDS, Cluster, Load
+from run import KEYS_PER_MEGABYTE, SCRIPT, Cluster, Load
 
 # The source keeps the name of each file in its state.
 BULK_FILES = 30
@@ -36,22 +36,22 @@ GROUP BY k, window_start, window_end HAVING COUNT(*) = 1;""",
 
 
 class SqlLoad(Load):
+    def __init__(self, name: str, rate: int) -> None:
+        super().__init__(0, rate, SCRIPTS[name])
+        # In event time, a checkpoint has about five times the bytes of each key.
+        self.keys_per_megabyte //= 1 if name == "keyed" else 5
+
     def start(self, cluster: Cluster, megabytes: int) -> None:
         cluster.deploy(2, version=1)
 
     def bulk_load(self, cluster: Cluster, megabytes: int) -> None:
         """Returns as soon as the load is committed. Adds no files meanwhile."""
         for file in range(min(megabytes, BULK_FILES)):
-            self.write(KEYS_PER_MEGABYTE, batches=len(range(file, megabytes, BULK_FILES)))
+            self.write(self.keys_per_megabyte, batches=len(range(file, megabytes, BULK_FILES)))
         expected = set(self.pending)
         for _ in range(WATERMARK_DELAY_FILES + 1):
             self.write(0)
-        start = time.monotonic()
-        while expected := expected & self.pending:
-            if time.monotonic() - max([start, *self.commits[-1:]]) > TIMEOUT_SECONDS:
-                raise SystemExit(f"the bulk load has stalled, with {len(expected)} rows missing from the output")
-            time.sleep(0.05)
-            self.read()
+        self.wait_for_bulk_load(expected)
 
     def verify(self) -> None:
         self.catch_up()

@@ -1,7 +1,7 @@
 //! What was measured as a table shows it.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Measured durations, in order.
 #[derive(Debug, Clone, Default)]
@@ -44,6 +44,11 @@ impl fmt::Display for Samples {
         let [min, p50, p90, p99, max] = [0.0, 0.5, 0.9, 0.99, 1.0].map(|part| ms(self.quantile(part)));
         write!(f, "min {min} / p50 {p50} / p90 {p90} / p99 {p99} / max {max} ms, n = {}", self.0.len())
     }
+}
+
+/// Now, in microseconds of the Unix epoch, which all processes of a machine share.
+pub fn unix_us() -> u64 {
+    UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as u64)
 }
 
 /// The middle one.

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use perennial_bench::stats::median;
 use perennial_tests::Report;
 
-use crate::{Bench, SLOTS, median, metadata};
+use crate::{Bench, SLOTS, metadata};
 
 /// Keys of the job, and of one with a larger state. With fewer, each checkpoint would be written whole.
 const KEYS: u64 = 400_000;
@@ -71,5 +72,5 @@ fn bytes(bench: &mut Bench, keys: u64) -> Result<Bytes> {
         }
     }
     ensure!(!changes.is_empty(), "no incremental snapshot was seen");
-    Ok(Bytes { whole: whole as f64, changes: median(&mut changes) })
+    Ok(Bytes { whole: whole as f64, changes: median(changes) })
 }

@@ -88,9 +88,3 @@ impl Bench {
         Duration::from_secs_f64(self.options.window)
     }
 }
-
-/// The middle one of some values; zero of none.
-fn median(values: &mut [f64]) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or_default()
-}

@@ -1,13 +1,14 @@
 //! How long tasks stand still for a checkpoint: what they say themselves, and what a probe in the stream sees.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use perennial_bench::stats::{median, unix_us};
 use perennial_bench_jobs::gap_probe::Line;
 use perennial_tests::Report;
 
-use crate::{Bench, SLOTS, median, metadata};
+use crate::{Bench, SLOTS, metadata};
 
 /// Longest standstill that a checkpoint may cost.
 const STALL_MAX_MS: f64 = 5.0;
@@ -22,10 +23,10 @@ pub(super) fn measure(bench: &mut Bench, report: &mut Report) -> Result<()> {
     let without = run(bench, "without", &[])?;
     let with = run(bench, "with", &[])?;
     let windows = run(bench, "windows", &["--window", ENDLESS])?;
-    for (what, mut standstills) in [("counts", with.standstills), ("windows", windows.standstills)] {
+    for (what, standstills) in [("counts", with.standstills), ("windows", windows.standstills)] {
         ensure!(!standstills.is_empty(), "no checkpoint was seen in {}", bench.directory().display());
         let longest = standstills.iter().copied().fold(0.0, f64::max);
-        let (count, usual) = (standstills.len(), median(&mut standstills));
+        let (count, usual) = (standstills.len(), median(standstills));
         let seen = format!("{longest:.2} ms in {count} snapshots (median {usual:.2} ms)");
         let what = format!("longest standstill that a task reports, {what}");
         report.row(what, format!("≤ {STALL_MAX_MS} ms"), seen, longest <= STALL_MAX_MS);
@@ -33,7 +34,7 @@ pub(super) fn measure(bench: &mut Bench, report: &mut Report) -> Result<()> {
     let [without, with] = [without.pauses, with.pauses];
     let longest = |pauses: &[f64]| pauses.iter().copied().fold(0.0, f64::max);
     let (ordinary, most) = (longest(&without), longest(&with));
-    let [usual_without, usual_with] = [without, with].map(|mut pauses| median(&mut pauses));
+    let [usual_without, usual_with] = [without, with].map(median);
     report.information(
         "longest pause of any second in the stream, median: without, with checkpoints",
         format!("{usual_without:.2}, {usual_with:.2} ms"),
@@ -63,9 +64,9 @@ fn run(bench: &mut Bench, name: &str, more: &[&str]) -> Result<Seen> {
     let job = bench.start("gap_probe", checkpoints.then_some(&[]), &[&args, more].concat())?;
     // Until every key is there, and a second more.
     std::thread::sleep(Duration::from_secs_f64(keys as f64 / RATE as f64 + 1.0));
-    let from_us = now_us();
+    let from_us = unix_us();
     let found = metadata::of_checkpoints(&bench.directory().join(&job.job), bench.window())?;
-    let to_us = now_us();
+    let to_us = unix_us();
     bench.end(&job)?;
     let subtasks = found.iter().flat_map(|metadata| &metadata.vertices).flat_map(|vertex| &vertex.subtasks);
     let keyed = subtasks.filter(|subtask| subtask.operators.iter().any(|operator| !operator.keyed.is_empty()));
@@ -86,8 +87,4 @@ fn run(bench: &mut Bench, name: &str, more: &[&str]) -> Result<Seen> {
     ensure!(!longest.is_empty(), "no probe has written anything");
     let pauses = longest.into_values().map(|us| us as f64 / 1000.0).collect();
     Ok(Seen { pauses, standstills })
-}
-
-fn now_us() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as u64)
 }

@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use perennial_bench::stats::median;
 use perennial_tests::{Report, Submission, wait_for};
 use serde_json::{Value, json};
 
-use crate::{Bench, LIMIT, SLOTS, median};
+use crate::{Bench, LIMIT, SLOTS};
 
 /// What checkpoints may cost.
 const LOSS_MAX: f64 = 0.03;
@@ -54,9 +55,10 @@ pub(super) fn measure(bench: &mut Bench, report: &mut Report) -> Result<()> {
     bench.end(&job)?;
     report.information(
         format!("keyed count, {} keys in each of {SLOTS} slots: without, with checkpoints", bench.options.keys),
-        format!("{:.1}, {:.1} M records/s", median(&mut without) / 1e6, median(&mut with) / 1e6),
+        format!("{:.1}, {:.1} M records/s", median(without) / 1e6, median(with) / 1e6),
     );
-    let loss = 1.0 - median(&mut kept);
+    kept.sort_by(f64::total_cmp);
+    let loss = 1.0 - median(kept.clone());
     let quartile = |at: usize| kept.get(kept.len() * at / 4).map_or(0.0, |kept| (1.0 - kept) * 100.0);
     let seen = format!("{:.1} % (quartiles {:.1}, {:.1})", loss * 100.0, quartile(3), quartile(1));
     report.row("loss of throughput, median of the rounds", format!("≤ {} %", LOSS_MAX * 100.0), seen, loss <= LOSS_MAX);

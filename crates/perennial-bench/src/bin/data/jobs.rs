@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use perennial::CheckpointId;
 use perennial::prelude::*;
+use perennial_base::unix_ms;
 
 use crate::counter::Counter;
-use crate::workload::{self, Checksum, Generator, Rec, Timed, WINDOW_MS, now_ms};
+use crate::workload::{self, Checksum, Generator, Rec, Timed, WINDOW_MS};
 
 /// The jobs of this binary as an artifact.
 pub(crate) fn registry() -> JobRegistry {
@@ -71,7 +72,7 @@ impl Source<Timed> for TimedSource {
 
     fn poll(&mut self, out: &mut SourceOutput<Timed>) -> Result<SourceStatus, UserError> {
         let max = out.room();
-        let now = now_ms();
+        let now = unix_ms().cast_signed();
         out.records().extend((0..max).map(|_| (self.generator.next().0, now)));
         self.counter.add(max)?;
         Ok(SourceStatus::More)

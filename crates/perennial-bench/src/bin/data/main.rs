@@ -23,6 +23,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
 use perennial::JobRegistry;
+use perennial_tests::binary_under_test;
 
 use crate::comparison::{COMPARISONS, Comparison, INFORMATION, INFORMATION_KEYS, Name};
 use crate::measure::{Schedule, Window, median, watch};
@@ -129,7 +130,7 @@ impl Measurement {
                 limit.push(watch(&mut program, self.schedule()).context("the limit")?);
             }
             if !self.limit_only {
-                let mut subject = product::start(comparison, || self.binary())?;
+                let mut subject = product::start(comparison, || binary_under_test(self.binary.clone()))?;
                 product.push(watch(subject.as_mut(), self.schedule()).context("the product")?);
             }
         }
@@ -151,15 +152,5 @@ impl Measurement {
     fn schedule(&self) -> Schedule {
         let seconds = |seconds: f64| Duration::try_from_secs_f64(seconds).unwrap_or_default();
         Schedule { warm_up: seconds(self.warm_up), window: seconds(self.window) }
-    }
-
-    fn binary(&self) -> Result<PathBuf> {
-        let binary = match &self.binary {
-            Some(path) => path.clone(),
-            None => std::env::current_exe()?.with_file_name("perennial"),
-        };
-        binary.canonicalize().with_context(|| {
-            format!("{} does not exist; build it first: cargo build --release -p perennial-cli", binary.display())
-        })
     }
 }

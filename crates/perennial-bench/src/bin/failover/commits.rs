@@ -16,7 +16,7 @@ use crate::etcd::{self, Etcd, Timers};
 use crate::group::{Group, agreed_leader, ensure_on_disk};
 use crate::member::Member;
 use crate::product::Product;
-use perennial_bench::stats::{Samples, ms, ratio};
+use perennial_bench::stats::{Samples, median, ms, ratio};
 
 /// Clients of the throughput rows.
 const CLIENTS: usize = 64;
@@ -112,14 +112,14 @@ fn report(ours: &Seen, theirs: Option<&Seen>) -> Report {
     let (one_bar, many_bar) = ("p50 no longer than etcd's", "at least 1.5 times etcd's");
     let samples: Samples = ours.latencies.iter().copied().collect();
     let latency = |samples: &Samples| format!("p50 {} / p99 {} ms", ms(samples.p50()), ms(samples.p99()));
-    let rate = median(&ours.per_second);
+    let rate = median(ours.per_second.clone());
     match theirs {
         Some(theirs) => {
             let other: Samples = theirs.latencies.iter().copied().collect();
             let times = ratio(other.p50(), samples.p50());
             let seen = format!("{times:.2} times as fast: {}, etcd {}", latency(&samples), latency(&other));
             report.row(one, one_bar, seen, times >= 1.0);
-            let other = median(&theirs.per_second);
+            let other = median(theirs.per_second.clone());
             let times = rate / other.max(1e-9);
             let seen = format!("{times:.2} times: {rate:.0}, etcd {other:.0}");
             report.row(many, many_bar, seen, times >= 1.5);
@@ -132,13 +132,6 @@ fn report(ours: &Seen, theirs: Option<&Seen>) -> Report {
         }
     }
     report
-}
-
-/// The middle round.
-fn median(rounds: &[f64]) -> f64 {
-    let mut sorted = rounds.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    sorted.get(sorted.len() / 2).copied().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! A group of three of which one leads, ours or etcd's: the same test for both.
 
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use perennial_bench::stats::unix_us;
 use perennial_tests::{Process, wait_for};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
@@ -108,9 +109,4 @@ pub(crate) fn ensure_on_disk(directory: &Path) -> Result<()> {
     let hint = "set TMPDIR to a directory on a disk";
     ensure!(kind != TMPFS, "{} is in memory, so nothing would be durable; hint: {hint}", directory.display());
     Ok(())
-}
-
-/// Now, in microseconds of the Unix epoch.
-pub(crate) fn unix_us() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as u64)
 }

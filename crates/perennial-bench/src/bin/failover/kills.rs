@@ -18,12 +18,12 @@ use tokio::runtime::Runtime;
 
 use crate::busy::BusyLoops;
 use crate::etcd::{self, Etcd, Timers};
-use crate::group::{self, Group, LIMIT, Victim, agreed_leader, restore, signal_leader, unix_us};
+use crate::group::{self, Group, LIMIT, Victim, agreed_leader, restore, signal_leader};
 use crate::job::{PARALLELISM, ProbedJob, RATE};
 use crate::product::{Product, take_over};
 use crate::track::{Stretch, Tracks};
 use crate::write::{accepted_through, first_accepted};
-use perennial_bench::stats::{Samples, ms, ratio};
+use perennial_bench::stats::{Samples, ms, ratio, unix_us};
 
 /// From all tasks running to the first stretch without a kill.
 const WARM_UP: Duration = Duration::from_secs(2);

@@ -6,12 +6,13 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
+use perennial_bench::stats::unix_us;
 use perennial_kafka::producer::Producer;
 use perennial_kafka::records::NewRecord;
 use perennial_kafka::settings::Settings;
 
 use crate::jobs::INPUT;
-use crate::topic::{PATIENCE, cluster, now_us, send, value};
+use crate::topic::{PATIENCE, cluster, send, value};
 
 /// Time between two bursts of records.
 const BURST_EVERY: Duration = Duration::from_millis(1);
@@ -33,7 +34,7 @@ impl Load {
             while !seen.load(Ordering::Relaxed) {
                 let due = (start.elapsed().as_secs_f64() * per_second as f64) as u64;
                 while number < due {
-                    let sent_us = now_us();
+                    let sent_us = unix_us();
                     let (value, timestamp) = (value([number, sent_us]), (sent_us / 1000) as i64);
                     let record = NewRecord { timestamp, value: Some(&value), ..NewRecord::default() };
                     send(&producer, INPUT, None, &record)?;

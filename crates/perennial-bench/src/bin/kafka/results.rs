@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use perennial_bench::stats::{Samples, ms};
+use perennial_bench::stats::{Samples, ms, unix_us};
 use perennial_kafka::settings::Settings;
 use perennial_tests::{Cluster, ClusterBuilder, KafkaBroker, Report, Submission, binary_under_test, wait_for};
 
 use crate::jobs::{INPUT, OUTPUT};
 use crate::load::Load;
-use crate::topic::{self, PATIENCE, now_us};
+use crate::topic::{self, PATIENCE};
 use crate::track::{Track, Watch};
 
 /// Subtasks of the job. There is one slot more, for those of a TaskManager that is gone.
@@ -99,9 +99,9 @@ pub(crate) fn run(options: &Options) -> Result<Report> {
 
 /// Does something and says when.
 fn stretch(act: impl FnOnce() -> Result<()>) -> Result<Stretch> {
-    let from = now_us();
+    let from = unix_us();
     act()?;
-    Ok((from, now_us()))
+    Ok((from, unix_us()))
 }
 
 /// Kills a process, and starts another one in its place a little later.

@@ -1,8 +1,9 @@
 //! Topics with numbers, and who reads and writes them.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use perennial_bench::stats::unix_us;
 use perennial_kafka::producer::{Producer, SendError};
 use perennial_kafka::records::NewRecord;
 use perennial_kafka::settings::Settings;
@@ -53,11 +54,6 @@ pub(crate) fn cluster(settings: &Settings) -> Cluster {
     Cluster::new(settings.bootstrap.clone(), settings.dial.clone())
 }
 
-/// Now, in µs since 1970.
-pub(crate) fn now_us() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64
-}
-
 /// Writes the numbers below `records`. `partition` chooses where each goes.
 pub(crate) fn fill(
     settings: &Settings,
@@ -67,7 +63,7 @@ pub(crate) fn fill(
 ) -> Result<()> {
     let producer = Producer::start(cluster(settings), settings.producer.clone())?;
     for number in 0..records {
-        let (value, timestamp) = (value([number]), (now_us() / 1000) as i64);
+        let (value, timestamp) = (value([number]), (unix_us() / 1000) as i64);
         let record = NewRecord { timestamp, value: Some(&value), ..NewRecord::default() };
         send(&producer, topic, partition(number), &record)?;
     }

@@ -7,12 +7,12 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use perennial_bench::stats::Samples;
+use perennial_bench::stats::{Samples, unix_us};
 use perennial_kafka::settings::Settings;
 use perennial_kafka::{Consumer, Event, Start};
 
 use crate::jobs::OUTPUT;
-use crate::topic::{now_us, numbers, partitions};
+use crate::topic::{numbers, partitions};
 
 /// Longest wait of the reading thread before it looks whether it is to end.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -44,7 +44,7 @@ impl Watch {
             let (mut track, mut unpacked) = (Track::default(), Vec::new());
             while !seen.load(Ordering::Relaxed) {
                 let Some(Event::Fetched(mut fetched)) = consumer.wait(LOOK_EVERY)? else { continue };
-                let at = now_us();
+                let at = unix_us();
                 while fetched.read_batch(&mut unpacked, |record| track.add(at, numbers(record.value)))? {}
                 counted.store(track.arrivals.len() as u64, Ordering::Relaxed);
             }

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use perennial::prelude::*;
 use perennial::state::MapState;
+use perennial_tests::usage_of;
 use serde::{Deserialize, Serialize};
 
-use crate::{PAUSE_MAX, resident_bytes};
+use crate::PAUSE_MAX;
 
 /// Records between two looks at the clock.
 const LOOK_EVERY: u64 = 1024;
@@ -91,7 +92,7 @@ pub(crate) fn run(plan: &Plan) -> Result<Seen> {
     let (job, begun, mut most_bytes) = (perennial::testing::TestJob::start(&env)?, Instant::now(), 0);
     loop {
         std::thread::sleep(Duration::from_millis(20));
-        most_bytes = resident_bytes().context("the memory of this process is not known")?.max(most_bytes);
+        most_bytes = (usage_of(std::process::id())?.anonymous_kib << 10).max(most_bytes);
         let mut watch = WATCH.lock().ok().context("the source has panicked")?;
         ensure!(
             watch.as_ref().and_then(|watch| watch.last).unwrap_or(begun).elapsed() < PATIENCE,

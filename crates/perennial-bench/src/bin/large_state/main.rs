@@ -6,17 +6,14 @@
 //! ends with exit code 1 when a bar is missed.
 
 mod count;
-mod restore;
 mod shapes;
 mod timers;
-mod upgrade;
 
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand};
-use perennial::prelude::*;
 use perennial_bench::flink::Jobs;
 use perennial_tests::Report;
 
@@ -69,21 +66,6 @@ struct Cli {
 /// Other measurements in the same memory.
 #[derive(Subcommand)]
 enum Other {
-    /// Checkpoints on a cluster while 1 % of the keys change, and the time to the first output after a loss.
-    Restore {
-        /// Each key has a time to live and a timer, too.
-        #[arg(long)]
-        timers: bool,
-    },
-    /// The pause in processing when `perennial deploy` upgrades and rescales a job.
-    Upgrade {
-        /// Sizes of the state.
-        #[arg(default_values_t = [10, 1000])]
-        megabytes: Vec<u64>,
-        /// Upgrade mode.
-        #[arg(long, default_value = "last-state")]
-        mode: String,
-    },
     /// Ten timers for each of so many keys: all wait, and then all fire.
     Timers { keys: u64 },
     /// Memory and pauses of the count for so many minutes, with all loads in turns.
@@ -126,18 +108,9 @@ impl Cli {
 }
 
 fn main() -> Result<ExitCode> {
-    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
-    if JobRegistry::is_cluster_role(&arguments) {
-        return Ok(JobRegistry::new()
-            .job(restore::JOB, restore::build)
-            .job(upgrade::JOB, upgrade::build)
-            .run_with(&arguments));
-    }
     let cli = Cli::parse();
     let report = match &cli.other {
         None => compare(&cli)?,
-        Some(Other::Restore { timers }) => restore::run(cli.budget, cli.keys(), *timers)?,
-        Some(Other::Upgrade { megabytes, mode }) => upgrade::run(cli.budget, megabytes, mode)?,
         Some(Other::Timers { keys }) => timers::run(cli.budget, *keys)?,
         Some(Other::Endurance { minutes, checkpoint_interval }) => endure(&cli, *minutes, *checkpoint_interval)?,
         Some(Other::Shapes) => shapes::run(cli.budget, cli.times)?,
@@ -224,15 +197,4 @@ fn measure(plan: &Plan) -> Result<Seen> {
     let mut command = Command::new(std::env::current_exe()?);
     let done = command.arg("carry").arg(serde_json::to_string(plan)?).stderr(Stdio::inherit()).output()?;
     serde_json::from_slice(&done.stdout).context("the job has failed")
-}
-
-/// Memory of this process without its program.
-fn resident_bytes() -> Option<u64> {
-    status_bytes("RssAnon:")
-}
-
-fn status_bytes(field: &str) -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kilobytes = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next())?;
-    Some(kilobytes.parse::<u64>().ok()? << 10)
 }

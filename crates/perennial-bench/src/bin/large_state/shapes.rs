@@ -7,9 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::ValueEnum;
 use perennial::prelude::*;
-use perennial_tests::Report;
-
-use crate::status_bytes;
+use perennial_tests::{Report, usage_of};
 
 /// The sum of a job's results, which depend on the state that was read.
 static CHECKSUM: AtomicU64 = AtomicU64::new(0);
@@ -136,7 +134,7 @@ pub(crate) fn run_job(shape: Shape, state: u64, budget: Option<u64>) -> Result<(
     }
     Job { env: &env, bytes: state << 20 }.build(shape);
     env.execute("shape").map_err(|error| anyhow!("{error}"))?;
-    Ok((status_bytes("VmHWM:").context("the memory of this process is not known")?, CHECKSUM.load(Relaxed)))
+    Ok((usage_of(std::process::id())?.peak_rss_kib << 10, CHECKSUM.load(Relaxed)))
 }
 
 fn measure(shape: &str, state: u64, budget: Option<u64>) -> Result<(u64, u64)> {

@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Result, anyhow};
 use perennial::prelude::*;
-use perennial_tests::Report;
+use perennial_tests::{Report, usage_of};
 
-use crate::{judge_memory, resident_bytes};
+use crate::judge_memory;
 
 const TIMERS_PER_KEY: u64 = 10;
 
@@ -60,7 +60,7 @@ pub(crate) fn run(budget: u64, keys: u64) -> Result<Report> {
     });
     let mut memory = 0;
     while !job.is_finished() {
-        memory = resident_bytes().context("the memory of this process is not known")?.max(memory);
+        memory = (usage_of(std::process::id())?.anonymous_kib << 10).max(memory);
         std::thread::sleep(Duration::from_millis(20));
     }
     job.join().map_err(|_| anyhow!("the job has panicked"))??;

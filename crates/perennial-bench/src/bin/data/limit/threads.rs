@@ -13,11 +13,20 @@ use crate::workload::{Checksum, Generator, Rec};
 /// Records per batch: large enough that waking a thread costs nothing per record.
 pub(super) const BATCH_RECORDS: usize = 4096;
 /// Batches on their way to one counting thread.
-pub(super) const CHANNEL_BATCHES: usize = 16;
+const CHANNEL_BATCHES: usize = 16;
 /// Empty batches waiting to be used again.
-pub(super) const SPARE_BATCHES: usize = 64;
+const SPARE_BATCHES: usize = 64;
 
 pub(super) fn run<T: Table>(args: &LimitArgs) -> Result<()> {
+    connect(args, producer, consumer::<T>)
+}
+
+/// Runs two producers and two consumers. Batches of type `B` go to the consumers, and empty buffers of type `S` return.
+pub(super) fn connect<B: Send, S: Send>(
+    args: &LimitArgs,
+    producer: fn(&LimitArgs, usize, &[Sender<B>], &Receiver<S>),
+    consumer: fn(&LimitArgs, &Receiver<B>, &Sender<S>) -> Result<()>,
+) -> Result<()> {
     let (spare_in, spare_out) = bounded(SPARE_BATCHES);
     thread::scope(|scope| {
         let (mut targets, mut all) = (Vec::new(), Vec::new());
@@ -25,7 +34,7 @@ pub(super) fn run<T: Table>(args: &LimitArgs) -> Result<()> {
             let (target, batches) = bounded(CHANNEL_BATCHES);
             targets.push(target);
             let spare_in = spare_in.clone();
-            all.push(scope.spawn(move || consumer::<T>(args, &batches, &spare_in)));
+            all.push(scope.spawn(move || consumer(args, &batches, &spare_in)));
         }
         for index in 0..2 {
             let (targets, spare_out) = (targets.clone(), spare_out.clone());
@@ -38,9 +47,9 @@ pub(super) fn run<T: Table>(args: &LimitArgs) -> Result<()> {
     })
 }
 
-fn producer(args: &LimitArgs, index: u64, targets: &[Sender<Vec<Rec>>], spare: &Receiver<Vec<Rec>>) {
+fn producer(args: &LimitArgs, index: usize, targets: &[Sender<Vec<Rec>>], spare: &Receiver<Vec<Rec>>) {
     let fresh = || Vec::with_capacity(BATCH_RECORDS);
-    let mut generator = Generator::new(index, args.keys);
+    let mut generator = Generator::new(index as u64, args.keys);
     let mut open: Vec<(Vec<Rec>, &Sender<Vec<Rec>>)> = targets.iter().map(|target| (fresh(), target)).collect();
     let count = open.len();
     loop {

@@ -4,17 +4,17 @@
 //! counts are folded into the checksum, and its map is emptied and used again.
 
 use std::hint::black_box;
-use std::thread;
 
 use anyhow::Result;
-use crossbeam_channel::{Receiver, Sender, bounded};
+use crossbeam_channel::{Receiver, Sender};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use perennial_base::unix_ms;
 
 use super::LimitArgs;
-use super::threads::{BATCH_RECORDS, CHANNEL_BATCHES, SPARE_BATCHES};
+use super::threads::{BATCH_RECORDS, connect};
 use crate::counter::Counter;
-use crate::workload::{Generator, Timed, WINDOW_MS, now_ms};
+use crate::workload::{Generator, Timed, WINDOW_MS};
 
 /// Producing threads.
 const PRODUCERS: usize = 2;
@@ -27,24 +27,7 @@ struct Batch {
 }
 
 pub(super) fn run(args: &LimitArgs) -> Result<()> {
-    let (spare_in, spare_out) = bounded(SPARE_BATCHES);
-    thread::scope(|scope| {
-        let (mut targets, mut all) = (Vec::new(), Vec::new());
-        for _ in 0..2 {
-            let (target, batches) = bounded(CHANNEL_BATCHES);
-            targets.push(target);
-            let spare_in = spare_in.clone();
-            all.push(scope.spawn(move || consumer(args, &batches, &spare_in)));
-        }
-        for index in 0..PRODUCERS {
-            let (targets, spare_out) = (targets.clone(), spare_out.clone());
-            all.push(scope.spawn(move || {
-                producer(args, index, &targets, &spare_out);
-                Ok(())
-            }));
-        }
-        all.into_iter().try_for_each(super::outcome)
-    })
+    connect(args, producer, consumer)
 }
 
 fn producer(args: &LimitArgs, index: usize, targets: &[Sender<Batch>], spare: &Receiver<Vec<Timed>>) {
@@ -53,7 +36,7 @@ fn producer(args: &LimitArgs, index: usize, targets: &[Sender<Batch>], spare: &R
     let mut open: Vec<(Vec<Timed>, &Sender<Batch>)> = targets.iter().map(|target| (fresh(), target)).collect();
     let count = open.len();
     loop {
-        let now = now_ms();
+        let now = unix_ms().cast_signed();
         for _ in 0..CLOCK_RECORDS {
             let key = generator.next().0;
             let Some((batch, target)) = open.get_mut(super::target(key, count)) else { return };
