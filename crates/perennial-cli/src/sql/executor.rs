@@ -21,7 +21,7 @@ use super::statement::{Effect, PlannedStatement, StopJob, Table, output, restore
 use super::with_options;
 
 /// How often a change of the catalog is sent again while an earlier one is rolled out.
-const BUSY_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const BUSY_INTERVAL: Duration = Duration::from_millis(200);
 
 const NO_CHECKPOINTS: &str = "warning: execution.checkpointing.interval is 0, so the job cannot recover its state, and \
     files and transactions are committed only when its input ends";
@@ -73,6 +73,8 @@ pub(super) struct StatementExecutor<'a> {
     pub(super) frontend: &'a dyn Frontend,
     /// The id of a change of the catalog, so that its repetition changes nothing.
     pub(super) request: RequestId,
+    /// Whether an earlier leader may have submitted the statement's job. Otherwise the user is warned of duplicates in time to interrupt.
+    pub(super) may_repeat: bool,
     /// Decides how `SHOW JOBS` writes dates.
     pub(super) format: Format,
 }
@@ -132,11 +134,12 @@ impl StatementExecutor<'_> {
             frontend.warn(NO_CHECKPOINTS.to_owned());
         }
         let prepared = frontend.prepare(request).await?;
-        let jobs = frontend.dispatcher()?.ask(query::Jobs).await.unwrap_or_default();
-        let job = frontend.submit(Arc::clone(&prepared), restore_of(&config)?).await?;
-        // By default, a job is named after its sink tables. After a failover, the gateway may find the statement's own job.
+        // By default, a job is named after its sink tables.
         let name = &prepared.plan.graph.name;
-        let mut running = jobs.iter().filter(|other| other.job != job && !other.status.is_globally_terminal());
+        let jobs = frontend.dispatcher()?.ask(query::Jobs).await.unwrap_or_default();
+        let submit = || async { frontend.submit(Arc::clone(&prepared), restore_of(&config)?).await };
+        let own = if self.may_repeat { Some(submit().await?) } else { None };
+        let mut running = jobs.iter().filter(|other| Some(other.job) != own && !other.status.is_globally_terminal());
         if let Some(other) = running.find(|other| other.name == *name) {
             frontend.warn(format!(
                 "warning: a job named {name} is already running. If both run the same statement, each row is written \
@@ -144,7 +147,7 @@ impl StatementExecutor<'_> {
                 other.job
             ));
         }
-        Ok(job)
+        if let Some(job) = own { Ok(job) } else { submit().await }
     }
 
     /// Plans the job again for as long as the leader refuses it because the table's state needs an older plan.

@@ -24,10 +24,10 @@ use perennial_types::{
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::catalog::{refused, report};
-use super::executor::{ExecuteError, Frontend, Result, StatementExecutor};
+use super::executor::{BUSY_INTERVAL, ExecuteError, Frontend, Result, StatementExecutor};
 use super::planner::{Input, Planned, ROLE};
 use super::slots;
 use super::statement::{Effect, StopJob, TEXT_COLUMN};
@@ -100,11 +100,16 @@ impl Runner {
         let catalog = dispatcher.request(request::Catalog).await?;
         let catalog = if statement.restriction.is_some() { catalog.masked() } else { catalog };
         let (mut state, planned) = self.plan(&Input { statement, state, catalog, memory_max: self.memory_max }).await?;
+        wait_for_rollouts(dispatcher, &planned.effect).await?;
         (task.check_cancelled)()?;
         let query_job = matches!(planned.effect, Effect::Query { .. }).then(task.admit_query).transpose()?;
         let operation = Operation { runner: self, dispatcher, task, query_job, warnings: Mutex::default() };
-        let executor =
-            StatementExecutor { frontend: &operation, request: operation.task.request, format: Format::Table };
+        let executor = StatementExecutor {
+            frontend: &operation,
+            request: operation.task.request,
+            may_repeat: true,
+            format: Format::Table,
+        };
         let started = executor.execute(planned).await.map_err(|error| match error {
             ExecuteError::Outdated => retry(),
             ExecuteError::Request(error) => request_error(error),
@@ -221,6 +226,24 @@ impl Frontend for Operation<'_> {
         (self.task.check_cancelled)()?;
         if busy_for > Some(BUSY_WAIT) { Err(retry().into()) } else { Ok(()) }
     }
+}
+
+/// Saves planning jobs for tables that the leader would report as busy.
+async fn wait_for_rollouts(dispatcher: &dyn DispatcherGateway, effect: &Effect) -> Result<(), RequestError> {
+    let tables = match effect {
+        Effect::Materialize { table, .. } => std::slice::from_ref(table),
+        Effect::Rebuild { tables, .. } => tables,
+        _ => return Ok(()),
+    };
+    let names = Vec::from_iter(tables.iter().map(|(entry, _)| entry.name.to_string()));
+    let (deadline, mut result) = (Instant::now() + BUSY_WAIT, Ok(()));
+    while Instant::now() < deadline
+        && dispatcher.deployments().await?.iter().any(|it| it.phase.is_some() && names.contains(&it.name))
+    {
+        result = Err(retry());
+        sleep(BUSY_INTERVAL).await;
+    }
+    result
 }
 
 /// Flink's API has no place for warnings but the result. Clients expect a single row from `INSERT` and from `EXPLAIN`.

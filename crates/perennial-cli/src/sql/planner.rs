@@ -124,7 +124,7 @@ fn plan(session: &mut Session, Input { statement, mut state, catalog, .. }: Inpu
     Ok((state, planned))
 }
 
-/// The plans and warnings of each statement in a script, whose changes go only to this copy of the catalog.
+/// A row for each job in a script, the last of a statement with its warnings. The script's changes go only to this copy of the catalog.
 fn explain(
     session: &mut Session,
     statements: &[script::Statement],
@@ -135,9 +135,9 @@ fn explain(
     for statement in statements {
         session.load_catalog(catalog.clone())?;
         let action = session.execute(statement, connectors)?;
-        let mut lines = Vec::from_iter(action.jobs().iter().map(|job| job.plan.explain()));
-        lines.extend(warnings::of(&action, session, &Configuration::new()));
-        plans.extend((!lines.is_empty()).then(|| lines.join("\n")));
+        let mut rows = Vec::from_iter(action.jobs().iter().map(|job| job.plan.explain()));
+        let last = Vec::from_iter(rows.pop().into_iter().chain(warnings::of(&action, session, &Configuration::new())));
+        plans.extend(rows.into_iter().chain((!last.is_empty()).then(|| last.join("\n"))));
         match action {
             Action::Materialize(_, entry, _) | Action::ChangeCatalog(_, Change::Put(entry)) => {
                 catalog.set(&entry.name.clone(), Some(*entry));

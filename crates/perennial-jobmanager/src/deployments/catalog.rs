@@ -14,6 +14,7 @@ use perennial_types::sql_catalog::{Catalog, Change, Entry, Kind, Name};
 use perennial_types::{JobId, RequestId};
 
 use super::{Deployments, check_members, refused, secrets};
+use crate::dispatcher::snapshots::savepoint_at;
 use crate::error::{unexpected, unreadable, unwritten};
 use crate::leadership::Leadership;
 use crate::settings::sql_defaults;
@@ -99,7 +100,10 @@ impl Deployments {
                 check_entry(catalog, entry)?;
                 let name = entry.name.clone();
                 if let Some(current) = deployment(&name)?.and_then(|known| known.current) {
-                    if spec.initial_savepoint.is_some() && spec.initial_savepoint != current.spec.initial_savepoint {
+                    // Gateways up to release 0.1.5 have stored the path as it was written.
+                    let [wanted, used] =
+                        [&*spec, &current.spec].map(|it| it.initial_savepoint.as_deref().map(savepoint_at));
+                    if wanted.is_some() && wanted != used {
                         return Err(refused(format!(
                             "the materialized table `{name}` has state already; only a new materialized table starts \
                              from a savepoint"
