@@ -3,11 +3,11 @@
 //! Their job is the sample `idle`. It wants more slots than there are, so no task of it ever starts.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use perennial_client::{CancelJobError, DispatcherGateway, Prepared, SubmitJob, SubmitJobError, query};
-use perennial_types::{JobId, JobStatus, RequestId};
+use perennial_types::{JobId, JobStatus, RequestId, lock};
 use tokio::time::{sleep, timeout};
 
 use crate::evidence::{Answer, Life, Request, What};
@@ -137,8 +137,4 @@ impl Clients {
         let member = now.views.get(&endpoint).map_or(endpoint, |view| view.member.clone());
         now.record(What::Request(Request { began_us, tries, member, job: job.to_string(), answer }));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -10,7 +10,7 @@ use perennial_commands::StopSignals;
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// From now on a signal ends runs at their next step, so that they can heal and clean up. Needs a tokio runtime.
-pub(crate) fn listen() -> Result<()> {
+pub fn listen() -> Result<()> {
     let mut signals = StopSignals::listen()?;
     perennial_base::spawn(async move {
         loop {
@@ -21,7 +21,8 @@ pub(crate) fn listen() -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn is_interrupted() -> bool {
+/// Whether a signal has arrived since [`listen`].
+pub fn is_interrupted() -> bool {
     INTERRUPTED.load(Ordering::Relaxed)
 }
 

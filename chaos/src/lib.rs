@@ -35,5 +35,6 @@ mod watch;
 mod wording;
 
 pub use command::run;
+pub use console::{is_interrupted, listen};
 pub use random::{Random, fresh_seed};
 pub use sql::{PlanScript, SinkCopies, SqlScript};

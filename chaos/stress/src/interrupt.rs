@@ -1,40 +1,21 @@
 //! Ctrl-C and SIGTERM end a run at its next step, so that what it has mounted and started is taken down.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use tokio::signal::unix::{SignalKind, signal};
+use anyhow::{Result, ensure};
+use tokio::runtime::{Builder, Runtime};
 
-static INTERRUPTED: AtomicBool = AtomicBool::new(false);
-
-/// Notes these signals from now on instead of dying of them.
-pub(crate) fn listen() -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (mut interrupt, mut terminate) = {
-        let _inside = runtime.enter();
-        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?)
-    };
-    let listening = std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
-        runtime.block_on(async {
-            loop {
-                tokio::select! {
-                    _ = interrupt.recv() => {}
-                    _ = terminate.recv() => {}
-                }
-                INTERRUPTED.store(true, Ordering::Relaxed);
-            }
-        });
-    });
-    listening.map(drop).context("no thread for signals")
+/// Records these signals instead of dying of them. The returned runtime receives them.
+pub(crate) fn listen() -> Result<Runtime> {
+    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    runtime.block_on(async { perennial_chaos::listen() })?;
+    Ok(runtime)
 }
 
 /// An error after such a signal.
 pub(crate) fn check() -> Result<()> {
-    match INTERRUPTED.load(Ordering::Relaxed) {
-        true => bail!("interrupted"),
-        false => Ok(()),
-    }
+    ensure!(!perennial_chaos::is_interrupted(), "interrupted");
+    Ok(())
 }
 
 /// [`perennial_tests::wait_for`] that ends at once after such a signal.

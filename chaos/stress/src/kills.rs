@@ -36,7 +36,7 @@ pub(crate) struct Options {
 
 /// Runs and reports.
 pub(crate) fn run(options: &Options) -> Result<Report> {
-    interrupt::listen()?;
+    let _signals = interrupt::listen()?;
     let seed = options.seed.unwrap_or_else(fresh_seed);
     println!("seed {seed}");
     let temporary = std::env::temp_dir().join(format!("perennial-kills-{}", std::process::id()));
@@ -90,12 +90,7 @@ fn kill_on(group: &mut Group, options: &Options, random: &mut Random) -> Result<
         // Now and then the next kill comes during the election.
         let sample = load.newest(SAMPLE);
         if random.within(0..4) > 0 {
-            let before = load.count();
-            wait_for("the group to take writes again", LIMIT, || {
-                group.check_alive()?;
-                ensure!(load.count() > before, "none was acknowledged since {before}");
-                Ok(())
-            })?;
+            load.wait_for_write(group)?;
             for number in sample {
                 read += 1;
                 if !group.read(number)? {

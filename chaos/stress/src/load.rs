@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
-use crate::group::Client;
+use crate::group::{Client, Group, LIMIT};
+use crate::interrupt::wait_for;
 
 /// Pause between two writes of a writer: load enough for every moment to have writes under way, and few enough records
 /// that a run of minutes can be compared in the end.
@@ -50,7 +51,7 @@ impl Load {
     }
 
     /// How many records are acknowledged.
-    pub(crate) fn count(&self) -> usize {
+    fn count(&self) -> usize {
         self.shared.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
@@ -58,6 +59,16 @@ impl Load {
     pub(crate) fn newest(&self, count: usize) -> Vec<u64> {
         let all = self.shared.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
         all.iter().rev().take(count).copied().collect()
+    }
+
+    /// Waits until the group acknowledges another write.
+    pub(crate) fn wait_for_write(&self, group: &mut Group) -> Result<()> {
+        let before = self.count();
+        wait_for("the group to take writes", LIMIT, || {
+            group.check_alive()?;
+            ensure!(self.count() > before, "none was acknowledged since {before}");
+            Ok(())
+        })
     }
 
     /// Writes whose outcome is not known: they may be there or not.

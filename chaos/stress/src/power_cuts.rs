@@ -45,7 +45,7 @@ pub(crate) struct Options {
 
 /// Runs and reports. `binary` gives the `perennial` under test.
 pub(crate) fn run(binary: impl Fn() -> Result<PathBuf>, options: &Options) -> Result<Report> {
-    interrupt::listen()?;
+    let _signals = interrupt::listen()?;
     let seed = options.seed.unwrap_or_else(fresh_seed);
     println!("seed {seed}");
     let root = std::env::temp_dir().join(format!("perennial-power-{}", std::process::id()));
@@ -88,12 +88,7 @@ fn cut_members(root: &Path, options: &Options, random: &mut Random, report: &mut
     let (begun, mut missing, mut read) = (Instant::now(), 0, 0);
     let mut sizes = [0_u64; MEMBERS];
     for cut in 0..options.cuts {
-        let before = load.count();
-        wait_for("the group to take writes", LIMIT, || {
-            group.check_alive()?;
-            ensure!(load.count() > before, "none was acknowledged since {before}");
-            Ok(())
-        })?;
+        load.wait_for_write(&mut group)?;
         std::thread::sleep(Duration::from_millis(random.within(0..500)));
         // One, a majority, all, in turn; which ones by chance.
         let size = cut as usize % MEMBERS;

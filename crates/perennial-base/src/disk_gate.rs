@@ -7,8 +7,10 @@
 mod history;
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+
+use perennial_types::lock;
 
 use self::history::History;
 use crate::spawn_blocking;
@@ -60,41 +62,33 @@ impl Default for DiskGate {
 }
 
 impl DiskGate {
-    fn pace(&self) -> MutexGuard<'_, Pace> {
-        self.0.pace.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The log has synced, which took so long.
     pub fn log_synced(&self, took: Duration) {
         let now = Instant::now();
-        self.pace().log_synced(took, now);
-        self.times().log.record(took, now);
+        lock(&self.0.pace).log_synced(took, now);
+        lock(&self.0.times).log.record(took, now);
     }
 
     /// How long the latest syncs of the log took; empty if there were too few lately.
     pub fn log_sync_times(&self) -> Vec<Duration> {
-        self.times().log.samples(Instant::now())
+        lock(&self.0.times).log.samples(Instant::now())
     }
 
     /// The same for the writes of files, without the wait for their turn.
     pub fn write_times(&self) -> Vec<Duration> {
-        self.times().files.samples(Instant::now())
+        lock(&self.0.times).files.samples(Instant::now())
     }
 
     /// The age of the oldest write in progress; zero without one.
     pub fn oldest_write(&self) -> Duration {
-        self.times().writes.first().map(Instant::elapsed).unwrap_or_default()
-    }
-
-    fn times(&self) -> MutexGuard<'_, Times> {
-        self.0.times.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.times).writes.first().map(Instant::elapsed).unwrap_or_default()
     }
 
     fn timed<T>(&self, write: impl FnOnce() -> T) -> T {
         let began = Instant::now();
-        self.times().writes.push(began);
+        lock(&self.0.times).writes.push(began);
         let written = write();
-        let (now, mut times) = (Instant::now(), self.times());
+        let (now, mut times) = (Instant::now(), lock(&self.0.times));
         times.writes.retain(|other| *other != began);
         times.files.record(now - began, now);
         written
@@ -102,7 +96,7 @@ impl DiskGate {
 
     /// How many bytes to gather for the next piece of a file. The first one is large: most files are over with it, and wait for one sync.
     pub fn piece_bytes(&self, is_first: bool) -> usize {
-        if is_first { PIECE_BYTES_MAX } else { self.pace().piece_bytes }
+        if is_first { PIECE_BYTES_MAX } else { lock(&self.0.pace).piece_bytes }
     }
 
     /// Waits for its turn, then does what writes so many bytes and syncs them.
@@ -116,14 +110,14 @@ impl DiskGate {
             return spawn_blocking(move || gate.timed(write)).await.map_err(io::Error::other)?;
         }
         let turn = Arc::clone(&self.0.turn).lock_owned().await;
-        let free = self.pace().free;
+        let free = lock(&self.0.pace).free;
         tokio::time::sleep_until(free.into()).await;
         let written = spawn_blocking(move || {
             // The thread holds the turn. Otherwise each cancelled caller would leave another thread on a hanging disk.
             let (_turn, began) = (turn, Instant::now());
-            gate.pace().writing = true;
+            lock(&gate.0.pace).writing = true;
             let written = gate.timed(write);
-            gate.pace().wrote(began, Instant::now());
+            lock(&gate.0.pace).wrote(began, Instant::now());
             written
         });
         written.await.map_err(io::Error::other)?

@@ -1,8 +1,11 @@
 //! SHA-256, the digest that names artifacts and checkpoint files.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, BufReader};
 
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+
+const READ_BYTES: usize = 256 << 10;
 
 /// Computes a SHA-256 digest.
 ///
@@ -21,6 +24,13 @@ impl Sha256 {
         let mut hasher = Self::new();
         hasher.update(bytes);
         hasher.finalize()
+    }
+
+    /// The digest of the rest of a file. Blocks.
+    pub fn of_file(file: &File) -> io::Result<[u8; SHA256_OUTPUT_LEN]> {
+        let mut hasher = Self::new();
+        io::copy(&mut BufReader::with_capacity(READ_BYTES, file), &mut hasher)?;
+        Ok(hasher.finalize())
     }
 
     /// Appends bytes to the input.

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use perennial_types::{error_chain, lock};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
@@ -93,14 +94,27 @@ impl TaskGroup {
     ) where
         E: std::error::Error + Send + 'static,
     {
-        self.watch(name, on_error, Box::pin(async move { task.await.map_err(|error| with_causes(&error)) }));
+        self.watch(name, on_error, Box::pin(async move { task.await.map_err(|error| error_chain(&error)) }));
+    }
+
+    /// Starts a task that cannot fail, and drops it when the group stops.
+    pub fn spawn_until_stopped(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        let task = self.token().clone().run_until_cancelled_owned(crate::boxed(task));
+        self.watch(
+            name,
+            OnError::Report,
+            Box::pin(async move {
+                task.await;
+                Ok(())
+            }),
+        );
     }
 
     fn watch(&self, name: &'static str, on_error: OnError, task: BoxFuture<'static, Result<(), String>>) {
         let shared = Arc::clone(&self.shared);
         let number = shared.next.fetch_add(1, Ordering::Relaxed);
         let work = crate::spawn(task.instrument(info_span!("task", name)));
-        lock(&shared).insert(number, (name, work.abort_handle()));
+        lock(&shared.running).insert(number, (name, work.abort_handle()));
         self.shared.tracker.spawn(boxed(async move {
             let failed = match work.await {
                 Ok(Ok(())) => None,
@@ -108,7 +122,7 @@ impl TaskGroup {
                 Err(ended) if ended.is_cancelled() => None,
                 Err(ended) => Some((ended.to_string(), OnError::StopProcess)),
             };
-            lock(&shared).remove(&number);
+            lock(&shared.running).remove(&number);
             let Some((reason, on_error)) = failed else { return };
             match on_error {
                 OnError::StopProcess => {
@@ -138,7 +152,7 @@ impl TaskGroup {
         if tokio::time::timeout(grace, self.shared.tracker.wait()).await.is_ok() {
             return;
         }
-        for (name, task) in lock(&self.shared).values() {
+        for (name, task) in lock(&self.shared.running).values() {
             warn!(
                 task = name,
                 grace_ms = grace.as_millis() as u64,
@@ -148,21 +162,6 @@ impl TaskGroup {
         }
         self.shared.tracker.wait().await;
     }
-}
-
-fn lock(shared: &Shared) -> std::sync::MutexGuard<'_, HashMap<u64, (&'static str, AbortHandle)>> {
-    shared.running.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// An error and all its causes: `could not read it: no such file`.
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(deeper) = cause {
-        text = format!("{text}: {deeper}");
-        cause = deeper.source();
-    }
-    text
 }
 
 #[cfg(test)]
@@ -184,7 +183,7 @@ mod tests {
             Ok::<(), Infallible>(())
         });
         group.shutdown(GRACE).await;
-        assert!(lock(&group.shared).is_empty());
+        assert!(lock(&group.shared.running).is_empty());
         assert!(stopped.await.is_ok(), "it was ended by force");
     }
 
@@ -196,7 +195,7 @@ mod tests {
             Ok::<(), Infallible>(())
         });
         group.shutdown(Duration::from_millis(1)).await;
-        assert!(lock(&group.shared).is_empty());
+        assert!(lock(&group.shared.running).is_empty());
     }
 
     #[tokio::test]

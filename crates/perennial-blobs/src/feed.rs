@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use perennial_rpc::artifact::ArtifactBytes;
-use perennial_types::JobManagerId;
+use perennial_types::{JobManagerId, lock};
 use tokio::sync::Notify;
 use tokio_stream::Stream;
 
@@ -167,10 +167,6 @@ impl Stream for Reader {
         }
         Poll::Ready(chunk.map(Ok))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

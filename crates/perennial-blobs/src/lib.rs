@@ -27,14 +27,13 @@ mod store;
 mod wanted;
 
 use std::collections::{HashMap, HashSet};
-use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use perennial_base::{OnError, TaskGroup, boxed, next_output};
+use perennial_base::{TaskGroup, boxed, next_output};
 use perennial_rpc::artifact::{ArtifactBytes, PutScope};
 use perennial_rpc::blob::{Blob, BlobContent, BlobGateway, BlobPeers, GetBlobError, PutBlobError, TransferPause};
 use perennial_rpc::dispatcher::Unavailable;
@@ -406,53 +405,48 @@ pub fn spawn_sweep(
     handle: BlobHandle,
     leased: impl Fn() -> Option<Vec<Blob>> + Send + Sync + 'static,
 ) {
-    let token = tasks.token().clone();
-    tasks.spawn("blob-sweep", OnError::Report, async move {
-        let sweep = async {
-            let (mut reader, mut known, mut is_unknown) = (wanted::Reader::default(), None, false);
-            let (mut changes, mut took) = (log.applied(), Duration::ZERO);
-            loop {
-                // Only once: a round that is skipped must not repeat the long pause after a slow one.
-                tokio::time::sleep((std::mem::take(&mut took) * SWEEP_PART).max(SWEEP_PAUSE)).await;
-                _ = tokio::time::timeout(SWEEP_PERIOD, changes.changed()).await;
-                let began = Instant::now();
-                // The log may have entries that this member does not know, and that name its files.
-                let Some(staleness) = log.staleness().filter(|_| handle.counts().files > 0) else { continue };
-                let Some(heard) = Instant::now().checked_sub(staleness + LATENCY_MAX) else { continue };
-                let applied = *changes.borrow();
-                let wanted = match known.take().filter(|(at, _)| *at == applied) {
-                    Some((_, wanted)) => wanted,
-                    None => match reader.look(&log, &handle).await {
-                        Ok(wanted) if wanted.unreadable.is_empty() => Arc::new(wanted),
-                        unknown => {
-                            let error = unknown.map_or_else(|error| error.to_string(), |wanted| wanted.obstacles());
-                            if !std::mem::replace(&mut is_unknown, true) {
-                                warn!(
-                                    error,
-                                    "cleanup of checkpoint files is paused until the JobManager can \
+    tasks.spawn_until_stopped("blob-sweep", async move {
+        let (mut reader, mut known, mut is_unknown) = (wanted::Reader::default(), None, false);
+        let (mut changes, mut took) = (log.applied(), Duration::ZERO);
+        loop {
+            // Only once: a round that is skipped must not repeat the long pause after a slow one.
+            tokio::time::sleep((std::mem::take(&mut took) * SWEEP_PART).max(SWEEP_PAUSE)).await;
+            _ = tokio::time::timeout(SWEEP_PERIOD, changes.changed()).await;
+            let began = Instant::now();
+            // The log may have entries that this member does not know, and that name its files.
+            let Some(staleness) = log.staleness().filter(|_| handle.counts().files > 0) else { continue };
+            let Some(heard) = Instant::now().checked_sub(staleness + LATENCY_MAX) else { continue };
+            let applied = *changes.borrow();
+            let wanted = match known.take().filter(|(at, _)| *at == applied) {
+                Some((_, wanted)) => wanted,
+                None => match reader.look(&log, &handle).await {
+                    Ok(wanted) if wanted.unreadable.is_empty() => Arc::new(wanted),
+                    unknown => {
+                        let error = unknown.map_or_else(|error| error.to_string(), |wanted| wanted.obstacles());
+                        if !std::mem::replace(&mut is_unknown, true) {
+                            warn!(
+                                error,
+                                "cleanup of checkpoint files is paused until the JobManager can \
                                     determine which files are still needed"
-                                );
-                            }
-                            continue;
+                            );
                         }
-                    },
-                };
-                (is_unknown, known) = (false, Some((applied, Arc::clone(&wanted))));
-                // Removing files does not count: a longer pause would only leave more of them for the next time.
-                took = began.elapsed();
-                let Some(leased) = leased() else { continue };
-                let store = Arc::clone(&handle.store);
-                let sweep = move || {
-                    // A file that is claimed after `heard` survives this sweep.
-                    store.claim(&leased, Duration::ZERO);
-                    store.sweep(&wanted, heard);
-                    Ok(())
-                };
-                _ = handle.store.disk().run(sweep).await;
-            }
-        };
-        token.run_until_cancelled(sweep).await;
-        Ok::<(), Infallible>(())
+                        continue;
+                    }
+                },
+            };
+            (is_unknown, known) = (false, Some((applied, Arc::clone(&wanted))));
+            // Removing files does not count: a longer pause would only leave more of them for the next time.
+            took = began.elapsed();
+            let Some(leased) = leased() else { continue };
+            let store = Arc::clone(&handle.store);
+            let sweep = move || {
+                // A file that is claimed after `heard` survives this sweep.
+                store.claim(&leased, Duration::ZERO);
+                store.sweep(&wanted, heard);
+                Ok(())
+            };
+            _ = handle.store.disk().run(sweep).await;
+        }
     });
 }
 

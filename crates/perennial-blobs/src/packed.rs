@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use perennial_base::spawn_blocking;
 use perennial_rpc::blob::{BlobContent, GetBlobError};
-use perennial_types::{CheckpointMetadata, FileDigest, Home, JobId};
+use perennial_types::{CheckpointMetadata, FileDigest, Home, JobId, lock};
 use tokio_util::sync::CancellationToken;
 
 use super::{BlobHandle, CompletedCheckpoint, Log, state_files};
@@ -49,7 +49,7 @@ impl PackIndex {
             match position.read(store, range.clone()).await {
                 Ok(content) => return Ok(content),
                 // The file may be in another pack by now.
-                Err(_) => self.cache().retain(|_, positions| !positions.contains_key(&digest)),
+                Err(_) => lock(&self.cache).retain(|_, positions| !positions.contains_key(&digest)),
             }
         }
         let mut failure = GetBlobError::NotFound { digest };
@@ -78,14 +78,14 @@ impl PackIndex {
             return Some(position);
         }
         let jobs = self.log.jobs().ok()?;
-        self.cache().retain(|cached, _| jobs.iter().any(|(job, _)| job == cached));
+        lock(&self.cache).retain(|cached, _| jobs.iter().any(|(job, _)| job == cached));
         for (job, _) in jobs {
             for completed in self.log.checkpoints(job).unwrap_or_default().into_iter().rev() {
                 if let Some(positions) = positions_with(digest, completed, store).await
                     && let Some(position) = positions.get(&digest).copied()
                     && position.read(store, Some(0..1)).await.is_ok()
                 {
-                    self.cache().insert(job, positions);
+                    lock(&self.cache).insert(job, positions);
                     return Some(position);
                 }
             }
@@ -94,11 +94,7 @@ impl PackIndex {
     }
 
     fn cached(&self, digest: FileDigest) -> Option<Position> {
-        self.cache().values().find_map(|positions| positions.get(&digest).copied())
-    }
-
-    fn cache(&self) -> MutexGuard<'_, HashMap<JobId, Positions>> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.cache).values().find_map(|positions| positions.get(&digest).copied())
     }
 }
 

@@ -1,10 +1,9 @@
 //! Verifies all replicas in the background, so that damage is repaired before a restore needs the file.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial_base::{OnError, TaskGroup};
+use perennial_base::TaskGroup;
 use tokio::time::Instant;
 
 use super::BlobHandle;
@@ -37,18 +36,14 @@ pub fn spawn_scrub(tasks: &TaskGroup, handle: &BlobHandle) {
     let all: fn(&Replica) -> bool = |_| true;
     let suspect: fn(&Replica) -> bool = |replica| matches!(replica.condition, Condition::Suspect | Condition::Missing);
     for (name, is_due, pause_min) in [("blob-scrub", all, PAUSE_MIN), ("blob-recheck", suspect, SUSPECT_PAUSE_MIN)] {
-        let (store, token) = (Arc::clone(&handle.store), tasks.token().clone());
-        tasks.spawn(name, OnError::Report, async move {
-            let passes = async {
-                tokio::time::sleep(SUSPECT_PAUSE_MIN).await;
-                loop {
-                    let began = Instant::now();
-                    pass(&store, is_due).await;
-                    tokio::time::sleep(pause_after_pass(began.elapsed(), pause_min)).await;
-                }
-            };
-            token.run_until_cancelled(passes).await;
-            Ok::<(), Infallible>(())
+        let store = Arc::clone(&handle.store);
+        tasks.spawn_until_stopped(name, async move {
+            tokio::time::sleep(SUSPECT_PAUSE_MIN).await;
+            loop {
+                let began = Instant::now();
+                pass(&store, is_due).await;
+                tokio::time::sleep(pause_after_pass(began.elapsed(), pause_min)).await;
+            }
         });
     }
 }

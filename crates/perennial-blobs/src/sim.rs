@@ -23,10 +23,10 @@ mod tests;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use perennial_types::{FileDigest, JobManagerId};
+use perennial_types::{FileDigest, JobManagerId, lock};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
@@ -145,8 +145,4 @@ fn simulate(seed: u64, scenario: impl AsyncFnOnce(&Arc<World>)) -> Report {
         }
         std::mem::take(&mut *lock(&world.report))
     })
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,28 +1,21 @@
 //! A job's executable as a file: what can be said of it without running it.
 
 use std::fs::{File, Metadata};
-use std::io::{self, BufReader, Read, Seek};
+use std::io::{self, Read, Seek};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use bytes::Bytes;
 use perennial_base::{BoxFuture, Sha256};
-use perennial_rpc::artifact::{
-    ArtifactBytes, ArtifactGateway, CHUNK_BYTES_MAX, PutArtifact, PutArtifactError, PutScope,
-};
+use perennial_rpc::artifact::{ArtifactBytes, ArtifactGateway, PutArtifact, PutArtifactError, PutScope, file_bytes};
 use perennial_types::{ArtifactDigest, MANIFEST_MAGIC};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio_stream::StreamExt;
-use tokio_stream::wrappers::ReceiverStream;
 
 use crate::digest_cache::DigestCache;
 
 /// Bytes of the file read at once.
 const READ_BYTES: usize = 256 << 10;
-
-/// Chunks read ahead of the network.
-const CHUNKS_AHEAD: usize = 4;
 
 /// Where an ELF header holds the machine.
 const ELF_MACHINE_AT: usize = 18;
@@ -189,26 +182,13 @@ impl Artifact {
 
     /// The file's bytes, read while they are taken. Must be called inside a tokio runtime.
     fn bytes(&self) -> ArtifactBytes {
-        let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
-        let (path, sent) = (self.file.path.clone(), self.sent.clone());
-        perennial_base::spawn_blocking(move || {
-            let read = || -> io::Result<()> {
-                let mut file = File::open(&path)?;
-                loop {
-                    let mut chunk = vec![0; CHUNK_BYTES_MAX];
-                    let length = file.read(&mut chunk)?;
-                    chunk.truncate(length);
-                    if length == 0 || sender.blocking_send(Ok(Bytes::from(chunk))).is_err() {
-                        return Ok(());
-                    }
-                }
-            };
-            if let Err(error) = read() {
-                _ = sender.blocking_send(Err(error));
-            }
-        });
+        let chunks = match File::open(&self.file.path) {
+            Ok(file) => file_bytes(file),
+            Err(error) => return Box::pin(tokio_stream::once(Err(error))),
+        };
+        let sent = self.sent.clone();
         let mut taken = 0;
-        Box::pin(ReceiverStream::new(receiver).map(move |chunk: io::Result<Bytes>| {
+        Box::pin(chunks.map(move |chunk| {
             taken += chunk.as_ref().map_or(0, |chunk| chunk.len() as u64);
             sent.send_if_modified(|sent| {
                 let is_further = taken > *sent;
@@ -221,9 +201,7 @@ impl Artifact {
 }
 
 fn hash(file: &File) -> io::Result<ArtifactDigest> {
-    let mut hasher = Sha256::new();
-    io::copy(&mut BufReader::with_capacity(READ_BYTES, file), &mut hasher)?;
-    Ok(ArtifactDigest::from_bytes(hasher.finalize()))
+    Sha256::of_file(file).map(ArtifactDigest::from_bytes)
 }
 
 fn examine(path: &Path, metadata: &Metadata) -> io::Result<Result<(), ArtifactFileError>> {

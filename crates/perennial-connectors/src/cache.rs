@@ -2,10 +2,11 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use perennial::{AsyncFunction, ResultFuture, RuntimeContext, UserError};
+use perennial_types::lock;
 
 type Join<T, R, U> = dyn Fn(T, &[R]) -> Result<Vec<U>, UserError> + Send + Sync;
 
@@ -26,12 +27,8 @@ impl<T, K: Clone + Eq + Hash, R, U> CachedJoin<T, K, R, U> {
         Arc::new(Self { cache: Mutex::new(Cache::new(entries_max, time)), key: Box::new(key), join: Box::new(join) })
     }
 
-    fn cache(&self) -> MutexGuard<'_, Cache<K, Arc<[R]>>> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn cached(&self, key: &K) -> Option<Arc<[R]>> {
-        self.cache().get(key, Instant::now())
+        lock(&self.cache).get(key, Instant::now())
     }
 
     /// Joins a record that has missed the cache. An earlier record may have loaded its key since. Holds no lock during `load`.
@@ -42,7 +39,7 @@ impl<T, K: Clone + Eq + Hash, R, U> CachedJoin<T, K, R, U> {
     ) -> Result<Vec<U>, UserError> {
         let rows = match self.cached(&key) {
             Some(rows) => rows,
-            None => load(&key).inspect(|rows| self.cache().put(key, Arc::clone(rows), Instant::now()))?,
+            None => load(&key).inspect(|rows| lock(&self.cache).put(key, Arc::clone(rows), Instant::now()))?,
         };
         (self.join)(record, &rows)
     }

@@ -9,7 +9,9 @@
 use std::any::Any;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use perennial_types::lock;
 
 use crate::budget::Reserve;
 use crate::{Barrier, Credit, EventTime, ExchangeError, Payload, Signal};
@@ -63,18 +65,18 @@ impl LocalChannel {
 
     /// The memory of the last batch that came back, if it is of this type.
     pub fn spare<M: Any>(&self) -> Option<Box<M>> {
-        self.spare.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_default().pop()?.downcast().ok()
+        lock(&self.spare).get_or_insert_default().pop()?.downcast().ok()
     }
 
     /// Frees the batches that came back, and keeps none until the next call of [`Self::spare`].
     pub(crate) fn free_spares(&self) {
-        *self.spare.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *lock(&self.spare) = None;
     }
 }
 
 impl CreditReturn for LocalChannel {
     fn worked_off(&self, credits: u32, memory: Option<Box<dyn Any + Send>>) {
-        if let Some(spare) = &mut *self.spare.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(spare) = &mut *lock(&self.spare) {
             // As many as there is credit: each was on its way once.
             spare.extend(memory);
         }
@@ -156,11 +158,6 @@ impl Gate {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, GateState> {
-        // Nothing in here panics with the state half changed.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Names who is to be woken when something arrives. The first one named stays.
     pub fn attach(&self, signal: Arc<Signal>) {
         let signal = self.signal.get_or_init(|| signal);
@@ -174,7 +171,7 @@ impl Gate {
 
     /// Names who takes back the credit of a channel.
     pub fn connect(&self, channel: usize, back: Arc<dyn CreditReturn>) {
-        if let Some(channel) = self.lock().channels.get_mut(channel) {
+        if let Some(channel) = lock(&self.state).channels.get_mut(channel) {
             channel.back = Some(back);
         }
     }
@@ -208,7 +205,7 @@ impl Gate {
         if self.closed.load(Ordering::Acquire) {
             return;
         }
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let GateState { channels, listed, .. } = &mut *state;
         let Some(at) = channels.get_mut(channel).filter(|at| !at.ended) else { return };
         at.ended = matches!(queued, Queued::Element(Element::End, _));
@@ -248,7 +245,7 @@ impl Gate {
         if !self.has_input() {
             return None;
         }
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         loop {
             let GateState { channels, listed, reserve } = &mut *state;
             let channel = listed.pop_front()?;
@@ -276,7 +273,7 @@ impl Gate {
 
     /// Takes nothing more from a channel until [`Gate::unblock_all`]. What still comes waits in it.
     pub fn block(&self, channel: usize) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let GateState { channels, listed, .. } = &mut *state;
         let Some(at) = channels.get_mut(channel) else { return };
         at.blocked = true;
@@ -291,7 +288,7 @@ impl Gate {
     /// Takes from all channels again.
     pub fn unblock_all(&self) {
         {
-            let mut state = self.lock();
+            let mut state = lock(&self.state);
             let GateState { channels, listed, .. } = &mut *state;
             for (channel, at) in channels.iter_mut().enumerate() {
                 if std::mem::take(&mut at.blocked) && !at.queue.is_empty() {
@@ -305,7 +302,7 @@ impl Gate {
 
     /// A batch of this channel was worked off: its credit and its memory go back.
     pub fn worked_off(&self, channel: usize, memory: Option<Box<dyn Any + Send>>) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let Some(at) = state.channels.get_mut(channel) else { return };
         let back = at.back.clone();
         let credits = std::mem::take(&mut at.taken_credits);
@@ -326,7 +323,7 @@ impl Gate {
     }
 
     fn back(&self, channel: usize) -> Option<Arc<dyn CreditReturn>> {
-        self.lock().channels.get(channel).and_then(|at| at.back.clone())
+        lock(&self.state).channels.get(channel).and_then(|at| at.back.clone())
     }
 
     /// A channel broke. The task finds out at its next poll.
@@ -342,13 +339,13 @@ impl Gate {
 
     /// Whether the channel has had its end put in.
     pub fn has_ended(&self, channel: usize) -> bool {
-        self.lock().channels.get(channel).is_none_or(|at| at.ended)
+        lock(&self.state).channels.get(channel).is_none_or(|at| at.ended)
     }
 
     /// The task is gone: drops what waits, and drops what still comes.
     pub fn close(&self) {
         self.closed.store(true, Ordering::Release);
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         state.listed.clear();
         for channel in &mut state.channels {
             channel.queue.clear();

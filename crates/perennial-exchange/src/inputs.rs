@@ -4,9 +4,10 @@ use std::any::Any;
 use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
+use perennial_types::lock;
 
 use crate::event_time::Control;
 use crate::frame::{ChannelKey, Header, RESERVED, encode_grant, invalid};
@@ -19,10 +20,6 @@ const WAITING_MAX: usize = 1 << 20;
 /// Barriers, and times behind them, on a channel whose consumer has not come. Checkpoints are triggered when all tasks run: one
 /// barrier is rare already.
 const WAITING_CONTROLS_MAX: usize = 32;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 #[derive(Default)]
 struct State {

@@ -5,11 +5,12 @@
 
 use std::io::{self, Write};
 use std::net::Shutdown;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, BufMut, BytesMut};
 use mio::net::TcpStream;
 use perennial_security::TlsSession;
+use perennial_types::lock;
 
 use crate::cork;
 
@@ -100,10 +101,6 @@ impl State {
 pub(crate) struct Link(Mutex<State>);
 
 impl Link {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sends a frame now, or when this thread's [`Cork`](crate::Cork) is dropped.
     pub(crate) fn send(self: &Arc<Self>, frame: &[u8]) {
         self.enqueue(frame);
@@ -114,7 +111,7 @@ impl Link {
 
     /// Adds a frame to the next write.
     pub(crate) fn enqueue(&self, frame: &[u8]) {
-        let state = &mut *self.lock();
+        let state = &mut *lock(&self.0);
         match (&state.phase, &mut state.stream) {
             (Phase::Closed, _) => {}
             (Phase::Open, Some(stream)) if frame.len() >= WRITE_BYTES && state.frames.is_empty() => stream.send(frame),
@@ -126,43 +123,43 @@ impl Link {
     }
 
     pub(crate) fn flush(&self) {
-        self.lock().flush();
+        lock(&self.0).flush();
     }
 
     /// The socket has become writable.
     pub(crate) fn resume(&self) {
-        if let Some(stream) = &mut self.lock().stream {
+        if let Some(stream) = &mut lock(&self.0).stream {
             stream.resume();
         }
     }
 
     /// Begins a handshake on this socket.
     pub(crate) fn attach(&self, socket: Arc<TcpStream>, tls: Option<TlsSession>) {
-        self.lock().stream = Some(Stream { socket, tls, unsent: BytesMut::new(), error: None });
+        lock(&self.0).stream = Some(Stream { socket, tls, unsent: BytesMut::new(), error: None });
     }
 
     /// Drops the socket of a failed handshake.
     pub(crate) fn detach(&self) {
-        self.lock().stream = None;
+        lock(&self.0).stream = None;
     }
 
     /// Sends a greeting or its answer, ahead of all frames.
     pub(crate) fn send_handshake(&self, bytes: &[u8]) {
-        if let Some(stream) = &mut self.lock().stream {
+        if let Some(stream) = &mut lock(&self.0).stream {
             stream.send(bytes);
         }
     }
 
     /// The handshake is complete.
     pub(crate) fn open(&self) {
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         state.phase = Phase::Open;
         state.flush();
     }
 
     /// Decrypts received bytes. It is done here because both directions share one TLS session.
     pub(crate) fn decrypt(&self, ciphertext: &[u8], plaintext: &mut Vec<u8>) -> io::Result<()> {
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         let Some(stream) = &mut state.stream else { return Ok(()) };
         let result = stream.tls.as_mut().map_or(Ok(()), |tls| tls.decrypt(ciphertext, plaintext));
         stream.send(&[]);
@@ -171,12 +168,12 @@ impl Link {
 
     /// Why a write has failed, if one has.
     pub(crate) fn take_error(&self) -> Option<io::Error> {
-        self.lock().stream.as_mut()?.error.take()
+        lock(&self.0).stream.as_mut()?.error.take()
     }
 
     /// Shuts the connection down, and discards all frames from now on.
     pub(crate) fn close(&self) {
-        let state = std::mem::replace(&mut *self.lock(), State { phase: Phase::Closed, ..State::default() });
+        let state = std::mem::replace(&mut *lock(&self.0), State { phase: Phase::Closed, ..State::default() });
         if let Some(stream) = state.stream {
             // It may be closed already.
             _ = stream.socket.shutdown(Shutdown::Both);
@@ -208,6 +205,6 @@ mod tests {
         drop(cork);
         link.send(&[0; 16]);
         assert_eq!(writes(), [1600, 16]);
-        assert_eq!(link.lock().frames.capacity(), 0);
+        assert_eq!(lock(&link.0).frames.capacity(), 0);
     }
 }

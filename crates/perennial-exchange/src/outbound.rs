@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use perennial_types::lock;
 
 use crate::event_time::Control;
 use crate::frame::{self, ChannelKey, GRANT_BYTES, HEADER_BYTES, Header, Kind, PAYLOAD_BYTES_MAX, RESERVED};
@@ -36,24 +38,20 @@ impl Outbound {
         Self { own, peer, link: Arc::default(), network, state: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether new channels can still be opened on it.
     pub(crate) fn is_usable(&self) -> bool {
-        self.lock().failure.is_none()
+        lock(&self.state).failure.is_none()
     }
 
     pub(crate) fn has_only_ended_channels(&self) -> bool {
-        let state = self.lock();
+        let state = lock(&self.state);
         state.has_ended_channel && state.channels.is_empty()
     }
 
     /// Opens a channel. It has no credit until the consumer grants some.
     pub(crate) fn open(self: &Arc<Self>, key: &ChannelKey, room: Arc<Room>) -> RemoteSender {
         let credit = Arc::new(Credit::new(0, room));
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let channel = state.next_channel;
         state.next_channel += 1;
         match &state.failure {
@@ -70,7 +68,7 @@ impl Outbound {
     /// Applies the complete grants in `received`, and returns the rest.
     pub(crate) fn receive<'a>(&self, received: &'a [u8]) -> &'a [u8] {
         let (grants, rest) = received.as_chunks::<GRANT_BYTES>();
-        let state = self.lock();
+        let state = lock(&self.state);
         for grant in grants {
             let (channel, count, limit) = frame::decode_grant(*grant);
             // A channel that has ended needs none, and a heartbeat has no channel.
@@ -87,7 +85,7 @@ impl Outbound {
 
     /// Ends the connection. Tasks with open channels on it fail.
     pub(crate) fn fail(&self, error: &io::Error) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         if state.failure.is_some() {
             return;
         }
@@ -162,7 +160,7 @@ impl RemoteSender {
     fn close(&mut self, kind: Kind) {
         if std::mem::take(&mut self.open) {
             self.outbound.link.send(&Header::new(kind, self.channel).encode());
-            let mut state = self.outbound.lock();
+            let mut state = lock(&self.outbound.state);
             state.channels.remove(&self.channel);
             state.has_ended_channel |= kind == Kind::End;
             self.credit.close();

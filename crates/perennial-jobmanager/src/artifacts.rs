@@ -31,7 +31,7 @@ use tracing::{debug, info, warn};
 use crate::error::{unreadable, unwritten};
 use crate::role::{Role, RoleWatch, Route, lead_here, route, route_for};
 use crate::room::Room;
-use crate::tasks::{spawn_until_stopped, to_the_end};
+use crate::tasks::to_the_end;
 
 pub(crate) use scrub::spawn_scrub;
 pub(crate) use store::ArtifactStore;
@@ -308,7 +308,7 @@ pub(crate) fn replicas_below_majority(meta: &MetaStore) -> Vec<usize> {
 /// Copies to the members that vote what they lack, while this one leads: a member whose disk was lost comes back without artifacts, and one that
 /// was away has missed some.
 pub(crate) fn spawn_completion(tasks: &TaskGroup, artifacts: ArtifactHandle) {
-    spawn_until_stopped(tasks, "artifact-completion", async move {
+    tasks.spawn_until_stopped("artifact-completion", async move {
         let mut completed = Instant::now();
         loop {
             tokio::time::sleep(URGENT_COMPLETION_PERIOD).await;
@@ -331,7 +331,7 @@ pub(crate) fn spawn_completion(tasks: &TaskGroup, artifacts: ArtifactHandle) {
 
 /// Removes bytes that no record names, until the group stops.
 pub(crate) fn spawn_sweep(tasks: &TaskGroup, meta: MetaStore, store: Arc<ArtifactStore>) {
-    spawn_until_stopped(tasks, "artifact-sweep", async move {
+    tasks.spawn_until_stopped("artifact-sweep", async move {
         loop {
             tokio::time::sleep(SWEEP_PERIOD).await;
             match meta.state().artifacts() {

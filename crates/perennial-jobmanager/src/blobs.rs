@@ -11,7 +11,6 @@ use perennial_types::{JobId, JobStatus};
 use tokio::sync::watch;
 
 use crate::role::{Role, RoleWatch};
-use crate::tasks::spawn_until_stopped;
 
 /// The metadata as the store reads it.
 pub(crate) struct MetaLog(pub(crate) MetaStore);
@@ -65,7 +64,7 @@ pub(crate) fn roster(meta: MetaStore) -> impl Fn() -> Roster {
 
 /// Looks after the copies while this member leads, until the group of tasks stops.
 pub(crate) fn spawn_repair(tasks: &TaskGroup, repair: Repair, mut membership: MembershipWatch, mut role: RoleWatch) {
-    spawn_until_stopped(tasks, "blob-repair", async move {
+    tasks.spawn_until_stopped("blob-repair", async move {
         let mut reported = 0;
         loop {
             if !matches!(&*role.borrow_and_update(), Role::Leader(_)) {

@@ -4,7 +4,7 @@
 //! a script that has just stopped a member must not see the verdict from before.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use perennial_base::{TaskGroup, boxed, next_output, unix_ms};
@@ -17,7 +17,7 @@ use perennial_rpc::dispatcher::query::{self, ClusterHealth};
 use perennial_rpc::dispatcher::request::{self, SendRequest};
 use perennial_rpc::dispatcher::{Ask, DiskTimes, DispatcherClient, JobSummary, Unavailable};
 use perennial_rpc::transport;
-use perennial_types::JobManagerId;
+use perennial_types::{JobManagerId, lock};
 use tokio::task::JoinSet;
 
 use crate::artifacts::replicas_below_majority;
@@ -26,7 +26,6 @@ use crate::leader::Leader;
 use crate::provisioning::Status;
 use crate::role::{Role, RoleWatch};
 use crate::takeover::{Phase, UNCHECKED};
-use crate::tasks::spawn_until_stopped;
 
 /// Pause between two polls.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -63,7 +62,7 @@ impl Peers {
     pub(crate) fn spawn(tasks: &TaskGroup, meta: MetaStore, mut role: RoleWatch) -> Self {
         let peers = Self { meta, state: Arc::default() };
         let this = peers.clone();
-        spawn_until_stopped(tasks, "poll-members", async move {
+        tasks.spawn_until_stopped("poll-members", async move {
             loop {
                 let leader = match &*role.borrow_and_update() {
                     Role::Leader(leader) => Some(leader.leadership.token().clone()),
@@ -71,7 +70,7 @@ impl Peers {
                 };
                 if let Some(leadership) = leader {
                     leadership.run_until_cancelled(this.poll()).await;
-                    *this.lock() = State::default();
+                    *lock(&this.state) = State::default();
                 }
                 if role.changed().await.is_err() {
                     return;
@@ -86,7 +85,7 @@ impl Peers {
         loop {
             let (replies, ()) = tokio::join!(self.ask(POLL_TIMEOUT), self.poll_disks());
             let replies = replies.into_iter();
-            self.lock().polled = replies.map(|(id, reply)| (id, reply.unwrap_or_else(silent))).collect();
+            lock(&self.state).polled = replies.map(|(id, reply)| (id, reply.unwrap_or_else(silent))).collect();
             self.track_lag();
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -105,7 +104,7 @@ impl Peers {
         while let Some(answer) = next_output(&mut asked).await {
             disks.extend(answer);
         }
-        self.lock().disks = disks;
+        lock(&self.state).disks = disks;
     }
 
     fn track_lag(&self) {
@@ -113,7 +112,7 @@ impl Peers {
         let others = self.meta.members().into_iter().filter(|member| member.id != self.meta.this());
         let acknowledged = others.filter_map(|member| Some((member.id, standing.last_log.saturating_sub(member.lag?))));
         let indexes = acknowledged.chain([(self.meta.this(), standing.committed)]);
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let lagging = indexes.filter(|(_, index)| *index < standing.last_log).map(|(id, index)| {
             let unchanged = state.lagging.get(&id).copied().filter(|(before, _)| index <= *before);
             (id, unchanged.unwrap_or((index, Instant::now())))
@@ -122,12 +121,12 @@ impl Peers {
     }
 
     fn stalls(&self) -> BTreeMap<JobManagerId, Duration> {
-        self.lock().lagging.iter().map(|(id, (_, since))| (*id, since.elapsed())).collect()
+        lock(&self.state).lagging.iter().map(|(id, (_, since))| (*id, since.elapsed())).collect()
     }
 
     /// The replies to the last poll.
     pub(crate) fn polled(&self) -> Replies {
-        self.lock().polled.clone()
+        lock(&self.state).polled.clone()
     }
 
     /// The same, updated for the members that answer or refuse the connection right now.
@@ -141,7 +140,7 @@ impl Peers {
     /// Asks all other members at once. `None` stands for a timeout.
     async fn ask(&self, timeout: Duration) -> Vec<(JobManagerId, Option<Reply>)> {
         let members = self.meta.members();
-        self.lock().clients.retain(|address, _| members.iter().any(|member| member.address == *address));
+        lock(&self.state).clients.retain(|address, _| members.iter().any(|member| member.address == *address));
         let mut asked = JoinSet::new();
         for member in members.into_iter().filter(|member| member.id != self.meta.this()) {
             let client = self.client(&member.address);
@@ -160,17 +159,13 @@ impl Peers {
     }
 
     fn client(&self, address: &str) -> Result<DispatcherClient, String> {
-        let clients = &mut self.lock().clients;
+        let clients = &mut lock(&self.state).clients;
         if let Some(client) = clients.get(address) {
             return Ok(client.clone());
         }
         let client = DispatcherClient::new(transport::member(address).map_err(|error| error.to_string())?, address);
         clients.insert(address.to_owned(), client.clone());
         Ok(client)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -207,7 +202,7 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
         switching.iter().filter_map(|(name, id)| Some((name.as_str(), jobs.iter().find(|job| job.job == *id)?)));
     let mut verdict = with_rollouts(verdict, &rollouts.collect::<Vec<_>>(), now_ms);
     verdict = with_blocked_rollouts(verdict, &leader.deployments.blocked_rollouts()?);
-    verdict = with_storage(verdict, &local.peers.lock().disks, &count.backlogs);
+    verdict = with_storage(verdict, &lock(&local.peers.state).disks, &count.backlogs);
     verdict = with_artifacts(verdict, &replicas_below_majority(&local.meta));
     verdict = leader.taskmanagers.links.monitor().add_reasons(verdict);
     let mut requested = None;

@@ -43,7 +43,6 @@ use crate::resource_manager::connection::Attachments;
 use crate::role::{Role, Standby, while_leading};
 use crate::room::Room;
 use crate::settings::Settings;
-use crate::tasks::spawn_until_stopped;
 
 /// Time streams and requests have to end at a shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
@@ -196,7 +195,7 @@ impl JobManager {
             perennial_blobs::spawn_scrub(&tasks, &blobs);
             blobs::spawn_repair(&tasks, repair.clone(), meta.membership(), watched.clone());
             let monitor = FailureMonitor { detector, role: watched.clone(), meta: meta.clone() };
-            spawn_until_stopped(&tasks, "failure-monitor", monitor.run());
+            tasks.spawn_until_stopped("failure-monitor", monitor.run());
             let ended = EndedJobs::default();
             let roles = play_roles(this, role, meta.clone(), settings, ended.clone(), tasks.clone());
             tasks.spawn("roles", OnError::StopProcess, roles);
@@ -210,7 +209,7 @@ impl JobManager {
                 status: backup_status,
             });
             let backups = while_leading(watched.clone(), move |_| Arc::clone(&schedule).run());
-            spawn_until_stopped(&tasks, "backup-schedule", backups);
+            tasks.spawn_until_stopped("backup-schedule", backups);
             let process = metrics::measure_process(&tasks);
             let metrics = JobManagerMetrics {
                 meta: meta.clone(),
@@ -221,7 +220,7 @@ impl JobManager {
                 local,
             };
             info!(jobmanager = %this, name, %rpc_address, data_dir = %data_dir.display(), "JobManager started");
-            spawn_until_stopped(&tasks, "ended-jobs", ended.follow(meta.clone(), Arc::new(dispatcher.clone())));
+            tasks.spawn_until_stopped("ended-jobs", ended.follow(meta.clone(), Arc::new(dispatcher.clone())));
             Ok(JobManagerHandle {
                 id: this,
                 name,

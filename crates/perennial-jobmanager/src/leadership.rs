@@ -13,7 +13,6 @@ use tracing::info;
 
 use crate::checkpoints::ClusterPlaces;
 use crate::error::unwritten;
-use crate::tasks::spawn_until_stopped;
 
 /// Time the tasks of a deposed leader have to end. They await nothing that takes long, so this is not reached.
 const STOP_GRACE: Duration = Duration::from_secs(1);
@@ -53,7 +52,7 @@ impl Leadership {
 
     /// Runs a task that is dropped when this leadership is over.
     pub(crate) fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-        spawn_until_stopped(&self.tasks, name, work);
+        self.tasks.spawn_until_stopped(name, work);
     }
 
     /// Writes an entry while this leadership lasts. If this member leads again, Raft would accept a later write too, but the new leader

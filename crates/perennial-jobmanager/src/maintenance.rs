@@ -14,7 +14,6 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::role::{Role, RoleWatch};
-use crate::tasks::spawn_until_stopped;
 
 /// Time another member has to say how it is: it answers from memory.
 const STATUS_DEADLINE: Duration = Duration::from_secs(2);
@@ -40,7 +39,7 @@ impl Maintenance {
     /// Hands on whatever leadership comes to this member while it is in maintenance.
     pub(crate) fn spawn(&self, tasks: &TaskGroup, meta: MetaStore, mut role: RoleWatch) {
         let mut on = self.watch();
-        spawn_until_stopped(tasks, "maintenance", async move {
+        tasks.spawn_until_stopped("maintenance", async move {
             loop {
                 let leads = matches!(&*role.borrow_and_update(), Role::Leader(_));
                 if *on.borrow_and_update()

@@ -20,7 +20,6 @@ use crate::dispatcher::Local;
 use crate::health;
 use crate::leader::Leader;
 use crate::role::{Role, RoleWatch};
-use crate::tasks::spawn_until_stopped;
 
 /// How often the process is measured.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -28,7 +27,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Measures this process for as long as the tasks run.
 pub(crate) fn measure_process(tasks: &TaskGroup) -> watch::Receiver<ProcessMetrics> {
     let (sender, metrics) = watch::channel(ProcessMetrics::default());
-    spawn_until_stopped(tasks, "process-metrics", async move {
+    tasks.spawn_until_stopped("process-metrics", async move {
         let mut meter = ProcessMeter::default();
         let mut tick = tokio::time::interval(PERIOD);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -15,8 +15,6 @@ use perennial_types::{ByteSize, JobManagerId};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::tasks::spawn_until_stopped;
-
 /// How often the disk is looked at.
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -34,7 +32,7 @@ impl Room {
     /// Looks at the disk now, and every second until the group of tasks stops.
     pub(crate) fn watch(tasks: &TaskGroup, dir: PathBuf, min_free: ByteSize, meta: MetaStore) -> Self {
         let (sender, shortage) = watch::channel(look(&dir, min_free));
-        spawn_until_stopped(tasks, "disk-space", async move {
+        tasks.spawn_until_stopped("disk-space", async move {
             let mut handed_over: Option<Instant> = None;
             loop {
                 let seen = look(&dir, min_free);

@@ -7,7 +7,7 @@ pub mod runner;
 mod session;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use perennial_base::{BoxFuture, boxed};
@@ -15,9 +15,9 @@ use perennial_meta::{Command, Outcome, StateReader};
 use perennial_rpc::dispatcher::sql::{Ending, Output, SessionAction, SessionRequest, SessionResponse};
 use perennial_rpc::dispatcher::{ErrorCode, RequestError, Unavailable};
 use perennial_rpc::taskmanager::{Finding, Inquiry, LogName};
-use perennial_types::RequestId;
 use perennial_types::config::options;
 use perennial_types::sql_result::{FILE_PREFIX, Page, PageRequest};
+use perennial_types::{RequestId, lock};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -89,10 +89,6 @@ impl SqlGateway {
 
     fn state(&self) -> StateReader {
         self.leadership.meta.state()
-    }
-
-    fn activity(&self) -> MutexGuard<'_, Activity> {
-        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Answers a request of the gateway's REST API.
@@ -172,7 +168,7 @@ impl SqlGateway {
         loop {
             let response = match phase(self.owned_session(id, owner)?, operation)? {
                 Phase::Query { columns } => {
-                    if let Some(Some((_, read))) = self.activity().queries.get_mut(&operation) {
+                    if let Some(Some((_, read))) = lock(&self.activity).queries.get_mut(&operation) {
                         *read = Instant::now();
                     }
                     let page = self.read_page(request).await;
@@ -226,7 +222,7 @@ impl SqlGateway {
         let found = self.read_session(id)?.filter(|(_, session)| session.owner == owner && !session.is_closed);
         let message = "the session does not exist: it was closed, has expired, or belongs to another access token";
         let (_, session) = found.ok_or_else(|| RequestError::refused(ErrorCode::NotFound, message))?;
-        self.activity().sessions.entry(id).and_modify(|(used, _)| *used = Instant::now());
+        lock(&self.activity).sessions.entry(id).and_modify(|(used, _)| *used = Instant::now());
         Ok(session)
     }
 
@@ -240,7 +236,7 @@ impl SqlGateway {
         let json = serde_json::to_string(session).map_err(|error| invalid_session(&error))?;
         let json = (!session.is_closed || !session.operations.is_empty()).then_some(json);
         let written = self.leadership.write(Command::StoreSqlSession { id, index, json }).await?;
-        self.activity().sessions.get(&id).inspect(|(_, changed)| changed.notify_one());
+        lock(&self.activity).sessions.get(&id).inspect(|(_, changed)| changed.notify_one());
         Ok(written.outcome == Outcome::Done)
     }
 

@@ -1,10 +1,10 @@
 //! When this member last heard of a leader, and how contact with it was lost.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
-use perennial_types::ElectionCause;
+use perennial_types::{ElectionCause, lock};
 use tokio::time::Instant;
 
 /// Contact with leaders. Noted by the service and the detector, read at an election.
@@ -45,49 +45,49 @@ impl Contact {
 
     /// A leader has spoken.
     pub(crate) fn heard(&self, leader: u64) {
-        self.lock().heard.insert(leader, Instant::now());
+        lock(&self.state).heard.insert(leader, Instant::now());
     }
 
     /// When a leader spoke last.
     pub(crate) fn last_word(&self, leader: u64) -> Option<Instant> {
-        self.lock().heard.get(&leader).copied()
+        lock(&self.state).heard.get(&leader).copied()
     }
 
     /// How long ago any member but `this` last spoke as the leader.
     pub(crate) fn age(&self, this: u64) -> Option<Duration> {
-        let state = self.lock();
+        let state = lock(&self.state);
         let others = state.heard.iter().filter(|(leader, _)| **leader != this);
         others.map(|(_, at)| *at).max().map(|at| at.elapsed())
     }
 
     /// A member leads in a term.
     pub(crate) fn leads(&self, term: u64, leader: u64) {
-        self.lock().led = Some((term, leader));
+        lock(&self.state).led = Some((term, leader));
     }
 
     /// A leader's process is gone, or it was a mistake.
     pub(crate) fn gone(&self, gone: Option<Gone>) {
-        self.lock().gone = gone;
+        lock(&self.state).gone = gone;
     }
 
     /// A leader asks this member to take over from its term.
     pub(crate) fn asked_to_lead(&self, term: u64) {
-        self.lock().asked = Some((term, Instant::now()));
+        lock(&self.state).asked = Some((term, Instant::now()));
     }
 
     /// This member asks another to take over.
     pub(crate) fn hands_over(&self) {
-        self.lock().handed_over = Some(Instant::now());
+        lock(&self.state).handed_over = Some(Instant::now());
     }
 
     /// When it last did so.
     pub(crate) fn handed_over(&self) -> Option<Instant> {
-        self.lock().handed_over
+        lock(&self.state).handed_over
     }
 
     /// Why there is an election, and since when the group has no leader.
     pub(crate) fn lost(&self) -> (ElectionCause, Instant) {
-        let state = self.lock();
+        let state = lock(&self.state);
         let Some((term, leader)) = state.led else { return (ElectionCause::FirstStart, self.started) };
         let last = state.heard.get(&leader).copied().unwrap_or(self.started);
         match (state.asked, state.gone) {
@@ -95,9 +95,5 @@ impl Contact {
             (_, Some(gone)) if gone.term == term => (ElectionCause::ProcessGone, gone.at),
             _ => (ElectionCause::Silence, last),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

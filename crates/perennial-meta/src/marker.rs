@@ -13,9 +13,9 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
-use perennial_types::ClusterId;
+use perennial_types::{ClusterId, lock};
 use serde::{Deserialize, Serialize};
 
 use crate::error::OpenError;
@@ -182,33 +182,33 @@ impl MarkerFile {
 
     /// The content.
     pub(crate) fn get(&self) -> Marker {
-        self.lock().clone()
+        lock(&self.marker).clone()
     }
 
     /// The cluster, once it is known.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
-        self.lock().cluster
+        lock(&self.marker).cluster
     }
 
     /// The floor's term.
     pub(crate) fn term_floor(&self) -> u64 {
-        self.lock().floor.term
+        lock(&self.marker).floor.term
     }
 
     /// The floor's index.
     pub(crate) fn index_floor(&self) -> u64 {
-        self.lock().floor.index
+        lock(&self.marker).floor.index
     }
 
     /// Changes the content and makes it durable before returning. Nothing is written when nothing changed.
     pub(crate) fn update(&self, change: impl FnOnce(&mut Marker)) -> io::Result<()> {
-        let _writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writer = lock(&self.writer);
         let marker = self.get();
         let mut changed = marker.clone();
         change(&mut changed);
         if changed != marker {
             self.write(&changed)?;
-            *self.lock() = changed;
+            *lock(&self.marker) = changed;
         }
         Ok(())
     }
@@ -225,10 +225,6 @@ impl MarkerFile {
         let written = files::replace(&self.path, |out| out.write_all(&marker.encode()));
         let path = self.path.display();
         written.map_err(|error| io::Error::new(error.kind(), format!("cannot write {path}: {error}")))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Marker> {
-        self.marker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

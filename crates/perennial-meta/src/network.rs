@@ -21,14 +21,14 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::format::{self, SnapshotHeader};
-use crate::ground::{self, RaftClient};
+use crate::ground::RaftClient;
 use crate::identity::Identity;
 use crate::probe::RoundTrips;
 use crate::raft::{
     AppendRequest, AppendResult, TransferRequest, TransferResult, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 use crate::snapshot::SnapshotFile;
-use crate::wire;
+use crate::{save, wire};
 
 /// Time a peer has to accept a connection: two round trips with TLS, which cannot be measured before. Less than the second after
 /// which TCP sends again, so that a healed partition is noticed sooner.
@@ -54,9 +54,6 @@ const BACKOFF: Duration = Duration::from_millis(20);
 /// Age at which a connection is given up that leads to a process that is not the peer. Names outlive addresses: the next one is made with what the
 /// name stands for then.
 const REFUSED_AFTER: Duration = Duration::from_secs(1);
-
-/// Bytes of a snapshot sent in one message.
-const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 
 /// Time for a snapshot transfer, in addition to what its size takes at [`SNAPSHOT_BYTES_PER_SECOND`].
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(60);
@@ -288,7 +285,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let bytes = file.metadata().map_err(|error| NetworkError::new(&error))?.len();
         let header = wire::encode(&SnapshotHeader { vote: vote.into(), meta: (&snapshot.meta).into(), bytes });
         let deadline = SNAPSHOT_DEADLINE + Duration::from_secs(bytes / SNAPSHOT_BYTES_PER_SECOND);
-        let payloads = stream::iter([Bytes::from(header)]).chain(file_chunks(file));
+        // A read error ends the stream early, which the receiver notices by its length.
+        let chunks = save::chunks(file).filter_map(|chunk| std::future::ready(chunk.ok()));
+        let payloads = stream::iter([Bytes::from(header)]).chain(chunks);
         let client = self.peers.client(self.to).map_err(|error| StreamingError::from(rpc_error(error)))?;
         let sent = client.install_snapshot(self.peers.identity.toward(self.to), Box::pin(payloads), deadline);
         tokio::select! {
@@ -319,27 +318,6 @@ impl RaftNetworkV2<TypeConfig> for Network {
     fn backoff(&self) -> Option<Backoff> {
         Some(Backoff::new(std::iter::repeat(BACKOFF)))
     }
-}
-
-/// The bytes of a file from its beginning. Ends early when it cannot be read: the receiver counts.
-fn file_chunks(file: std::fs::File) -> impl Stream<Item = Bytes> + Send + 'static {
-    stream::unfold((file, 0), |(file, offset)| async move {
-        let read = ground::spawn_blocking(move || {
-            let mut chunk = vec![0; SNAPSHOT_CHUNK_BYTES];
-            let read = std::os::unix::fs::FileExt::read_at(&file, &mut chunk, offset);
-            read.map(|read| {
-                chunk.truncate(read);
-                (file, chunk)
-            })
-        });
-        match read.await {
-            Ok(Ok((file, chunk))) if !chunk.is_empty() => {
-                let next = offset + chunk.len() as u64;
-                Some((Bytes::from(chunk), (file, next)))
-            }
-            _ => None,
-        }
-    })
 }
 
 fn silent() -> RPCError<TypeConfig> {

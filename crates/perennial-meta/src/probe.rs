@@ -3,11 +3,11 @@
 //! A probe opens a `Watch` call and drops it. Every release answers that call at once, without Raft or the disk.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use perennial_types::JobManagerId;
+use perennial_types::{JobManagerId, lock};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
@@ -36,7 +36,7 @@ impl RoundTrips {
 
     /// The estimate for one member.
     pub(crate) fn to(&self, member: JobManagerId) -> RoundTrip {
-        self.lock().get(&member).map(Samples::estimate).unwrap_or_default()
+        lock(&self.samples).get(&member).map(Samples::estimate).unwrap_or_default()
     }
 
     /// The longest estimate for a voter: after a failure, an election may need any of them.
@@ -47,11 +47,7 @@ impl RoundTrips {
 
     /// What is shown to people; see [`Samples::reported`].
     pub(crate) fn reported(&self, member: JobManagerId) -> Option<Duration> {
-        self.lock().get(&member)?.reported(self.warning)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<JobManagerId, Samples>> {
-        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.samples).get(&member)?.reported(self.warning)
     }
 }
 
@@ -66,7 +62,7 @@ pub(crate) async fn run(peers: Arc<Peers>, stop: CancellationToken) {
         loop {
             tick.tick().await;
             let members = identity.members();
-            round_trips.lock().retain(|id, _| members.nodes.contains_key(&id.0));
+            lock(&round_trips.samples).retain(|id, _| members.nodes.contains_key(&id.0));
             join_all(members.others(identity.this()).map(|(id, _)| probe(&peers, id))).await;
             for (id, node) in members.others(identity.this()) {
                 let Some(round_trip) = round_trips.reported(id) else { continue };
@@ -90,5 +86,5 @@ pub(crate) async fn run(peers: Arc<Peers>, stop: CancellationToken) {
 async fn probe(peers: &Peers, member: JobManagerId) {
     let sent = Instant::now();
     let sample = peers.watch(member, DEADLINE).await.ok().map(|_| sent.elapsed());
-    peers.round_trips.lock().entry(member).or_default().add(sample);
+    lock(&peers.round_trips.samples).entry(member).or_default().add(sample);
 }

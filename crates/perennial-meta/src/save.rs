@@ -54,7 +54,7 @@ impl MetaStore {
 }
 
 /// The bytes of an open file from its beginning.
-fn chunks(file: std::fs::File) -> SnapshotBytes {
+pub(crate) fn chunks(file: std::fs::File) -> SnapshotBytes {
     Box::pin(stream::try_unfold((file, 0), |(file, offset)| async move {
         let read = ground::spawn_blocking(move || {
             let mut chunk = vec![0; CHUNK_BYTES_MAX];

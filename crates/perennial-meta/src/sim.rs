@@ -35,7 +35,7 @@ mod tests;
 mod watch;
 mod world;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use perennial_types::lock;
 
 /// A mistake that can be planted, to see whether it is caught.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,8 +128,4 @@ pub(crate) struct Report {
 /// Runs a seed.
 pub(crate) fn run(seed: u64, bug: Option<Bug>) -> Report {
     world::World::new(seed, bug).run()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,14 +4,19 @@
 
 mod grpc;
 
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use perennial_base::BoxFuture;
+use perennial_base::{BoxFuture, spawn_blocking};
 use perennial_types::ArtifactDigest;
+use tokio::sync::mpsc;
 use tokio_stream::Stream;
+use tokio_stream::wrappers::ReceiverStream;
 
 use crate::dispatcher::Unavailable;
 
@@ -22,7 +27,32 @@ pub use grpc::{ArtifactClient, ArtifactServer};
 pub const CHUNK_BYTES_MAX: usize = 256 << 10;
 
 /// An artifact's bytes in order, in chunks of at most [`CHUNK_BYTES_MAX`]. Ends after the last byte or an error.
-pub type ArtifactBytes = Pin<Box<dyn Stream<Item = std::io::Result<Bytes>> + Send>>;
+pub type ArtifactBytes = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
+
+/// The bytes of a file from its beginning, read as they are taken. Must be called inside a tokio runtime.
+///
+/// The reading thread also closes the file. The last close of a deleted file takes about a second for each gigabyte, which would stop a
+/// TaskManager's pulses on a thread of the runtime.
+pub fn file_bytes(file: File) -> ArtifactBytes {
+    let (sender, receiver) = mpsc::channel(1);
+    drop(spawn_blocking(move || {
+        let mut offset = 0;
+        loop {
+            let mut chunk = vec![0; CHUNK_BYTES_MAX];
+            match file.read_at(&mut chunk, offset) {
+                Ok(0) => return,
+                Ok(read) => chunk.truncate(read),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return drop(sender.blocking_send(Err(error))),
+            }
+            offset += chunk.len() as u64;
+            if sender.blocking_send(Ok(chunk.into())).is_err() {
+                return;
+            }
+        }
+    }));
+    Box::pin(ReceiverStream::new(receiver))
+}
 
 /// Bytes that are read once a future has ended; it begins when the first of them are asked for.
 pub fn bytes_after(first: impl Future<Output = ()> + Send + 'static, bytes: ArtifactBytes) -> ArtifactBytes {
@@ -35,7 +65,7 @@ struct BytesAfter {
 }
 
 impl Stream for BytesAfter {
-    type Item = std::io::Result<Bytes>;
+    type Item = io::Result<Bytes>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if let Some(first) = &mut self.first {

@@ -16,6 +16,7 @@ use tonic::{Request, Response, Status};
 use crate::WireError;
 use crate::dispatcher::Unavailable;
 use crate::grpc::client::Caller;
+use crate::grpc::file::Peer;
 use crate::transport::{Channel, explain};
 use crate::wire::pb;
 
@@ -84,7 +85,7 @@ impl pb::attendance_server::Attendance for AttendanceServer {
 #[derive(Debug, Clone)]
 pub struct AttendanceClient {
     client: pb::attendance_client::AttendanceClient,
-    endpoint: String,
+    peer: Peer,
     deadline: Duration,
 }
 
@@ -92,11 +93,7 @@ impl AttendanceClient {
     /// A client of the JobManager behind `channel` that waits so long for an answer; `endpoint` names it in errors.
     pub fn new(channel: Channel, endpoint: impl Into<String>, deadline: Duration) -> Self {
         let client = pb::attendance_client::AttendanceClient(Caller::new(channel));
-        Self { client, endpoint: endpoint.into(), deadline }
-    }
-
-    fn unreachable(&self, reason: impl std::fmt::Display) -> Unavailable {
-        Unavailable::Unreachable { reason: format!("{}: {reason}", self.endpoint) }
+        Self { client, peer: Peer(endpoint.into()), deadline }
     }
 }
 
@@ -108,12 +105,12 @@ impl AttendanceGateway for AttendanceClient {
             Ok(Ok(response)) => {
                 let pb::AttendingResponse { attendants, cluster, commands_read } = response.into_inner();
                 let attendants = attendants.into_iter().map(TryInto::try_into).collect::<Result<_, WireError>>();
-                let attendants = attendants.map_err(|error| self.unreachable(error))?;
+                let attendants = attendants.map_err(|error| self.peer.unreachable(error))?;
                 let cluster = <[u8; 16]>::try_from(cluster.as_ref()).ok().map(ClusterId::from_bytes);
                 Ok(Attending { attendants, cluster, commands_read })
             }
-            Ok(Err(status)) => Err(self.unreachable(explain(&status))),
-            Err(_) => Err(self.unreachable(format_args!("no answer within {} ms", self.deadline.as_millis()))),
+            Ok(Err(status)) => Err(self.peer.unreachable(explain(&status))),
+            Err(_) => Err(self.peer.unreachable(format_args!("no answer within {} ms", self.deadline.as_millis()))),
         }
     }
 }

@@ -9,7 +9,7 @@ use perennial_types::FileDigest;
 use tokio_stream::StreamExt;
 
 use crate::artifact::{CHUNK_BYTES_MAX, PutScope};
-use crate::blob::{Blob, BlobGateway};
+use crate::blob::{Blob, BlobContent, BlobGateway};
 
 /// How long the store keeps what nothing in the log names yet. The entry that names it follows within seconds.
 const KEEP: Duration = Duration::from_secs(3600);
@@ -17,9 +17,13 @@ const KEEP: Duration = Duration::from_secs(3600);
 /// A file, or a range of it.
 pub async fn read(from: &dyn BlobGateway, digest: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
     let wanted = range.as_ref().map(|range| range.end.saturating_sub(range.start));
-    let content = from.get(digest, range).await.map_err(io::Error::other)?;
-    let (mut bytes, mut read) = (content.bytes, Vec::new());
-    while let Some(chunk) = bytes.next().await {
+    collect(from.get(digest, range).await.map_err(io::Error::other)?, digest, wanted).await
+}
+
+/// The content of a file, or of a range with `wanted` bytes.
+pub async fn collect(mut content: BlobContent, digest: FileDigest, wanted: Option<u64>) -> io::Result<Vec<u8>> {
+    let mut read = Vec::new();
+    while let Some(chunk) = content.bytes.next().await {
         read.extend_from_slice(&chunk?);
     }
     match wanted.unwrap_or(content.size) == read.len() as u64 {

@@ -138,54 +138,32 @@ impl TryFrom<pb::OperatorMetrics> for OperatorMetrics {
 
 impl From<ProcessMetrics> for pb::ProcessMetrics {
     fn from(metrics: ProcessMetrics) -> Self {
-        let ProcessMetrics {
-            cpu_ns,
-            recent_cpu_ns,
-            recent_ms,
-            processors,
-            data_bytes,
-            threads,
-            memory_bytes,
-            open_files,
-            open_files_max,
-        } = metrics;
         Self {
-            cpu_ns,
-            recent_cpu_ns,
-            recent_ms,
-            processors,
-            data_bytes,
-            threads,
-            memory_bytes,
-            open_files,
-            open_files_max,
+            cpu_ns: metrics.cpu_ns,
+            recent_cpu_ns: metrics.recent_cpu_ns,
+            recent_ms: metrics.recent_ms,
+            processors: metrics.processors,
+            data_bytes: metrics.data_bytes,
+            threads: metrics.threads,
+            memory_bytes: metrics.memory_bytes,
+            open_files: metrics.open_files,
+            open_files_max: metrics.open_files_max,
         }
     }
 }
 
 impl From<pb::ProcessMetrics> for ProcessMetrics {
     fn from(metrics: pb::ProcessMetrics) -> Self {
-        let pb::ProcessMetrics {
-            cpu_ns,
-            recent_cpu_ns,
-            recent_ms,
-            processors,
-            data_bytes,
-            threads,
-            memory_bytes,
-            open_files,
-            open_files_max,
-        } = metrics;
         Self {
-            cpu_ns,
-            recent_cpu_ns,
-            recent_ms,
-            processors,
-            data_bytes,
-            threads,
-            memory_bytes,
-            open_files,
-            open_files_max,
+            cpu_ns: metrics.cpu_ns,
+            recent_cpu_ns: metrics.recent_cpu_ns,
+            recent_ms: metrics.recent_ms,
+            processors: metrics.processors,
+            data_bytes: metrics.data_bytes,
+            threads: metrics.threads,
+            memory_bytes: metrics.memory_bytes,
+            open_files: metrics.open_files,
+            open_files_max: metrics.open_files_max,
         }
     }
 }

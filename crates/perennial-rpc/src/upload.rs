@@ -12,6 +12,7 @@ use tonic::{Request, Response, Status};
 use crate::WireError;
 use crate::dispatcher::Unavailable;
 use crate::grpc::client::Caller;
+use crate::grpc::file::Peer;
 use crate::transport::{Channel, explain, malformed};
 use crate::wire::{id, pb};
 
@@ -105,17 +106,13 @@ impl pb::uploads_server::Uploads for UploadServer {
 #[derive(Debug, Clone)]
 pub struct UploadClient {
     client: pb::uploads_client::UploadsClient,
-    endpoint: String,
+    peer: Peer,
 }
 
 impl UploadClient {
     /// A client of the JobManager behind `channel`; `endpoint` names it in errors.
     pub fn new(channel: Channel, endpoint: impl Into<String>) -> Self {
-        Self { client: pb::uploads_client::UploadsClient(Caller::new(channel)), endpoint: endpoint.into() }
-    }
-
-    fn unreachable(&self, reason: impl std::fmt::Display) -> Unavailable {
-        Unavailable::Unreachable { reason: format!("{}: {reason}", self.endpoint) }
+        Self { client: pb::uploads_client::UploadsClient(Caller::new(channel)), peer: Peer(endpoint.into()) }
     }
 
     async fn answer<T>(
@@ -124,8 +121,8 @@ impl UploadClient {
     ) -> Result<T, Unavailable> {
         match tokio::time::timeout(CALL_DEADLINE, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(self.unreachable(explain(&status))),
-            Err(_) => Err(self.unreachable(format_args!("no answer within {} s", CALL_DEADLINE.as_secs()))),
+            Ok(Err(status)) => Err(self.peer.unreachable(explain(&status))),
+            Err(_) => Err(self.peer.unreachable(format_args!("no answer within {} s", CALL_DEADLINE.as_secs()))),
         }
     }
 }
@@ -135,7 +132,7 @@ impl UploadGateway for UploadClient {
     async fn uploads(&self) -> Result<Vec<Upload>, Unavailable> {
         let answer = self.answer(self.client.list_uploads(pb::ListUploadsRequest {})).await?;
         let uploads = answer.uploads.into_iter().map(Upload::try_from).collect::<Result<_, _>>();
-        uploads.map_err(|error| self.unreachable(error))
+        uploads.map_err(|error| self.peer.unreachable(error))
     }
 
     async fn add_upload(&self, upload: Upload) -> Result<(), AddUploadError> {

@@ -8,11 +8,11 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use perennial_exchange::{Credit, Room, Usage};
-use perennial_types::{CheckpointId, SnapshotKind, error_chain};
+use perennial_types::{CheckpointId, SnapshotKind, error_chain, lock};
 
 use crate::pacing::{self, Pace, Slice, Window};
 use crate::{ChainEvent, Output, SnapshotWriter, TaskClock, TaskError, panics};
@@ -53,10 +53,6 @@ struct End<T> {
 
 /// Locked for moments, but for what the task itself has the output do.
 type SharedEnd<T> = Arc<Mutex<End<T>>>;
-
-fn lock<T>(end: &SharedEnd<T>) -> MutexGuard<'_, End<T>> {
-    end.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The way to the thread.
 struct Queue<T> {
@@ -229,7 +225,7 @@ impl ChainThread {
         if !self.shared.changed.load(Ordering::Acquire) {
             return Ok(false);
         }
-        let mut state = self.shared.state();
+        let mut state = lock(&self.shared.state);
         match state.failure.take() {
             Some(error) => Err(error),
             None => Ok(state.ended),
@@ -238,7 +234,7 @@ impl ChainThread {
 
     /// Whether the thread has ended, however it did.
     pub(crate) fn is_gone(&self) -> bool {
-        self.shared.state().ended
+        lock(&self.shared.state).ended
     }
 
     /// Whether the thread has worked off all that it was handed.
@@ -248,14 +244,10 @@ impl ChainThread {
 }
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn end(&self, failure: Option<TaskError>) {
         // First, so that `has_ended` never lags behind `is_gone`.
         self.changed.store(true, Ordering::Release);
-        *self.state() = State { ended: true, failure };
+        *lock(&self.state) = State { ended: true, failure };
         self.room.signal().wake();
     }
 }

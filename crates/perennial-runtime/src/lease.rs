@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use perennial_coordination::lease::{Holder, Kind, TICK};
 use perennial_rpc::taskmanager::{LeaseGrant, LeaseRequest};
 use perennial_types::config::SinkFencing;
-use perennial_types::{ExecutionAttemptId, JobId};
+use perennial_types::{ExecutionAttemptId, JobId, lock};
 
 use crate::cancellation;
 
@@ -54,16 +54,12 @@ struct Entry {
 }
 
 impl Entry {
-    fn sockets(&self) -> MutexGuard<'_, Vec<Weak<TcpStream>>> {
-        self.sockets.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// See [`Lease::watch`]. A permanent timeout would also end the connections to a server that is only slow.
     fn limit_retransmission(&self, holder: &Holder) {
         #[cfg(target_os = "linux")]
         if holder.kind() == Kind::Exclusive {
             let timeout_ms = u32::from(!holder.may_write());
-            for socket in self.sockets().iter().filter_map(Weak::upgrade) {
+            for socket in lock(&self.sockets).iter().filter_map(Weak::upgrade) {
                 // This cannot fail on a TCP socket.
                 _ = rustix::net::sockopt::set_tcp_user_timeout(&*socket, timeout_ms);
             }
@@ -120,7 +116,7 @@ impl Lease {
                 // This cannot fail on a TCP socket.
                 _ = rustix::net::sockopt::set_socket_linger(socket, Some(Duration::ZERO));
             }
-            let (mut sockets, socket) = (entry.sockets(), Arc::downgrade(socket));
+            let (mut sockets, socket) = (lock(&entry.sockets), Arc::downgrade(socket));
             sockets.retain(|known| known.strong_count() > 0 && !known.ptr_eq(&socket));
             sockets.push(socket);
         }
@@ -195,7 +191,7 @@ impl Leases {
 
     /// The request to send, if one is due, and the time of the next call.
     pub(crate) fn poll(&self, job: JobId) -> (Option<LeaseRequest>, Option<Instant>) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let mut is_due = std::mem::take(&mut state.has_released);
         let (mut attempts, mut exclusive) = (Vec::new(), Vec::new());
         for entry in &state.entries {
@@ -210,7 +206,7 @@ impl Leases {
     }
 
     pub(crate) fn grant(&self, grant: &LeaseGrant) {
-        for entry in self.state().entries.iter().filter(|entry| grant.attempts.contains(&entry.attempt)) {
+        for entry in lock(&self.state).entries.iter().filter(|entry| grant.attempts.contains(&entry.attempt)) {
             let mut holder = self.observe(entry);
             holder.grant(grant.sent, grant.delay);
             entry.limit_retransmission(&holder);
@@ -220,7 +216,7 @@ impl Leases {
 
     /// See [`Holder::set_waived`].
     pub(crate) fn set_waived(&self, is_waived: bool) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.is_waived = is_waived;
         for entry in &state.entries {
             self.observe(entry).set_waived(is_waived);
@@ -233,7 +229,7 @@ impl Leases {
             (SinkFencing::Lease, _) | (SinkFencing::Auto, WriteMode::Upsert) => Kind::Exclusive,
             _ => Kind::Advisory,
         };
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let mut holder = Holder::new(kind, self.started.elapsed());
         holder.set_waived(state.is_waived);
         let entry =
@@ -244,14 +240,10 @@ impl Leases {
     }
 
     fn remove(&self, entry: &Arc<Entry>) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.entries.retain(|other| !Arc::ptr_eq(other, entry));
         state.has_released |= self.observe(entry).kind() == Kind::Exclusive;
         (self.wake)();
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Every thread reads the clock itself: after a pause, a sink may run before the executor's thread does.

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use perennial_types::lock;
 use perennial_types::metrics::{MetricKind, UserMetric};
 
 /// Metrics that one operator of one subtask may have of its own. Each travels to the leader with every heartbeat.
@@ -50,11 +51,11 @@ impl MetricGroup {
     /// A number that `value` is asked for whenever it is shown, such as an age. It is called about once a second, by another thread, and
     /// should return at once.
     pub fn gauge_of(&self, name: &str, value: impl Fn() -> f64 + Send + Sync + 'static) {
-        Self::add(&mut self.lock(), name, Metric::Asked(Arc::new(value)));
+        Self::add(&mut lock(&self.metrics), name, Metric::Asked(Arc::new(value)));
     }
 
     fn value(&self, name: &str, kind: MetricKind) -> Arc<AtomicU64> {
-        let mut metrics = self.lock();
+        let mut metrics = lock(&self.metrics);
         if let Some(Metric::Kept(known, value)) = metrics.get(name)
             && *known == kind
         {
@@ -73,13 +74,9 @@ impl MetricGroup {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Metric>> {
-        self.metrics.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The metrics as they are now, by name.
     pub fn sample(&self) -> Vec<UserMetric> {
-        self.lock().iter().map(|(name, metric)| metric.sample(name)).collect()
+        lock(&self.metrics).iter().map(|(name, metric)| metric.sample(name)).collect()
     }
 }
 

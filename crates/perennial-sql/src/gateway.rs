@@ -14,6 +14,7 @@ use buffer::Buffer;
 use perennial::{DataStream, RuntimeContext, Sink, UserError};
 use perennial_sql_expr::Row;
 use perennial_sql_planner::Job;
+use perennial_types::lock;
 use perennial_types::sql_result::{SINK_UID, SOCKET_VARIABLE};
 pub use wire::columns;
 
@@ -48,15 +49,11 @@ struct Shared {
 }
 
 impl Shared {
-    fn buffer(&self) -> MutexGuard<'_, Buffer> {
-        self.buffer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn answer(&self, mut stream: UnixStream) -> io::Result<()> {
         stream.set_read_timeout(Some(SOCKET_TIMEOUT))?;
         stream.set_write_timeout(Some(SOCKET_TIMEOUT))?;
         let request = serde_json::from_reader(io::BufReader::new((&stream).take(REQUEST_BYTES_MAX)))?;
-        let page = self.buffer().page(request);
+        let page = lock(&self.buffer).page(request);
         self.was_read.notify_one();
         stream.write_all(&serde_json::to_vec(&page)?)
     }
@@ -99,7 +96,7 @@ impl Drop for Server {
 impl ResultSink {
     /// The gateway cancels the job of a reader that is idle for too long.
     fn wait_until(&self, is_ready: fn(&Buffer) -> bool) -> Result<MutexGuard<'_, Buffer>, ResultError> {
-        let mut buffer = self.shared.buffer();
+        let mut buffer = lock(&self.shared.buffer);
         while !is_ready(&buffer) {
             if self.opened.as_ref().is_none_or(|(context, _)| context.has_ended()) {
                 return Err(ResultError::Cancelled);
@@ -131,7 +128,7 @@ impl Sink<Row> for ResultSink {
     }
 
     fn finish(&mut self) -> Result<(), UserError> {
-        self.shared.buffer().end();
+        lock(&self.shared.buffer).end();
         Ok(self.wait_until(Buffer::is_released).map(drop)?)
     }
 }

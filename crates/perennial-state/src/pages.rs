@@ -3,10 +3,10 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use perennial_types::pages::{Page, PageCall, PageId, PageList, PageReader};
-use perennial_types::{DecodeError, Key, Record, error_chain};
+use perennial_types::{DecodeError, Key, Record, error_chain, lock};
 
 use crate::{KeyedStore, StateFileError, StateHome};
 
@@ -129,7 +129,7 @@ impl Pages {
 
     /// The state that has the pages, once there is one.
     pub fn store(&self) -> Option<MutexGuard<'_, PageStore>> {
-        self.calls.as_ref().map(|calls| calls.store.lock())
+        self.calls.as_ref().map(|calls| lock(&calls.store.0))
     }
 }
 
@@ -139,10 +139,6 @@ struct Shared(Arc<Mutex<PageStore>>);
 impl Shared {
     fn new(store: PageStore) -> Self {
         Self(Arc::new(Mutex::new(store)))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, PageStore> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -161,7 +157,7 @@ struct Loan {
 impl PageReader for Loan {
     fn read(&self, page: PageId) -> Option<Page> {
         // First: pages leave the store under this lock.
-        let mut store = self.store.lock();
+        let mut store = lock(&self.store.0);
         match self.own.get() {
             Some(own) => own.get(&page).cloned(),
             None => read(&mut store, page).unwrap_or_else(|error| panic!("{}", error_chain(&error))),
@@ -191,7 +187,7 @@ impl Calls {
     /// Removes the pages that were not kept. A collection that lives on elsewhere takes them along.
     fn finish(&mut self) -> Result<(), StateFileError> {
         for (loan, list) in self.loans.drain(..) {
-            let mut store = self.store.lock();
+            let mut store = lock(&self.store.0);
             if Arc::strong_count(&loan) > 1 {
                 let mut own = HashMap::new();
                 for id in list.ids() {
@@ -206,7 +202,7 @@ impl Calls {
 
     fn set(&mut self, number: u64, page: Option<Page>) {
         if self.failure.is_none() {
-            self.failure = self.store.lock().set(PageId { key_hash: self.key_hash, number }, page).err();
+            self.failure = lock(&self.store.0).set(PageId { key_hash: self.key_hash, number }, page).err();
         }
     }
 }

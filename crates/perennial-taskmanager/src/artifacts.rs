@@ -5,14 +5,14 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, SystemTime};
 
 use perennial_base::{Sha256, spawn_blocking};
 use perennial_rpc::artifact::{ArtifactBytes, ArtifactClient, ArtifactGateway, GetArtifactError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::transport;
-use perennial_types::ArtifactDigest;
+use perennial_types::{ArtifactDigest, lock};
 use tokio_stream::StreamExt;
 use tracing::{info, warn};
 
@@ -132,8 +132,9 @@ impl ArtifactCache {
             return true;
         }
         let file = path.to_owned();
-        let actual =
-            spawn_blocking(move || digest_of(&file)).await.unwrap_or_else(|error| Err(io::Error::other(error)));
+        let actual = spawn_blocking(move || Sha256::of_file(&File::open(file)?))
+            .await
+            .unwrap_or_else(|error| Err(io::Error::other(error)));
         match actual {
             Ok(actual) if actual == *digest.as_bytes() => {
                 lock(&self.checked).insert(digest);
@@ -225,17 +226,6 @@ impl ArtifactCache {
         let leases = lock(&self.leases);
         leases.get(&digest).is_some_and(|lease| lease.strong_count() > 0)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// SHA-256 of a file's bytes.
-pub(crate) fn digest_of(path: &Path) -> io::Result<[u8; 32]> {
-    let mut hash = Sha256::new();
-    io::copy(&mut File::open(path)?, &mut hash)?;
-    Ok(hash.finalize())
 }
 
 /// Why one JobManager did not give a file.

@@ -23,25 +23,24 @@ mod relay;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use perennial_base::{Sha256, boxed, spawn_blocking};
-use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX, PutScope};
+use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX, PutScope, file_bytes};
 use perennial_rpc::blob::{Blob, BlobGateway, BlobPeers, GetBlobError, PutBlobError, TransferPause, persist};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::taskmanager::{CheckpointReport, Deploy};
 use perennial_types::{
     CLUSTER_MARK, CheckpointId, ClusterId, Declined, ExecutionAttemptId, FileDigest, Home, JobId, MISSING_STATE_HINT,
-    SHARED_DIRECTORY, StateFile, TaskSnapshot,
+    SHARED_DIRECTORY, StateFile, TaskSnapshot, lock,
 };
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
-use tokio_stream::wrappers::ReceiverStream;
 use tracing::{info, warn};
 
 use self::batch::Batches;
@@ -50,7 +49,7 @@ use self::extract::Member;
 use self::local_runs::LocalRuns;
 pub(crate) use self::prefetch::{RunPrefetcher, WantedRuns};
 pub(crate) use self::relay::Relay;
-use crate::artifacts::{Refused, digest_of, write};
+use crate::artifacts::{Refused, write};
 
 /// How long the store keeps a file beyond the checkpoint in flight that it was sent for.
 const KEEP: Duration = Duration::ZERO;
@@ -753,22 +752,8 @@ fn unpack(path: &Path, content: &[u8]) -> io::Result<()> {
     fs::rename(partial, path)
 }
 
-/// Reads a file on a thread that also closes it. The last close of a deleted run takes about a second for each gigabyte, and would
-/// stop the pulses if a cancelled upload did it on a thread of the runtime.
 async fn read_chunks(path: &Path) -> io::Result<ArtifactBytes> {
-    let file = tokio::fs::File::open(path).await?.into_std().await;
-    let (sender, receiver) = mpsc::channel(1);
-    drop(spawn_blocking(move || {
-        loop {
-            let mut chunk = Vec::with_capacity(CHUNK_BYTES_MAX);
-            let read = (&file).take(CHUNK_BYTES_MAX as u64).read_to_end(&mut chunk);
-            let has_failed = read.is_err();
-            if matches!(read, Ok(0)) || sender.blocking_send(read.map(|_| chunk.into())).is_err() || has_failed {
-                return;
-            }
-        }
-    }));
-    Ok(Box::pin(ReceiverStream::new(receiver)))
+    Ok(file_bytes(tokio::fs::File::open(path).await?.into_std().await))
 }
 
 /// Reads a file once for its digest, length and CRC-32. Blocks.
@@ -800,7 +785,7 @@ async fn checksum(path: &Path) -> io::Result<(u64, u32)> {
 
 async fn digest(path: &Path) -> io::Result<FileDigest> {
     let path = path.to_owned();
-    let digest = spawn_blocking(move || digest_of(&path)).await.map_err(io::Error::other)??;
+    let digest = spawn_blocking(move || Sha256::of_file(&File::open(path)?)).await.map_err(io::Error::other)??;
     Ok(FileDigest::from_bytes(digest))
 }
 
@@ -814,10 +799,6 @@ fn is_over(name: &str, newest: CheckpointId, named: &BTreeSet<String>) -> bool {
 fn names(directory: &Path) -> Vec<String> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn remove(path: &Path) {

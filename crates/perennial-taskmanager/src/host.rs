@@ -1,10 +1,10 @@
 //! The host that this TaskManager advertises: `taskmanager.host`, or else the machine's current address towards the JobManagers.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use perennial_types::with_port;
+use perennial_types::{lock, with_port};
 use tracing::info;
 
 /// Time a name server has to resolve a JobManager.
@@ -32,7 +32,7 @@ impl Host {
     }
 
     pub(crate) fn get(&self) -> String {
-        self.lock().clone()
+        lock(&self.current).clone()
     }
 
     /// Follows the route to this JobManager if it is the first one, as a restart would, or if the machine has lost its address.
@@ -42,7 +42,7 @@ impl Host {
             return;
         }
         let sources = source_addresses(jobmanager).await;
-        let mut current = self.lock();
+        let mut current = lock(&self.current);
         if let Some(new) = replacement(&current, &sources) {
             info!(old = %*current, %new, "the address of this TaskManager has changed");
             *current = new.to_string();
@@ -62,10 +62,6 @@ impl Host {
     pub(crate) fn is_lost(&self) -> bool {
         let connect = |ip: IpAddr| UdpSocket::bind((ip, 0)).and_then(|socket| socket.connect(socket.local_addr()?));
         self.get().parse().is_ok_and(|ip| connect(ip).is_err())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, String> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,12 +4,11 @@
 //! exposes an address that leads to another machine. With fixed data ports, a firewall may block all other ports. The first data port
 //! is then probed, and a refused connection counts as success, because the machine has answered.
 
-use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use perennial_base::{OnError, TaskGroup, boxed, next_output};
+use perennial_base::{TaskGroup, boxed, next_output};
 use perennial_rpc::taskmanager::{FromTaskManager, LinkProbe, LinkProbeResult, ProbePort};
 use perennial_types::{Incarnation, with_port};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -46,7 +45,7 @@ impl Prober {
             ProbePort { port: settings.port_told(settings.data_port), is_data_port: true }
         };
         let (rounds, requested) = mpsc::channel(1);
-        spawn(tasks, "link-probes", run_rounds(requested));
+        tasks.spawn_until_stopped("link-probes", run_rounds(requested));
         Some(Self { port, rounds })
     }
 
@@ -56,18 +55,10 @@ impl Prober {
     }
 }
 
-fn spawn(tasks: &TaskGroup, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
-    let work = tasks.token().clone().run_until_cancelled_owned(work);
-    tasks.spawn(name, OnError::Report, async move {
-        work.await;
-        Ok::<(), Infallible>(())
-    });
-}
-
 async fn listen(bind_host: &str, incarnation: Incarnation, tasks: &TaskGroup) -> io::Result<u16> {
     let listener = TcpListener::bind(with_port(bind_host, 0)).await?;
     let port = listener.local_addr()?.port();
-    spawn(tasks, "probe-port", async move {
+    tasks.spawn_until_stopped("probe-port", async move {
         loop {
             match listener.accept().await {
                 Ok((mut stream, _)) => _ = timeout(TIMEOUT, stream.write_all(incarnation.as_bytes())).await,

@@ -26,6 +26,7 @@ mod job_graph;
 mod key_group;
 pub mod layout;
 mod location;
+mod lock;
 mod manifest;
 pub mod metrics;
 pub mod pages;
@@ -70,6 +71,8 @@ pub use id::{
 pub use job_graph::{DEFAULT_SLOT_SHARING_GROUP, JobEdge, JobGraph, JobVertex, OperatorInfo, ShipStrategy};
 pub use key_group::{KeyGroup, KeyGroupRange, MaxParallelism, key_group, murmur, subtask_of};
 pub use location::{Home, local_path};
+#[doc(hidden)]
+pub use lock::lock;
 pub use manifest::{ARTIFACT_PROTOCOL, ArtifactManifest, MANIFEST_MAGIC, PlanRequest, ProtocolRange};
 pub use metrics::{MetricValue, NamedMetrics, OperatorMetrics, ProcessMetrics, TaskCounts, TaskMetrics};
 #[cfg(feature = "serde")]

@@ -67,15 +67,3 @@ impl JobError {
         Self::Job { problem: problem.into(), remedy: remedy.into() }
     }
 }
-
-/// An error with all its causes on one line, as it is printed and reported.
-pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text.push_str(": ");
-        text.push_str(&error.to_string());
-        cause = error.source();
-    }
-    text
-}

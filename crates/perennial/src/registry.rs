@@ -6,10 +6,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use perennial_runtime::UserError;
-use perennial_types::PlanRequest;
+use perennial_types::{PlanRequest, error_chain};
 
 use crate::args::Args;
-use crate::error::with_causes;
 use crate::roles::{self, Role, RoleError};
 use crate::{JobError, StreamExecutionEnvironment};
 
@@ -75,7 +74,7 @@ impl JobRegistry {
         match Role::parse(arguments).and_then(|role| roles::play(&self, role)) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
-                eprintln!("error: {}", with_causes(&error));
+                eprintln!("error: {}", error_chain(&error));
                 error.exit_code()
             }
         }

@@ -4,11 +4,11 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io::{Write, stdout};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use perennial_runtime::operators::{Prepared, Reopened, Sink, TwoPhaseSink};
 use perennial_runtime::{TaskContext, UserError};
-use perennial_types::CheckpointId;
+use perennial_types::{CheckpointId, lock};
 
 /// Prints lines to standard output.
 pub(crate) struct PrintSink {
@@ -83,11 +83,7 @@ impl<T> Default for Collected<T> {
 impl<T> Collected<T> {
     /// Takes the records that have arrived and leaves none.
     pub fn take(&self) -> Vec<T> {
-        std::mem::take(&mut self.kept().visible)
-    }
-
-    fn kept(&self) -> MutexGuard<'_, Kept<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut lock(&self.0).visible)
     }
 }
 
@@ -106,7 +102,7 @@ impl<T> Collect<T> {
 
 impl<T: Send> Sink<T> for Collect<T> {
     fn write(&mut self, batch: &mut Vec<T>) -> Result<(), UserError> {
-        self.into.kept().visible.append(batch);
+        lock(&self.into.0).visible.append(batch);
         Ok(())
     }
 }
@@ -127,7 +123,7 @@ impl<T: Send> TwoPhaseSink<T> for Collect<T> {
         if self.open.is_empty() {
             return Ok(None);
         }
-        let mut kept = self.into.kept();
+        let mut kept = lock(&self.into.0);
         kept.transactions += 1;
         let transaction = kept.transactions;
         kept.prepared.insert(transaction, std::mem::take(&mut self.open));
@@ -135,7 +131,7 @@ impl<T: Send> TwoPhaseSink<T> for Collect<T> {
     }
 
     fn commit(&mut self, transaction: &u64) -> Result<(), UserError> {
-        let mut kept = self.into.kept();
+        let mut kept = lock(&self.into.0);
         // Committed before, or by the job that this one was started from a savepoint of.
         let records = kept.prepared.remove(transaction).unwrap_or_default();
         kept.visible.extend(records);

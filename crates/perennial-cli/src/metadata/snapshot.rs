@@ -180,12 +180,9 @@ async fn restore(
 }
 
 fn sha256(file: &Path) -> Result<String, Failure> {
-    let read = || -> std::io::Result<String> {
-        let (mut input, mut hasher) = (std::fs::File::open(file)?, Sha256::new());
-        std::io::copy(&mut input, &mut hasher)?;
-        Ok(hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
-    };
-    Ok(read().with_context(|| format!("could not read {}", file.display()))?)
+    let digest = std::fs::File::open(file).and_then(|file| Sha256::of_file(&file));
+    let digest = digest.with_context(|| format!("could not read {}", file.display()))?;
+    Ok(digest.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// How an error about files ends a command.

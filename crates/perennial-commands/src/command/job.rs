@@ -1,7 +1,5 @@
 //! `perennial job`: one job, its log and its numbers.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use perennial_client::query::{self, Cause, Explanation};
 use perennial_client::rest::Job;
 use perennial_client::{Ask, Client};
@@ -131,7 +129,7 @@ async fn logs(client: &Client, job: JobId) -> Result<(), Failure> {
 async fn metrics(client: &Client, job: JobId, format: Format) -> Result<(), Failure> {
     let details = client.ask(query::Job(job)).await?.ok_or_else(|| unknown(job))?;
     let checkpoints = client.ask(query::Checkpoints(job)).await?.unwrap_or_default();
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    let now = perennial_base::unix_ms();
     let mut all: Vec<(String, _)> = details
         .summary
         .metrics(&details.entered, &checkpoints, now)

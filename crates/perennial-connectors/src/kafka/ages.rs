@@ -1,10 +1,11 @@
 //! How long transactions wait for their commit.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use perennial::MetricGroup;
+use perennial_types::lock;
 
 use super::KafkaError;
 
@@ -71,10 +72,6 @@ impl Ages {
         self.has_warned = is_old;
         Ok(())
     }
-}
-
-fn lock(begun: &Mutex<Begun>) -> MutexGuard<'_, Begun> {
-    begun.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn oldest(begun: &Begun) -> Duration {

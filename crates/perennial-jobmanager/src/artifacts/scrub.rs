@@ -11,14 +11,13 @@ use perennial_rpc::artifact::{ArtifactGateway, PutArtifact, PutScope};
 use tracing::{debug, info};
 
 use super::{ArtifactHandle, client};
-use crate::tasks::spawn_until_stopped;
 
 /// How often lengths are checked and repairs are tried.
 const PERIOD: Duration = Duration::from_secs(5);
 
 /// Scrubs until the group of tasks stops.
 pub(crate) fn spawn_scrub(tasks: &TaskGroup, artifacts: ArtifactHandle) {
-    spawn_until_stopped(tasks, "artifact-scrub", async move {
+    tasks.spawn_until_stopped("artifact-scrub", async move {
         let mut digests_due = Instant::now() + PAUSE_MIN;
         loop {
             tokio::time::sleep(PERIOD).await;

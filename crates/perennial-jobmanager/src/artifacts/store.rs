@@ -5,7 +5,7 @@ use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use perennial_blobs::scrub::pause_after_read;
 use perennial_blobs::{Draft, Files, UNFINISHED};
 use perennial_rpc::artifact::{ArtifactBytes, PutArtifact, PutArtifactError};
 use perennial_rpc::dispatcher::Unavailable;
-use perennial_types::{ArtifactDigest, sync_directory};
+use perennial_types::{ArtifactDigest, lock, sync_directory};
 use tokio_stream::StreamExt;
 use tracing::{info, warn};
 
@@ -59,21 +59,17 @@ impl ArtifactStore {
 
     /// Whether the bytes are here, and not known to be damaged.
     pub(crate) fn contains(&self, digest: ArtifactDigest) -> bool {
-        self.size(digest).is_some() && !self.damage().unrepaired.contains(&digest)
-    }
-
-    fn damage(&self) -> MutexGuard<'_, Damage> {
-        self.damage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.size(digest).is_some() && !lock(&self.damage).unrepaired.contains(&digest)
     }
 
     /// How many artifacts were found damaged or missing.
     pub(crate) fn damaged_count(&self) -> u64 {
-        self.damage().count
+        lock(&self.damage).count
     }
 
     /// Lets the next write replace an artifact.
     pub(super) fn mark_damaged(&self, digest: ArtifactDigest) {
-        let mut damage = self.damage();
+        let mut damage = lock(&self.damage);
         if damage.unrepaired.insert(digest) {
             damage.count += 1;
             warn!(%digest, "the local copy of a job's executable is damaged or missing");
@@ -92,7 +88,7 @@ impl ArtifactStore {
             io::Result::Ok(ArtifactDigest::from_bytes(hash.finalize()))
         };
         if hashed.await.is_ok_and(|actual| actual == digest) {
-            self.damage().unrepaired.remove(&digest);
+            lock(&self.damage).unrepaired.remove(&digest);
         } else {
             self.mark_damaged(digest);
         }
@@ -117,7 +113,7 @@ impl ArtifactStore {
         let mut draft = self.files.begin().map_err(|error| self.failed(&error))?;
         self.receive(&mut draft, artifact, bytes).await?;
         draft.keep(self.path(artifact.digest)).await.map_err(|error| self.failed(&error))?;
-        self.damage().unrepaired.remove(&artifact.digest);
+        lock(&self.damage).unrepaired.remove(&artifact.digest);
         Ok(())
     }
 

@@ -17,8 +17,6 @@ use perennial_types::{ClusterId, JobManagerId, sync_directory};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::tasks::spawn_until_stopped;
-
 const MARKER: &str = "owner";
 const VERSION: u32 = 1;
 
@@ -151,7 +149,7 @@ fn write(dir: &Path, owner: &Owner) -> io::Result<()> {
 
 /// Marks an acquired directory. A new member learns its cluster only later, and a full disk must not keep a member from starting.
 pub(crate) fn spawn_marking(tasks: &TaskGroup, dir: PathBuf, meta: MetaStore, name: String) {
-    spawn_until_stopped(tasks, "blob-owner", async move {
+    tasks.spawn_until_stopped("blob-owner", async move {
         let (mut applied, mut has_warned) = (meta.applied(), false);
         loop {
             let (owner, dir) = (Owner::of(&meta, &name), dir.clone());

@@ -13,7 +13,6 @@ use tracing::info;
 
 use super::MEMBER_DEADLINE;
 use crate::failure_detector::member_status;
-use crate::tasks::spawn_until_stopped;
 
 /// Pause before it is asked again whether all members are upgraded.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(1);
@@ -26,7 +25,7 @@ impl ClusterPlaces {
     /// Asks the members until all are upgraded, or this leadership is over.
     pub(crate) fn watch(tasks: &TaskGroup, meta: MetaStore) -> Self {
         let (known, places) = watch::channel(None);
-        spawn_until_stopped(tasks, "cluster-places", async move {
+        tasks.spawn_until_stopped("cluster-places", async move {
             // Jobs do not wait for answers that decide only about packs.
             known.send_replace(meta.state().level().ok().filter(|level| *level >= CLUSTER_PLACES));
             let mut logged = None;

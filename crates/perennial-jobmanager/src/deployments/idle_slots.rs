@@ -1,14 +1,14 @@
 //! The replication slots of SQL deployments that no task reads: measures the log that they retain, and drops them on request.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use perennial_meta::StateReader;
 use perennial_rpc::dispatcher::{ErrorCode, RequestError};
-use perennial_types::ReplicationSlot;
 use perennial_types::deployment::DeploymentStatus;
 use perennial_types::deployment::record::Deployment;
+use perennial_types::{ReplicationSlot, lock};
 
 use crate::dispatcher::replication_slots::check_slots_are_free;
 use crate::sql_gateway::runner::{StatementRunner, SubmittedJob};
@@ -41,10 +41,6 @@ impl IdleSlots {
         Self { metadata, runner: OnceLock::new(), state: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn remember_deleted(&self, deployment: &Deployment) {
         let latest = deployment.rollout.iter().map(|rollout| &rollout.target).chain(&deployment.current);
         let specs = latest.chain(deployment.previous.iter().rev()).map(|version| &version.spec);
@@ -53,7 +49,7 @@ impl IdleSlots {
             .map(|spec| (spec.artifact, spec.plan.clone()));
         let plans = Vec::from_iter(plans);
         if !plans.is_empty() {
-            let deleted = &mut self.lock().deleted;
+            let deleted = &mut lock(&self.state).deleted;
             deleted.push_front((deployment.name.clone(), plans));
             deleted.truncate(DELETED_MAX);
         }
@@ -61,7 +57,7 @@ impl IdleSlots {
 
     /// Adds the retained bytes to the slots of a deployment, and removes the slots that do not exist.
     pub(crate) fn add_measurements(&self, status: &mut DeploymentStatus) {
-        let state = self.lock();
+        let state = lock(&self.state);
         let Some((_, measured)) = state.measured.get(&status.name) else { return };
         status.replication_slots.retain_mut(|slot| {
             let Some(found) = measured.iter().find(|it| it.name == slot.name && it.shares_server(slot)) else {
@@ -78,15 +74,15 @@ impl IdleSlots {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let idle = self.idle_deployments();
-            self.lock().measured.retain(|name, _| idle.contains_key(name));
+            lock(&self.state).measured.retain(|name, _| idle.contains_key(name));
             for (name, plan) in idle {
-                let last = self.lock().measured.get(&name).map(|(at, _)| *at);
+                let last = lock(&self.state).measured.get(&name).map(|(at, _)| *at);
                 if last.is_none_or(|at| at.elapsed() >= MEASUREMENT_INTERVAL) {
                     let slots = runner.replication_slots(plan, Vec::new()).await;
                     let slots = slots.inspect_err(
                         |error| tracing::debug!(deployment = name, %error, "cannot measure replication slots"),
                     );
-                    self.lock().measured.insert(name, (Instant::now(), slots.unwrap_or_default()));
+                    lock(&self.state).measured.insert(name, (Instant::now(), slots.unwrap_or_default()));
                 }
             }
         }
@@ -114,7 +110,7 @@ impl IdleSlots {
         mut slots: Vec<ReplicationSlot>,
     ) -> Result<Vec<ReplicationSlot>, RequestError> {
         let refused = |reason: String| RequestError::refused(ErrorCode::Other, reason);
-        let plans = self.lock().deleted.iter().find(|(deleted, _)| deleted == name).map(|it| it.1.clone());
+        let plans = lock(&self.state).deleted.iter().find(|(deleted, _)| deleted == name).map(|it| it.1.clone());
         let (Some(plans), Some(runner)) = (plans, self.runner.get()) else {
             return Err(refused("the leader no longer has the deployment's connections".to_owned()));
         };

@@ -1,7 +1,7 @@
 //! Feeds each job's autoscaler with metrics, and requests the rescales that it decides on.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use perennial_base::unix_ms;
@@ -9,7 +9,7 @@ use perennial_diagnosis::{Autoscaler, Observation, ScalingRequest};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::dispatcher::query::Autoscaling;
 use perennial_types::deployment::record::Deployment;
-use perennial_types::{JobId, Parallelism};
+use perennial_types::{JobId, Parallelism, lock};
 use tracing::{info, warn};
 
 use super::Dispatcher;
@@ -38,15 +38,11 @@ impl Autoscalers {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<JobId, Option<Autoscaler>>> {
-        self.by_job.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Calls the job's autoscaler, if it is enabled.
     fn with<T>(&self, handle: &JobMasterHandle, call: impl FnOnce(&mut Autoscaler) -> T) -> Option<T> {
         let about = &handle.about;
         let create = || autoscaling(&about.config, &about.plan.config).map(Autoscaler::new);
-        self.lock().entry(about.job).or_insert_with(create).as_mut().map(call)
+        lock(&self.by_job).entry(about.job).or_insert_with(create).as_mut().map(call)
     }
 
     /// The decisions for a job; `None` if there is no such job.
@@ -73,7 +69,7 @@ impl Autoscalers {
 
     async fn autoscale(&self) {
         let Dispatcher { meta, masters, .. } = &*self.dispatcher;
-        self.lock().retain(|job, _| masters.get(*job).is_some());
+        lock(&self.by_job).retain(|job, _| masters.get(*job).is_some());
         let mut jobs = masters.all();
         jobs.retain(|handle| self.with(handle, |_| ()).is_some());
         if jobs.is_empty() {

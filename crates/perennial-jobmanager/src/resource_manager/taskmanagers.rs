@@ -29,6 +29,9 @@ use crate::leadership::Leadership;
 use crate::provisioning;
 use crate::settings::Settings;
 
+/// Unique in the process, because the failure detector outlives leaderships.
+static NEXT_SESSION: AtomicU64 = AtomicU64::new(1);
+
 /// Time a TaskManager has to say something of its process: less than who forwards the question waits.
 const INQUIRY_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -55,7 +58,6 @@ pub(crate) struct TaskManagers {
     leadership: Arc<Leadership>,
     settings: Arc<Settings>,
     masters: Arc<Masters>,
-    next_session: AtomicU64,
     group_watermarks: Mutex<GroupWatermarks>,
     lease_requests: mpsc::Sender<leases::Request>,
     prefetch_plan: watch::Receiver<prefetch::Plan>,
@@ -96,7 +98,6 @@ impl TaskManagers {
             leadership: Arc::clone(leadership),
             settings: Arc::clone(settings),
             masters: Arc::clone(masters),
-            next_session: AtomicU64::new(1),
             group_watermarks: Mutex::default(),
             lease_requests,
             prefetch_plan,
@@ -119,7 +120,7 @@ impl TaskManagers {
         if let Some(refusal) = self.is_name_taken(&registration).await {
             return Err(NotRegistered::Refused(refusal));
         }
-        let number = self.next_session.fetch_add(1, Ordering::Relaxed);
+        let number = NEXT_SESSION.fetch_add(1, Ordering::Relaxed);
         let session = Arc::new(Session::new(number, &registration, to));
         if !self.resources.register(Arc::clone(&session)).await {
             return Err(NotRegistered::LeadershipOver);

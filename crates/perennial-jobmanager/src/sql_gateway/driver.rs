@@ -9,7 +9,7 @@ use perennial_rpc::dispatcher::sql::{Ending, Output, Statement};
 use perennial_rpc::dispatcher::{CancelJobError, DispatcherGateway, ErrorCode, RequestError};
 use perennial_types::config::options;
 use perennial_types::sql_result::PageRequest;
-use perennial_types::{JobId, JobStatus, RequestId, format_duration};
+use perennial_types::{JobId, JobStatus, RequestId, format_duration, lock};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -43,7 +43,7 @@ pub(crate) async fn supervise(
     let mut drivers = JoinSet::new();
     loop {
         for id in gateway.state().sql_sessions().unwrap_or_default() {
-            if let Entry::Vacant(vacant) = gateway.activity().sessions.entry(id) {
+            if let Entry::Vacant(vacant) = lock(&gateway.activity).sessions.entry(id) {
                 let (_, changed) = vacant.insert((Instant::now(), Arc::default())).clone();
                 let (gateway, dispatcher, runner) = (Arc::clone(gateway), Arc::clone(dispatcher), Arc::clone(runner));
                 drivers.spawn(boxed(Driver { id, gateway, dispatcher, runner }.run(changed)));
@@ -51,7 +51,7 @@ pub(crate) async fn supervise(
         }
         tokio::select! {
             _ = timeout(SCAN_INTERVAL, gateway.opened.notified()) => {}
-            Some(id) = next_output(&mut drivers) => drop(gateway.activity().sessions.remove(&id)),
+            Some(id) = next_output(&mut drivers) => drop(lock(&gateway.activity).sessions.remove(&id)),
         }
     }
 }
@@ -85,7 +85,7 @@ impl Driver {
     /// Returns the time until the next step.
     async fn step(&self, session: Session, is_last_attempt: bool) -> Result<Duration, RequestError> {
         let gateway = &self.gateway;
-        let idle = gateway.activity().sessions.get(&self.id).map(|(used, _)| used.elapsed());
+        let idle = lock(&gateway.activity).sessions.get(&self.id).map(|(used, _)| used.elapsed());
         let has_expired = idle > Some(gateway.limits.session_timeout) || session.cluster != gateway.leadership.cluster;
         if has_expired && !session.is_closed {
             return gateway.close_session(self.id).await.map(|()| Duration::ZERO);
@@ -171,7 +171,7 @@ impl Driver {
 
     fn admit_query(&self, operation: RequestId) -> Result<JobId, RequestError> {
         let limit = self.gateway.limits.queries_max;
-        let queries = &mut self.gateway.activity().queries;
+        let queries = &mut lock(&self.gateway.activity).queries;
         if !queries.contains_key(&operation) && queries.len() >= limit {
             let key = options::SQL_GATEWAY_QUERIES_MAX.key;
             let message = format!("the limit of running queries ({limit}) is reached; cancel one, or raise {key}");
@@ -185,7 +185,7 @@ impl Driver {
     fn query_failure(&self, operation: RequestId) -> Result<Option<String>, RequestError> {
         let (gateway, job, now) = (&self.gateway, query_job(operation), Instant::now());
         let limits = &gateway.limits;
-        let (started, read) = *gateway.activity().queries.entry(operation).or_default().get_or_insert((now, now));
+        let (started, read) = *lock(&gateway.activity).queries.entry(operation).or_default().get_or_insert((now, now));
         let head = gateway.state().job_head(job).map_err(unreadable)?;
         Ok(match head {
             Some(head) if head.status == JobStatus::Failed => {
@@ -233,7 +233,7 @@ impl Driver {
         if let Err(CancelJobError::Unavailable(error)) = gateway.dispatcher.cancel(job, operation.id).await {
             return Err(error.into());
         }
-        gateway.activity().queries.remove(&operation.id);
+        lock(&gateway.activity).queries.remove(&operation.id);
         gateway.update_operation(self.id, operation.id, &|operation| operation.may_have_job = false).await
     }
 }

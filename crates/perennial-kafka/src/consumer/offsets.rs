@@ -228,6 +228,6 @@ fn name<T>(partitions: &[(&TopicPartition, T)]) -> TopicName {
     TopicName(StrBytes::from_string(name.unwrap_or_default()))
 }
 
-fn group_id(group: &str) -> GroupId {
+pub(crate) fn group_id(group: &str) -> GroupId {
     GroupId(StrBytes::from_string(group.to_owned()))
 }

@@ -11,12 +11,13 @@ use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, GroupId, OffsetFetchRequest, ProducerId, TopicName, TxnOffsetCommitRequest,
+    AddOffsetsToTxnRequest, OffsetFetchRequest, ProducerId, TopicName, TxnOffsetCommitRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
 use super::PreparedTransaction;
 use super::identity::{END_TXN_COUNTS_UP, end_txn_version_now, transactional};
+use crate::consumer::group_id;
 use crate::{Cluster, Coordinated, Error};
 
 /// The offset beside a note: Kafka's value for "no offset", for which its tools compute no lag. A real offset would fall behind
@@ -104,10 +105,6 @@ pub fn notes(
         }
         Ok(notes)
     })
-}
-
-fn group_id(group: &str) -> GroupId {
-    GroupId(StrBytes::from_string(group.to_owned()))
 }
 
 fn name(topic: &str) -> TopicName {

@@ -15,7 +15,7 @@ use super::{
 use crate::WireError;
 use crate::dispatcher::Unavailable;
 use crate::grpc::client::Caller;
-use crate::grpc::file::{CALL_DEADLINE, PART_BYTES_MAX, PUT_SILENCE_MAX, Peer, Upload, downloaded, uploaded};
+use crate::grpc::file::{CALL_DEADLINE, PART_BYTES_MAX, PUT_SILENCE_MAX, Peer, Upload, download, downloaded, uploaded};
 use crate::grpc::frames::Messages;
 use crate::grpc::server::Answers;
 use crate::transport::{Channel, malformed};
@@ -153,11 +153,7 @@ impl pb::artifacts_server::Artifacts for ArtifactServer {
         Ok(Response::new(match self.gateway.get(digest).await {
             Ok(content) => {
                 let header = part(Part::Header(Header { name: content.name, size: content.size }));
-                let chunks = content.bytes.map(move |chunk| match chunk {
-                    Ok(chunk) => Ok(part(Part::Chunk(chunk))),
-                    Err(error) => Err(Status::data_loss(error.to_string())),
-                });
-                Box::pin(tokio_stream::once(Ok(header)).chain(chunks))
+                download(header, content.bytes, |chunk| pb::GetArtifactResponse { part: Some(Part::Chunk(chunk)) })
             }
             Err(GetArtifactError::NotFound { .. }) => {
                 Box::pin(tokio_stream::once(Ok(part(Part::NotFound(NotFound {})))))

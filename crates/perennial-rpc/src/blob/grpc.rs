@@ -12,7 +12,7 @@ use bytes::Bytes;
 use perennial_base::BoxFuture;
 use perennial_types::{ByteSize, FileDigest};
 use tokio::sync::oneshot;
-use tokio_stream::{Stream, StreamExt};
+use tokio_stream::Stream;
 use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status};
 
@@ -21,7 +21,7 @@ use crate::WireError;
 use crate::artifact::{ArtifactBytes, PutScope, bytes_after, read_scope};
 use crate::dispatcher::Unavailable;
 use crate::grpc::client::Caller;
-use crate::grpc::file::{CALL_DEADLINE, PART_BYTES_MAX, Peer, Upload, downloaded, uploaded};
+use crate::grpc::file::{CALL_DEADLINE, PART_BYTES_MAX, Peer, Upload, download, downloaded, uploaded};
 use crate::grpc::frames::Messages;
 use crate::grpc::server::Answers;
 use crate::transport::{Channel, malformed, member};
@@ -193,11 +193,8 @@ impl pb::blobs_server::Blobs for BlobServer {
         };
         Ok(Response::new(match content {
             Ok(content) => {
-                let chunks = content.bytes.map(move |chunk| match chunk {
-                    Ok(chunk) => Ok(part(Part::Chunk(chunk))),
-                    Err(error) => Err(Status::data_loss(error.to_string())),
-                });
-                Box::pin(tokio_stream::once(Ok(part(Part::Header(Header { bytes: content.size })))).chain(chunks))
+                let chunk = |chunk| pb::GetBlobResponse { part: Some(Part::Chunk(chunk)) };
+                download(part(Part::Header(Header { bytes: content.size })), content.bytes, chunk)
             }
             Err(GetBlobError::NotFound { .. }) => Box::pin(tokio_stream::once(Ok(part(Part::NotFound(NotFound {}))))),
             Err(GetBlobError::Unavailable(error)) => {

@@ -4,10 +4,10 @@
 //! background finds out when it is back.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use perennial_types::FileDigest;
+use perennial_types::{FileDigest, lock};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{BlobClient, BlobGateway};
@@ -29,7 +29,7 @@ struct Peer {
 impl BlobPeers {
     /// The client of a JobManager. Each of its calls records whether the JobManager answered.
     pub fn client(&self, address: &str) -> Result<BlobClient, Unavailable> {
-        let mut peers = self.lock();
+        let mut peers = lock(&self.0);
         if let Some(peer) = peers.get(address) {
             return Ok(peer.client.clone());
         }
@@ -47,7 +47,7 @@ impl BlobPeers {
 
     /// Whether the last call to a JobManager got no answer. If so, probes it in the background.
     pub fn is_silent(&self, address: &str) -> bool {
-        let mut peers = self.lock();
+        let mut peers = lock(&self.0);
         let Some(peer) = peers.get_mut(address).filter(|peer| peer.client.is_silent()) else { return false };
         if peer.probe.as_ref().is_none_or(AbortOnDropHandle::is_finished) {
             let client = peer.client.clone();
@@ -67,10 +67,6 @@ impl BlobPeers {
     }
 
     fn recent_failure(&self, address: &str) -> Option<Instant> {
-        self.lock().get(address)?.client.failed_to_replicate().filter(|at| at.elapsed() < FAILURE_MEMORY)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Peer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).get(address)?.client.failed_to_replicate().filter(|at| at.elapsed() < FAILURE_MEMORY)
     }
 }

@@ -16,8 +16,9 @@ use crate::WireError;
 use crate::group::Node;
 use crate::grpc::MESSAGE_BYTES_MAX;
 use crate::grpc::client::Caller;
+use crate::grpc::file::Peer;
 use crate::taskmanager::{Finding, Inquiry};
-use crate::transport::{Channel, explain, unanswered};
+use crate::transport::{Channel, explain};
 use crate::wire::pb;
 
 /// Deadline of one call. A submission is recorded on a majority within it or counts as unavailable.
@@ -29,22 +30,18 @@ const CALL_DEADLINE: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone)]
 pub struct DispatcherClient {
     client: pb::dispatcher_client::DispatcherClient,
-    endpoint: String,
+    peer: Peer,
 }
 
 impl DispatcherClient {
     /// A client of the JobManager behind `channel`; `endpoint` names it in errors.
     pub fn new(channel: Channel, endpoint: impl Into<String>) -> Self {
         let caller = Caller::new(channel).with_token().message_bytes_max(MESSAGE_BYTES_MAX);
-        Self { client: pb::dispatcher_client::DispatcherClient(caller), endpoint: endpoint.into() }
-    }
-
-    fn unreachable(&self, reason: impl std::fmt::Display) -> Unavailable {
-        Unavailable::Unreachable { reason: format!("{}: {reason}", self.endpoint) }
+        Self { client: pb::dispatcher_client::DispatcherClient(caller), peer: Peer(endpoint.into()) }
     }
 
     fn not_understood(&self) -> impl Fn(WireError) -> Unavailable {
-        move |error| self.unreachable(error)
+        move |error| self.peer.unreachable(error)
     }
 
     /// Waits for an answer within the deadline.
@@ -52,11 +49,7 @@ impl DispatcherClient {
         &self,
         call: impl Future<Output = Result<Response<T>, Status>> + Send,
     ) -> Result<T, Unavailable> {
-        match tokio::time::timeout(CALL_DEADLINE, call).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(unanswered(&self.endpoint, &status)),
-            Err(_) => Err(self.unreachable(format_args!("no answer within {} s", CALL_DEADLINE.as_secs()))),
-        }
+        self.peer.answer_within(CALL_DEADLINE, call).await.map(Response::into_inner)
     }
 
     async fn list(&self, stale: bool) -> Result<(Vec<JobSummary>, Option<pb::StateAge>), Unavailable> {
@@ -78,7 +71,7 @@ impl DispatcherClient {
             }
             Some(Answer::UnknownJob(_)) => Ok((None, response.age)),
             Some(Answer::Unavailable(error)) => Err(error.try_into().unwrap_or_else(self.not_understood())),
-            None => Err(self.unreachable(WireError::missing("get_job.result"))),
+            None => Err(self.peer.unreachable(WireError::missing("get_job.result"))),
         }
     }
 
@@ -96,7 +89,7 @@ impl DispatcherClient {
             Some(Answer::Entries(json)) => exceptions_from_json(&json).map(Some).map_err(self.not_understood()),
             Some(Answer::UnknownJob(_)) => Ok(None),
             Some(Answer::Unavailable(error)) => Err(error.try_into().unwrap_or_else(self.not_understood())),
-            None => Err(self.unreachable(WireError::missing("get_exceptions.result"))),
+            None => Err(self.peer.unreachable(WireError::missing("get_exceptions.result"))),
         }
     }
 
@@ -108,7 +101,7 @@ impl DispatcherClient {
             Some(Answer::Statistics(json)) => statistics_from_json(&json).map(Some).map_err(self.not_understood()),
             Some(Answer::UnknownJob(_)) => Ok(None),
             Some(Answer::Unavailable(error)) => Err(error.try_into().unwrap_or_else(self.not_understood())),
-            None => Err(self.unreachable(WireError::missing("get_checkpoints.result"))),
+            None => Err(self.peer.unreachable(WireError::missing("get_checkpoints.result"))),
         }
     }
 
@@ -127,7 +120,7 @@ impl DispatcherClient {
         match response.result {
             Some(Answer::Status(status)) => status.try_into().map_err(self.not_understood()),
             Some(Answer::Unavailable(error)) => Err(error.try_into().unwrap_or_else(self.not_understood())),
-            None => Err(self.unreachable(WireError::missing("cluster_status.result"))),
+            None => Err(self.peer.unreachable(WireError::missing("cluster_status.result"))),
         }
     }
 
@@ -138,7 +131,7 @@ impl DispatcherClient {
             Some(Answer::Finding(finding)) => finding.try_into().map(Some).map_err(self.not_understood()),
             Some(Answer::UnknownNode(_)) => Ok(None),
             Some(Answer::Unavailable(error)) => Err(error.try_into().unwrap_or_else(self.not_understood())),
-            None => Err(self.unreachable(WireError::missing("inspect.result"))),
+            None => Err(self.peer.unreachable(WireError::missing("inspect.result"))),
         }
     }
 
@@ -151,13 +144,13 @@ impl DispatcherClient {
                 leaderships.map_err(self.not_understood())
             }
             Some(Answer::Unavailable(error)) => Err(error.try_into().unwrap_or_else(self.not_understood())),
-            None => Err(self.unreachable(WireError::missing("list_leaderships.result"))),
+            None => Err(self.peer.unreachable(WireError::missing("list_leaderships.result"))),
         }
     }
 
     async fn send_json(&self, request: &AnyRequest) -> Result<AnyResponse, RequestError> {
         use pb::get_answer_response::Result as Answer;
-        let (name, json) = (request.name(), request.to_json().map_err(|error| self.unreachable(error))?);
+        let (name, json) = (request.name(), request.to_json().map_err(|error| self.peer.unreachable(error))?);
         let message = pb::GetAnswerRequest { question: name.to_owned(), asked: json.into() };
         let call = async {
             // The status with which an older release answers an unknown name on that method, besides `Unimplemented`.
@@ -177,13 +170,13 @@ impl DispatcherClient {
         let Some(response) = self.answer(call).await? else {
             let message = format!(
                 "the JobManager at {} or its leader runs an older version that does not support this request",
-                self.endpoint
+                self.peer.0
             );
             return Err(RequestError::refused(ErrorCode::Unsupported, message));
         };
         match response.result {
             Some(Answer::Answer(json)) => {
-                Ok(AnyResponse::from_json(name, &json).map_err(|error| self.unreachable(error))?)
+                Ok(AnyResponse::from_json(name, &json).map_err(|error| self.peer.unreachable(error))?)
             }
             Some(Answer::Refusal(refusal)) => {
                 Err(RequestError::refused(ErrorCode::from_name(&refusal.code), refusal.message))
@@ -191,13 +184,13 @@ impl DispatcherClient {
             Some(Answer::Unavailable(error)) => {
                 Err(Unavailable::try_from(error).unwrap_or_else(self.not_understood()).into())
             }
-            None => Err(self.unreachable(WireError::missing("get_answer.result")).into()),
+            None => Err(self.peer.unreachable(WireError::missing("get_answer.result")).into()),
         }
     }
 
     /// What the member has applied, with the age that it says.
     fn applied<T>(&self, (value, age): (T, Option<pb::StateAge>)) -> Result<Stale<T>, Unavailable> {
-        let age = age.ok_or_else(|| self.unreachable(WireError::missing("age")))?;
+        let age = age.ok_or_else(|| self.peer.unreachable(WireError::missing("age")))?;
         Ok(Stale { value, age: age.into() })
     }
 
@@ -247,17 +240,21 @@ impl DispatcherClient {
         let this = self.clone();
         let read = move |message: Result<pb::WatchJobResponse, Status>| {
             use pb::watch_job_response::Result as Answer;
-            match message.map_err(|status| this.unreachable(explain(&status)))?.result {
+            match message.map_err(|status| this.peer.unreachable(explain(&status)))?.result {
                 Some(Answer::Summary(summary)) => summary.try_into().map(Some).map_err(this.not_understood()),
                 Some(Answer::UnknownJob(_)) => Ok(None),
                 Some(Answer::Unavailable(error)) => Err(error.try_into().unwrap_or_else(this.not_understood())),
-                None => Err(this.unreachable(WireError::missing("watch_job.result"))),
+                None => Err(this.peer.unreachable(WireError::missing("watch_job.result"))),
             }
         };
         let first = match tokio::time::timeout(CALL_DEADLINE, responses.next()).await {
             Ok(Some(message)) => read(message)?,
-            Ok(None) => return Err(self.unreachable("the JobManager ended the response before its first message")),
-            Err(_) => return Err(self.unreachable(format_args!("no answer within {} s", CALL_DEADLINE.as_secs()))),
+            Ok(None) => {
+                return Err(self.peer.unreachable("the JobManager ended the response before its first message"));
+            }
+            Err(_) => {
+                return Err(self.peer.unreachable(format_args!("no answer within {} s", CALL_DEADLINE.as_secs())));
+            }
         };
         let Some(first) = first else { return Ok(None) };
         // The server's messages have no deadline of their own: a job may run for months without a change. A dead

@@ -16,10 +16,10 @@ use super::{
 };
 use crate::WireError;
 use crate::artifact::CHUNK_BYTES_MAX;
-use crate::dispatcher::Unavailable;
 use crate::grpc::client::Caller;
+use crate::grpc::file::{Peer, download};
 use crate::grpc::server::Answers;
-use crate::transport::{Channel, explain, malformed, unanswered};
+use crate::transport::{Channel, explain, malformed};
 use crate::wire::{id, pb};
 
 /// Deadline of a call that changes nothing but who leads, and of the first message of a snapshot.
@@ -100,11 +100,8 @@ impl pb::group_server::Group for GroupServer {
         let part = |part| pb::SaveSnapshotResponse { part: Some(part) };
         Ok(Response::new(match self.gateway.save_snapshot().await {
             Ok(SnapshotContent { size, bytes }) => {
-                let chunks = bytes.map(move |chunk| match chunk {
-                    Ok(chunk) => Ok(part(Part::Chunk(chunk))),
-                    Err(error) => Err(Status::data_loss(error.to_string())),
-                });
-                Box::pin(tokio_stream::once(Ok(part(Part::Header(Header { bytes: size })))).chain(chunks))
+                let chunk = |chunk| pb::SaveSnapshotResponse { part: Some(Part::Chunk(chunk)) };
+                download(part(Part::Header(Header { bytes: size })), bytes, chunk)
             }
             Err(error) => Box::pin(tokio_stream::once(Ok(part(Part::Refusal(error.into()))))),
         }))
@@ -144,39 +141,22 @@ impl pb::group_server::Group for GroupServer {
 #[derive(Debug, Clone)]
 pub struct GroupClient {
     client: pb::group_client::GroupClient,
-    endpoint: String,
+    peer: Peer,
 }
 
 impl GroupClient {
     /// A client of the JobManager behind `channel`; `endpoint` names it in errors.
     pub fn new(channel: Channel, endpoint: impl Into<String>) -> Self {
         let caller = Caller::new(channel).with_token().message_bytes_max(PART_BYTES_MAX);
-        Self { client: pb::group_client::GroupClient(caller), endpoint: endpoint.into() }
-    }
-
-    fn unreachable(&self, reason: impl std::fmt::Display) -> Unavailable {
-        Unavailable::Unreachable { reason: format!("{}: {reason}", self.endpoint) }
+        Self { client: pb::group_client::GroupClient(caller), peer: Peer(endpoint.into()) }
     }
 
     fn not_understood(&self, error: WireError) -> GroupError {
-        self.unreachable(error).into()
+        self.peer.unreachable(error).into()
     }
 
     fn refusal(&self, refusal: pb::GroupRefusal) -> GroupError {
         refusal.try_into().unwrap_or_else(|error| self.not_understood(error))
-    }
-
-    /// Waits for an answer within the deadline.
-    async fn answer<T>(
-        &self,
-        deadline: Duration,
-        call: impl Future<Output = Result<T, Status>> + Send,
-    ) -> Result<T, Unavailable> {
-        match tokio::time::timeout(deadline, call).await {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(status)) => Err(unanswered(&self.endpoint, &status)),
-            Err(_) => Err(self.unreachable(format_args!("no answer within {} s", deadline.as_secs()))),
-        }
     }
 }
 
@@ -185,7 +165,7 @@ impl GroupGateway for GroupClient {
     async fn transfer_leader(&self, to: Option<String>) -> Result<LeaderTransfer, GroupError> {
         use pb::transfer_leader_response::Result as Answer;
         let call = self.client.transfer_leader(pb::TransferLeaderRequest { to });
-        match self.answer(CALL_DEADLINE, call).await?.into_inner().result {
+        match self.peer.answer_within(CALL_DEADLINE, call).await?.into_inner().result {
             Some(Answer::Transfer(transfer)) => transfer.try_into().map_err(|error| self.not_understood(error)),
             Some(Answer::Refusal(refusal)) => Err(self.refusal(refusal)),
             None => Err(self.not_understood(WireError::missing("transfer_leader.result"))),
@@ -195,7 +175,7 @@ impl GroupGateway for GroupClient {
     async fn change_member(&self, change: MemberChange) -> Result<ChangedMember, GroupError> {
         use pb::change_member_response::Result as Answer;
         let call = self.client.change_member(pb::ChangeMemberRequest::from(change));
-        match self.answer(CHANGE_DEADLINE, call).await?.into_inner().result {
+        match self.peer.answer_within(CHANGE_DEADLINE, call).await?.into_inner().result {
             Some(Answer::Changed(changed)) => changed.try_into().map_err(|error| self.not_understood(error)),
             Some(Answer::Refusal(refusal)) => Err(self.refusal(refusal)),
             None => Err(self.not_understood(WireError::missing("change_member.result"))),
@@ -205,7 +185,7 @@ impl GroupGateway for GroupClient {
     async fn find_place(&self, name: String) -> Result<Option<Place>, GroupError> {
         use pb::find_place_response::Result as Answer;
         let call = self.client.find_place(pb::FindPlaceRequest { name });
-        match self.answer(CALL_DEADLINE, call).await?.into_inner().result {
+        match self.peer.answer_within(CALL_DEADLINE, call).await?.into_inner().result {
             Some(Answer::Place(place)) => place.try_into().map(Some).map_err(|error| self.not_understood(error)),
             Some(Answer::NotAdded(_)) => Ok(None),
             Some(Answer::Refusal(refusal)) => Err(self.refusal(refusal)),
@@ -216,8 +196,8 @@ impl GroupGateway for GroupClient {
     async fn save_snapshot(&self) -> Result<SnapshotContent, GroupError> {
         use pb::save_snapshot_response::Part;
         let call = self.client.save_snapshot(pb::SaveSnapshotRequest {});
-        let mut parts = self.answer(CALL_DEADLINE, call).await?.into_inner();
-        let first = self.answer(CALL_DEADLINE, parts.message()).await?;
+        let mut parts = self.peer.answer_within(CALL_DEADLINE, call).await?.into_inner();
+        let first = self.peer.answer_within(CALL_DEADLINE, parts.message()).await?;
         match first.and_then(|message| message.part) {
             Some(Part::Header(header)) => {
                 let bytes: SnapshotBytes = Box::pin(parts.timeout(CHUNK_DEADLINE).map(|part| match part {
@@ -246,17 +226,17 @@ impl GroupGateway for GroupClient {
                 Ok(response) => Ok(response.into_inner().refusal.map(|refusal| self.refusal(refusal))),
                 Err(status) if status.code() == Code::Unimplemented => Ok(Some(GroupError::Refused(format!(
                     "{} runs an older version that cannot protect files from cleanup during a backup",
-                    self.endpoint
+                    self.peer.0
                 )))),
                 Err(status) => Err(status),
             }
         };
-        self.answer(CALL_DEADLINE, call).await?.map_or(Ok(()), Err)
+        self.peer.answer_within(CALL_DEADLINE, call).await?.map_or(Ok(()), Err)
     }
 
     async fn shut_down(&self) -> Result<(), GroupError> {
         let call = self.client.shut_down(pb::ShutDownRequest {});
-        match self.answer(CALL_DEADLINE, call).await?.into_inner().refusal {
+        match self.peer.answer_within(CALL_DEADLINE, call).await?.into_inner().refusal {
             Some(refusal) => Err(self.refusal(refusal)),
             None => Ok(()),
         }
@@ -266,7 +246,7 @@ impl GroupGateway for GroupClient {
         let call = self
             .client
             .instruct(pb::InstructRequest { node: Some(node.into()), instruction: Some(instruction.into()) });
-        match self.answer(CALL_DEADLINE, call).await?.into_inner().refusal {
+        match self.peer.answer_within(CALL_DEADLINE, call).await?.into_inner().refusal {
             Some(refusal) => Err(self.refusal(refusal)),
             None => Ok(()),
         }

@@ -11,6 +11,7 @@ use tokio_stream::{Stream, StreamExt};
 use tonic::Status;
 
 use super::frames::Messages;
+use super::server::Answers;
 use crate::WireError;
 use crate::artifact::{ArtifactBytes, CHUNK_BYTES_MAX};
 use crate::dispatcher::Unavailable;
@@ -38,12 +39,20 @@ impl Peer {
     }
 
     /// Waits for an answer within the deadline, which follows `heartbeat.timeout`.
-    pub(crate) async fn answer<T>(
+    pub(crate) fn answer<T>(
+        &self,
+        deadline: Duration,
+        call: impl Future<Output = Result<T, Status>> + Send,
+    ) -> impl Future<Output = Result<T, Unavailable>> {
+        self.answer_within(replica_timeout(deadline), call)
+    }
+
+    /// Waits for an answer within a fixed deadline.
+    pub(crate) async fn answer_within<T>(
         &self,
         deadline: Duration,
         call: impl Future<Output = Result<T, Status>> + Send,
     ) -> Result<T, Unavailable> {
-        let deadline = replica_timeout(deadline);
         match tokio::time::timeout(deadline, call).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(status)) => Err(unanswered(&self.0, &status)),
@@ -101,6 +110,12 @@ impl<M: Unpin> Stream for Upload<M> {
         self.taken.send_modify(|taken| *taken += 1);
         Poll::Ready(message)
     }
+}
+
+/// The messages of a download: the header, then the bytes.
+pub(crate) fn download<M: Send + 'static>(header: M, bytes: ArtifactBytes, chunk: fn(Bytes) -> M) -> Answers<M> {
+    let chunks = bytes.map(move |bytes| bytes.map(chunk).map_err(|error| Status::data_loss(error.to_string())));
+    Box::pin(tokio_stream::once(Ok(header)).chain(chunks))
 }
 
 /// The bytes of an upload, once its header was read. `chunk` gives those of a message.

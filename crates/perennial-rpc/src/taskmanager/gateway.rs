@@ -55,11 +55,6 @@ pub struct Incoming<T> {
 }
 
 impl<T: Send + 'static> Incoming<T> {
-    /// Messages from a channel: a peer in the same process.
-    pub fn from_channel(messages: mpsc::Receiver<T>) -> Self {
-        Self { messages: Box::pin(ReceiverStream::new(messages).map(Ok)) }
-    }
-
     /// The next message; `None` after an orderly end. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<T, AttachError>> {
         self.messages.next().await

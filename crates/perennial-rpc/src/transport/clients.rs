@@ -9,9 +9,10 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::task::{Context, Poll};
 
+use perennial_types::lock;
 use rustix::process::{Resource, getrlimit};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -66,13 +67,9 @@ impl Clients {
         Arc::new(Self { most, open: Mutex::default() })
     }
 
-    fn open(&self) -> MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether there is room for one more, if need be after the longest silent one is closed. False: all of them have requests.
     pub(super) fn make_room(&self) -> bool {
-        let mut open = self.open();
+        let mut open = lock(&self.open);
         if open.connections.len() < self.most {
             return true;
         }
@@ -88,7 +85,7 @@ impl Clients {
 
     /// Counts a new connection.
     pub(super) fn connected(self: &Arc<Self>) -> Connected {
-        let (mut open, close) = (self.open(), CancellationToken::new());
+        let (mut open, close) = (lock(&self.open), CancellationToken::new());
         open.now += 1;
         let number = open.now;
         open.connections.insert(number, Connection { requests: 0, used: number, close: close.clone() });
@@ -119,11 +116,11 @@ impl Connected {
 
     /// The connection is not counted any more, and never gives way.
     pub(super) fn leave(&self) {
-        self.clients.open().connections.remove(&self.number);
+        lock(&self.clients.open).connections.remove(&self.number);
     }
 
     fn note(&self, change: impl Fn(usize) -> usize) {
-        let mut open = self.clients.open();
+        let mut open = lock(&self.clients.open);
         open.now += 1;
         let now = open.now;
         if let Some(connection) = open.connections.get_mut(&self.number) {
@@ -200,6 +197,6 @@ mod tests {
         drop((request, requests));
         assert!(clients.make_room() && first.close.is_cancelled());
         drop((first, second));
-        assert_eq!(clients.open().connections.len(), 1);
+        assert_eq!(lock(&clients.open).connections.len(), 1);
     }
 }

@@ -1,12 +1,12 @@
 //! The alignment groups of one job in one process: shared by its slot threads and its executor.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use perennial_rpc::taskmanager::GroupWatermark;
-use perennial_types::JobId;
 use perennial_types::metrics::NO_WATERMARK;
+use perennial_types::{JobId, lock};
 
 use super::group::{Group, MemberId, Pauses, UNLIMITED};
 use crate::Waker;
@@ -60,13 +60,9 @@ impl State {
 }
 
 impl WatermarkGroups {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Announces a task. Until the result is dropped, no member runs ahead of the watermark that the task may still bring.
     pub(crate) fn starting_task(&self) -> StartingTask {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let starting = state.starting + 1;
         state.set_starting(starting);
         StartingTask { groups: self.clone() }
@@ -74,13 +70,13 @@ impl WatermarkGroups {
 
     /// When [`take_reports`](Self::take_reports) has something to do.
     pub(crate) fn due(&self) -> Option<Instant> {
-        self.lock().groups.values().map(|entry| entry.report_at).min()
+        lock(&self.state).groups.values().map(|entry| entry.report_at).min()
     }
 
     /// The local minimums that are due for the leader. Also drops the remote minimums that have lapsed.
     pub(crate) fn take_reports(&self, job: JobId, now: Instant) -> Vec<GroupWatermark> {
         let mut reports = Vec::new();
-        for (name, entry) in self.lock().groups.iter_mut().filter(|(_, entry)| entry.report_at <= now) {
+        for (name, entry) in lock(&self.state).groups.iter_mut().filter(|(_, entry)| entry.report_at <= now) {
             if entry.remote_until.take_if(|until| *until <= now).is_some() {
                 entry.group.remote = None;
                 entry.wake_resumed();
@@ -94,7 +90,7 @@ impl WatermarkGroups {
 
     /// Takes the leader's answer to a report: the minimum of the other processes.
     pub(crate) fn set_remote(&self, remote: &GroupWatermark, now: Instant) {
-        if let Some(entry) = self.lock().groups.get_mut(&remote.group) {
+        if let Some(entry) = lock(&self.state).groups.get_mut(&remote.group) {
             entry.remote_until = Some(now.checked_add(remote.lifetime).unwrap_or(now));
             entry.group.remote = Some(remote.watermark);
             entry.wake_resumed();
@@ -110,7 +106,7 @@ pub(crate) struct StartingTask {
 impl StartingTask {
     /// Makes the task a member of a group, without a watermark. `waker` is called when one of its pauses is over.
     pub(super) fn join(&self, group: &str, update_interval: Duration, waker: Waker) -> Membership {
-        let mut state = self.groups.lock();
+        let mut state = lock(&self.groups.state);
         let member = state.next_member;
         state.next_member += 1;
         let entry = state.groups.entry(group.to_owned()).or_insert_with(|| Entry {
@@ -129,7 +125,7 @@ impl StartingTask {
 
 impl Drop for StartingTask {
     fn drop(&mut self) {
-        let mut state = self.groups.lock();
+        let mut state = lock(&self.groups.state);
         let starting = state.starting - 1;
         state.set_starting(starting);
     }
@@ -146,7 +142,7 @@ impl Membership {
     /// Publishes the subtask's watermark, and has `decide` choose pauses from the group's minimum. Both happen under one lock, so
     /// that no wake-up is lost in between.
     pub(super) fn update(&self, watermark: i64, decide: impl FnOnce(i64) -> Pauses) -> Pauses {
-        let mut state = self.groups.lock();
+        let mut state = lock(&self.groups.state);
         let Some(entry) = state.groups.get_mut(&self.group) else { return decide(UNLIMITED) };
         entry.group.set(self.member, watermark);
         entry.wake_resumed();
@@ -158,7 +154,7 @@ impl Membership {
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        if let Some(entry) = self.groups.lock().groups.get_mut(&self.group) {
+        if let Some(entry) = lock(&self.groups.state).groups.get_mut(&self.group) {
             entry.group.remove(self.member);
             entry.wakers.remove(&self.member);
             entry.wake_resumed();

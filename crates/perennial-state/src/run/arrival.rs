@@ -5,12 +5,12 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::Thread;
 use std::time::Duration;
 use std::{fmt, io};
 
-use perennial_types::{StateFile, error_chain};
+use perennial_types::{StateFile, error_chain, lock};
 
 use crate::background::thread;
 use crate::copy::{check_file, read_checked};
@@ -45,16 +45,12 @@ struct Progress {
 type Source = (Arc<dyn Storage>, String);
 
 impl Progress {
-    fn sources(&self) -> MutexGuard<'_, VecDeque<Arc<Source>>> {
-        self.sources.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Reads from the oldest source that still has the file.
     fn get(&self, range: Range<u64>) -> io::Result<Vec<u8>> {
         loop {
-            let source = self.sources().front().cloned().ok_or(io::ErrorKind::NotFound)?;
+            let source = lock(&self.sources).front().cloned().ok_or(io::ErrorKind::NotFound)?;
             let read = source.0.get(&source.1, Some(range.clone()));
-            let mut sources = self.sources();
+            let mut sources = lock(&self.sources);
             let kind = read.as_ref().err().map(io::Error::kind);
             let is_deleted = matches!(kind, Some(io::ErrorKind::NotFound | io::ErrorKind::StaleNetworkFileHandle));
             if !is_deleted || sources.back().is_some_and(|newest| Arc::ptr_eq(newest, &source)) {
@@ -102,7 +98,7 @@ impl Arrival {
     pub(super) fn add_source(&self, places: &Places, file: &StateFile, address: &str) -> io::Result<()> {
         if !self.is_linked {
             let (storage, name) = places.open_file(file, address)?;
-            self.progress.sources().push_back(Arc::new((storage, name.to_owned())));
+            lock(&self.progress.sources).push_back(Arc::new((storage, name.to_owned())));
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use std::{fs, io};
 use perennial_base::{Sha256, boxed, next_output, spawn_blocking};
 use perennial_rpc::artifact::ArtifactBytes;
 use perennial_rpc::blob::{Blob, BlobClient, BlobGateway, GetBlobError};
+use perennial_rpc::blob_bytes;
 use perennial_rpc::executor::relay::{BUSY, GIVEN, Question, REFUSED, Upload, decode};
 use perennial_types::frozen_text::IS_DAMAGED;
 use perennial_types::{Declined, FileDigest, MISSING_STATE_HINT};
@@ -171,12 +172,5 @@ async fn read_range(
 ) -> io::Result<Vec<u8>> {
     let wanted = range.end.saturating_sub(range.start);
     let content = if may_forward { from.get(digest, Some(range)) } else { from.get_from_here(digest, Some(range)) };
-    let (mut chunks, mut bytes) = (content.await.map_err(io::Error::other)?.bytes, Vec::new());
-    while let Some(chunk) = chunks.next().await {
-        bytes.extend_from_slice(&chunk?);
-    }
-    if bytes.len() as u64 != wanted {
-        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, format!("file {digest} is incomplete")));
-    }
-    Ok(bytes)
+    blob_bytes::collect(content.await.map_err(io::Error::other)?, digest, Some(wanted)).await
 }
