@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 
 /// Pages beside those of `docs`.
-const BESIDE_DOCS: [&str; 8] = [
+const BESIDE_DOCS: [&str; 9] = [
     "README.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
     "crates/README.md",
+    "crates/RECIPES.md",
     "crates/perennial-bench/README.md",
     "deploy/README.md",
     "chaos/README.md",
