@@ -31,6 +31,17 @@ impl Plan {
         Self { steps, version: 1, first_version: None, settings: self.settings.clone() }
     }
 
+    /// Whether it only filters and converts inserted rows, which gives the same result in both runtime modes.
+    pub fn only_converts_rows(&self) -> bool {
+        self.steps.iter().all(|step| {
+            let is_end = matches!(
+                step.operator,
+                Operator::Source(_) | Operator::Values(_) | Operator::Sink(_) | Operator::Collect
+            );
+            step.changes == Changes::InsertOnly && (is_end || step.operator.is_stateless())
+        })
+    }
+
     /// The `ORDER BY … LIMIT` or `LIMIT` that a `SELECT` ends with, and for each result column the column of that step which it shows.
     fn final_top_n(&self) -> Option<(&TopN, Vec<Option<usize>>)> {
         let mut step = self.steps.iter().find(|step| step.operator == Operator::Collect)?;
@@ -100,6 +111,8 @@ impl Plan {
 /// The `table.*` options of a session.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
+    /// `execution.runtime-mode` is `batch`.
+    pub is_batch: bool,
     /// `table.local-time-zone`.
     pub zone: Zone,
     /// `table.exec.state.ttl`.
@@ -167,7 +180,7 @@ pub enum Operator {
     Unnest(Unnest),
     /// Appends `window_start`, `window_end` and `window_time`.
     AssignWindows(AssignWindows),
-    /// `GROUP BY` without a window: the keys, then the results.
+    /// `GROUP BY` without a window: the keys, then the results. In batch mode, results are emitted when the input ends.
     Aggregate(Aggregate),
     /// The keys, the results, then `window_start`, `window_end` and `window_time`.
     WindowAggregate(WindowAggregate),
@@ -181,6 +194,10 @@ pub enum Operator {
     TopN(TopN),
     /// Emits rows in this order. The first field is ascending event time.
     TemporalSort(Vec<SortField>),
+    /// Batch mode: emits its inserts in order when the input ends.
+    Sort(Sort),
+    /// Batch mode: applies all changes, and inserts the remaining rows when the input ends.
+    FinalRows,
     /// Two inputs.
     Join(Join),
     /// Appends the table's columns, with nulls for computed ones.
@@ -343,6 +360,17 @@ pub struct TopN {
     pub later_wins: bool,
     /// Emits only inserts, when the window is complete.
     pub window: Option<WindowEnd>,
+}
+
+/// `ORDER BY` with `OFFSET` and `LIMIT`. Among equal rows, the earlier one comes first.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sort {
+    /// Empty for a plain `OFFSET`.
+    pub order: Vec<SortField>,
+    /// The rows to skip.
+    pub offset: u64,
+    /// The most rows to emit after them.
+    pub limit: Option<u64>,
 }
 
 /// Two columns of one type that must be equal.

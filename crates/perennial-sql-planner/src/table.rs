@@ -187,6 +187,11 @@ pub trait Connectors {
     /// The changes that reading it gives.
     fn source(&self, table: &Table) -> Result<Changes, SqlError>;
 
+    /// The table as batch mode reads it: with the options that end its input. An error if its input cannot end.
+    fn bounded(&self, table: &Table) -> Result<Table, SqlError> {
+        Ok(table.clone())
+    }
+
     /// The changes that it accepts.
     fn sink(&self, table: &Table) -> Result<Changes, SqlError>;
 

@@ -54,6 +54,10 @@ pub(crate) fn of(plan: &Plan) -> Vec<Option<Definition>> {
             let zone = table.option("server-time-zone").map_or(plan.settings.zone.name(), |option| &option.value);
             parts.insert(Definition::TIME_ZONE.to_owned(), zone.to_owned());
         }
+        // State of one runtime mode holds back rows that the other has emitted, or has dropped as late.
+        if plan.settings.is_batch && !plan.only_converts_rows() {
+            parts.insert("batch mode".to_owned(), String::new());
+        }
         if plan.settings.drop_nulls && matches!(step.operator, Operator::Sink(_)) {
             parts.insert("dropping of nulls".to_owned(), String::new());
         }
@@ -365,6 +369,11 @@ fn operation(step: &Step, inputs: &[&Meaning], input: &mut Meaning) -> Operation
             operation
         }
         Operator::TemporalSort(order) => forward(format!("ORDER BY {}", input.order(order))),
+        Operator::Sort(sort) => {
+            let limit = sort.limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
+            forward(format!("SORTED BY {}{limit} OFFSET {}", input.order(&sort.order), sort.offset))
+        }
+        Operator::FinalRows => forward("FINAL ROWS".to_owned()),
         Operator::Normalize(key) | Operator::Materialize(key) => forward(format!("LATEST OF {}", input.keys(key))),
         Operator::Join(spec) => {
             let right = inputs.get(1).copied().cloned().unwrap_or_default();

@@ -14,7 +14,7 @@ use perennial_types::layout::Definition;
 
 use crate::operators::batch::{self, Demands, Identity, consolidate};
 use crate::operators::sorted::{materialize, temporal_sort, top_n};
-use crate::operators::{Context, aggregate, calc, consumers, deduplicate, join, over, unnest, values, window};
+use crate::operators::{Context, aggregate, at_end, calc, consumers, deduplicate, join, over, unnest, values, window};
 use crate::verify::ChaosTest;
 use crate::{connect, definition};
 
@@ -75,7 +75,9 @@ impl Graph<'_> {
         }
         match (&step.operator, inputs.as_slice()) {
             (Operator::Source(source), []) => {
-                let mut rows = connect::source(self.env, source, &self.readers, self.test, &context)?;
+                // In batch mode no row is late: operators wait for the end of the input.
+                let has_watermarks = !plan.settings.is_batch || plan.only_converts_rows();
+                let mut rows = connect::source(self.env, source, &self.readers, has_watermarks, self.test, &context)?;
                 if step.changes == Changes::Retract {
                     rows = consumers::guard(&keep_order(rows, step), &source.table.name, &context);
                 }
@@ -143,6 +145,9 @@ pub(crate) fn operator(
         (Operator::Normalize(keys), [rows]) => deduplicate::normalize(rows, keys, context),
         (Operator::Unnest(spec), [rows]) => unnest::build(rows, spec, context),
         (Operator::AssignWindows(spec), [rows]) => window::assign(rows, spec, context),
+        (Operator::Aggregate(spec), [rows]) if at_end::aggregate::applies(spec, context) => {
+            at_end::aggregate::build(rows, spec, context)
+        }
         (Operator::Aggregate(spec), [rows]) => aggregate::build(rows, spec, context),
         (Operator::WindowAggregate(spec), [rows]) => window::aggregate(rows, spec, context),
         (Operator::Over(spec), [rows]) => over::build(rows, spec, context),
@@ -150,6 +155,8 @@ pub(crate) fn operator(
         (Operator::Deduplicate(spec), [rows]) => deduplicate::build(rows, spec, context),
         (Operator::TopN(spec), [rows]) => top_n::build(rows, spec, context),
         (Operator::TemporalSort(order), [rows]) => temporal_sort::build(rows, order, context),
+        (Operator::Sort(spec), [rows]) => at_end::sort::build(rows, spec, context),
+        (Operator::FinalRows, [rows]) => at_end::final_rows::build(rows, context),
         (Operator::Join(spec), [left, right]) => join::build(left, right, spec, context),
         (Operator::Lookup(spec), [rows]) => connect::lookup(rows, spec, context)?,
         (Operator::Materialize(keys), [rows]) => materialize::build(rows, keys, context),

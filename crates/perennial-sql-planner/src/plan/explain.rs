@@ -107,6 +107,11 @@ impl Plan {
             }
             Operator::TopN(top) => vec![order(&top.order, input), ("ranks", format!("{} to {}", top.first, top.last))],
             Operator::TemporalSort(fields) => vec![order(fields, input)],
+            Operator::Sort(sort) => {
+                let offset = (sort.offset > 0).then(|| sort.offset.to_string());
+                let limit = sort.limit.map(|limit| limit.to_string());
+                vec![order(&sort.order, input), ("offset", list(offset)), ("limit", list(limit))]
+            }
             Operator::Join(join) => join_details(join, input, self.input_columns(step, 1)),
             Operator::Lookup(lookup) => {
                 let kind = if lookup.outer { JoinKind::Left } else { JoinKind::Inner };
@@ -136,6 +141,8 @@ fn title(operator: &Operator) -> &'static str {
         Operator::TopN(TopN { window: None, .. }) => "TopN",
         Operator::TopN(_) => "WindowTopN",
         Operator::TemporalSort(_) => "TemporalSort",
+        Operator::Sort(_) => "Sort",
+        Operator::FinalRows => "FinalRows",
         Operator::Join(join) => match join.strategy {
             JoinStrategy::Regular => "Join",
             JoinStrategy::Threshold => "ThresholdJoin",

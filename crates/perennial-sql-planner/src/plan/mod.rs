@@ -9,9 +9,12 @@
 //! 5. [`determinism`] makes sure that each retraction equals the row that it removes.
 //! 6. [`threshold`] replaces joins with a single row.
 //!
+//! In batch mode, [`batch`] prepares each query for these stages.
+//!
 //! There is no cost model: the same text and the same [`Version`] always give the same state.
 
 mod assemble;
+mod batch;
 mod determinism;
 mod explain;
 mod exprs;
@@ -28,6 +31,7 @@ mod tree;
 mod usage;
 mod warnings;
 
+use self::lower::Context;
 use self::tree::Tree;
 use crate::SqlError;
 use crate::logical::Output;
@@ -44,6 +48,27 @@ enum Version {
 
 /// Plans the queries of one job.
 pub(crate) fn plan(outputs: Vec<Output>, settings: &Settings, connectors: &dyn Connectors) -> Result<Plan, SqlError> {
+    if !settings.is_batch {
+        return plan_in_both_versions(outputs, settings, connectors);
+    }
+    match outputs.iter().map(|output| batch::prepare(output.clone(), connectors)).collect() {
+        // The first version has never stored state in batch mode.
+        Ok(prepared) => Ok(Plan { first_version: None, ..plan_in_both_versions(prepared, settings, connectors)? }),
+        // A query that only converts rows need not wait for the end of its input, and released scripts rely on that.
+        Err(unbounded) => {
+            let streaming =
+                plan_in_both_versions(outputs, &Settings { is_batch: false, ..settings.clone() }, connectors);
+            let plan = streaming.ok().filter(Plan::only_converts_rows).ok_or(unbounded)?;
+            Ok(Plan { settings: settings.clone(), ..plan })
+        }
+    }
+}
+
+fn plan_in_both_versions(
+    outputs: Vec<Output>,
+    settings: &Settings,
+    connectors: &dyn Connectors,
+) -> Result<Plan, SqlError> {
     let by_key = ByKey(connectors);
     let connectors = if settings.has_repeated_changes == Some(true) { &by_key } else { connectors };
     let (mut first, mut second) = (Vec::new(), Vec::new());
@@ -73,7 +98,7 @@ fn operators(
         output.query = filters::push_down(output.query, version);
     }
     // Pruning comes first, so that an unused column is no reason to refuse a query.
-    let tree = prune::prune(lower::output(&output, connectors)?);
+    let tree = prune::prune(lower::output(&output, Context { connectors, is_batch: settings.is_batch })?);
     let mut tree = prune::prune(determinism::ensure(tree)?);
     if version == Version::Second && settings.state_ttl.is_none() {
         threshold::apply(&mut tree);

@@ -5,7 +5,7 @@ use perennial_sql_expr::Expr;
 use super::exprs::{self, Columns};
 use super::tree::Tree;
 use crate::calls::{AggregateCall, JoinKind};
-use crate::physical::{Aggregate, Calc, Join, JoinStrategy, Operator, Source, Time, WindowAggregate, Windowing};
+use crate::physical::{Aggregate, Calc, Join, JoinStrategy, Operator, Sort, Source, Time, WindowAggregate, Windowing};
 use crate::table::ColumnKind;
 
 pub(super) fn prune(tree: Tree) -> Tree {
@@ -164,7 +164,9 @@ impl<'a> References<'a> {
                 found.left.extend(top.order.iter_mut().map(|field| &mut field.column));
                 found.left.extend(top.window.as_mut().map(|end| &mut end.column));
             }
-            Operator::TemporalSort(order) => found.left.extend(order.iter_mut().map(|field| &mut field.column)),
+            Operator::TemporalSort(order) | Operator::Sort(Sort { order, .. }) => {
+                found.left.extend(order.iter_mut().map(|field| &mut field.column))
+            }
             Operator::Join(join) => found.add_join(join),
             Operator::Lookup(lookup) => {
                 found.left.extend(lookup.keys.iter_mut().map(|key| &mut key.left));
@@ -173,6 +175,7 @@ impl<'a> References<'a> {
             Operator::Source(_)
             | Operator::Values(_)
             | Operator::Union
+            | Operator::FinalRows
             | Operator::DropUpdateBefore
             | Operator::Sink(_)
             | Operator::Collect => {}

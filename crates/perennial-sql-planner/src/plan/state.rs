@@ -18,7 +18,8 @@ impl Plan {
         }
         let keys = self.key_names(step);
         let place = if keys.is_empty() { "in one subtask".to_owned() } else { format!("by {keys}") };
-        Some(format!("{}; {place}; kept {}", self.contents(step)?, self.retention(step)))
+        let retention = if self.settings.is_batch { "until the input ends".to_owned() } else { self.retention(step) };
+        Some(format!("{}; {place}; kept {retention}", self.contents(step)?))
     }
 
     /// The columns by which a step's first input is partitioned.
@@ -32,6 +33,7 @@ impl Plan {
             Operator::Deduplicate(rows) => &rows.keys,
             Operator::TopN(top) => &top.partition,
             Operator::Lookup(_) if self.takes_updates(step) => &(0..self.input_columns(step, 0).len()).collect(),
+            Operator::FinalRows => &(0..step.columns.len()).collect(),
             Operator::Join(join) => &join.keys.iter().map(|key| key.left).collect(),
             _ => &Vec::new(),
         };
@@ -63,6 +65,8 @@ impl Plan {
             Operator::TopN(top) if top.order.is_empty() && !retracts => "a row count",
             Operator::TopN(_) if !retracts => "the rows up to the last rank",
             Operator::TopN(_) | Operator::TemporalSort(_) | Operator::Materialize(_) => "all rows",
+            Operator::Sort(sort) if sort.limit.is_some() => "the rows up to the limit",
+            Operator::Sort(_) | Operator::FinalRows => "all rows",
             Operator::Lookup(_) if retracts => "each row with its matches",
             Operator::Join(Join { strategy: JoinStrategy::Temporal(..), .. }) if retracts => {
                 "versions of the right row, and each left row with its match"

@@ -19,7 +19,7 @@ impl Plan {
                 continue;
             }
             let uid = &step.uid;
-            if !step.has_ttl() {
+            if !step.has_ttl() && !self.settings.is_batch {
                 warnings.push(format!(
                     "the join `{uid}` keeps both inputs forever, so its state grows without limit: set \
                         'table.exec.state.ttl' or a STATE_TTL hint, or add time bounds"
@@ -34,7 +34,7 @@ impl Plan {
         }
         let assigns_by_clock =
             |step: &Step| matches!(&step.operator, Operator::AssignWindows(assign) if assign.time == Time::Processing);
-        if self.steps.iter().any(assigns_by_clock) && self.settings.state_ttl.is_none() {
+        if self.steps.iter().any(assigns_by_clock) && self.settings.state_ttl.is_none() && !self.settings.is_batch {
             let warning = "state may grow without limit, because only a GROUP BY directly above a processing-time \
                 window frees its state when the window ends, and this query uses the window in another way: set \
                 'table.exec.state.ttl' or use event time";
@@ -43,7 +43,7 @@ impl Plan {
         warnings.extend(self.steps.iter().filter_map(|step| self.idleness_warning(step)));
         warnings.extend(self.steps.iter().filter_map(|step| self.repeats_warning(step)));
         warnings.extend(self.expiry_warning());
-        warnings.extend(self.division_warning());
+        warnings.extend(self.division_warning().filter(|_| !self.settings.is_batch));
         warnings.extend(self.steps.iter().flat_map(precision_warnings));
         warnings
     }

@@ -355,7 +355,6 @@ impl Session {
         settings.truncates_parsed_times =
             self.catalog.parses_submilliseconds.get().then_some(self.catalog.truncates_parsed_times);
         let plan = plan::plan(outputs, &settings, connectors)?;
-        self.options.check_runtime_mode(&plan, span)?;
         if let Pipeline::Inserts(_) = pipeline {
             self.check_slots(&plan, span)?;
         }

@@ -8,9 +8,9 @@ use perennial_sql_expr::Zone;
 use perennial_types::config::{SetError, options};
 use perennial_types::parse_duration;
 
-use crate::physical::{Operator, Plan, Settings, Step};
+use crate::physical::Settings;
 use crate::script::quote_string;
-use crate::table::{Changes, TableOption};
+use crate::table::TableOption;
 use crate::{Span, SqlError};
 
 /// The key of the session's time zone.
@@ -26,7 +26,7 @@ const MATERIALIZE: &str = "table.exec.sink.upsert-materialize";
 const STATE_TTL: &str = "table.exec.state.ttl";
 const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
 const NOT_NULL_ENFORCER: &str = "table.exec.sink.not-null-enforcer";
-const RUNTIME_MODE: &str = "execution.runtime-mode";
+pub(super) const RUNTIME_MODE: &str = "execution.runtime-mode";
 
 /// Key, default and description of each option of SQL, for the reference.
 pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
@@ -65,7 +65,7 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
     (
         RUNTIME_MODE,
         "streaming",
-        "`batch` is accepted for queries that only filter and convert inserted rows, whose result is the same in both modes",
+        "`batch` reads the input that exists, and emits only the [final rows](sql.md#batch-mode)",
     ),
 ];
 
@@ -112,22 +112,6 @@ impl Options {
     /// Whether jobs start from a savepoint.
     pub(super) fn has_savepoint(&self) -> bool {
         self.0.contains_key(options::STATE_RECOVERY_PATH.key)
-    }
-
-    /// Batch mode would give other results for updates and late rows.
-    pub(super) fn check_runtime_mode(&self, plan: &Plan, at: Span) -> Result<(), SqlError> {
-        let is_plain = |step: &Step| {
-            let is_end = matches!(
-                step.operator,
-                Operator::Source(_) | Operator::Values(_) | Operator::Sink(_) | Operator::Collect
-            );
-            step.changes == Changes::InsertOnly && (is_end || step.operator.is_stateless())
-        };
-        if !self.is(RUNTIME_MODE, "batch") || plan.steps.iter().all(is_plain) {
-            return Ok(());
-        }
-        Err(SqlError::unsupported(at, "batch mode for a query with state or updates")
-            .hint(format!("SET '{RUNTIME_MODE}' = 'streaming'; a streaming job also ends when its input ends")))
     }
 
     /// The options that are submitted with a job.
@@ -216,12 +200,14 @@ impl Options {
     }
 
     pub(super) fn settings(&self) -> Settings {
+        let is_batch = self.is(RUNTIME_MODE, "batch");
         Settings {
+            is_batch,
             truncates_parsed_times: None,
             materialized_table: None,
             generation: None,
             zone: self.0.get(TIME_ZONE).and_then(|name| Zone::parse(name)).unwrap_or_default(),
-            state_ttl: self.duration(STATE_TTL),
+            state_ttl: self.duration(STATE_TTL).filter(|_| !is_batch),
             idle_timeout: self.duration(IDLE_TIMEOUT),
             drop_nulls: self.is(NOT_NULL_ENFORCER, "drop"),
             has_repeated_changes: self.0.contains_key(REPEATED_CHANGES).then(|| self.is(REPEATED_CHANGES, "true")),
@@ -233,7 +219,8 @@ impl Options {
     pub(super) fn of_plan(&self) -> impl Iterator<Item = (&str, &str)> {
         let zone = (TIME_ZONE, self.0.get(TIME_ZONE).map_or("UTC", String::as_str));
         let execution = self.iter().filter(|(key, _)| key.starts_with("table.exec."));
-        [zone].into_iter().chain(execution.map(|(key, value)| (key.as_str(), value.as_str())))
+        let mode = self.is(RUNTIME_MODE, "batch").then_some((RUNTIME_MODE, "batch"));
+        [zone].into_iter().chain(mode).chain(execution.map(|(key, value)| (key.as_str(), value.as_str())))
     }
 
     /// The same as `SET` statements.

@@ -129,7 +129,6 @@ fn refusals_have_a_position_and_a_reason() {
         ("INSERT INTO sink VALUES (1, 1) ON CONFLICT ^DO NOTHING", "DO NOTHING is not supported"),
         ("BEGIN STATEMENT SET; INSERT INTO sink VALUES (1, 1);^", "`END;`"),
         ("SET 'execution.runtime-mode' = ^'automatic'", "'streaming'"),
-        ("SET 'execution.runtime-mode' = 'batch'; ^SELECT COUNT(*) FROM t", "'streaming'"),
         ("SET 'parallelism.default' = ^'0'", "at least 1"),
     ] {
         let error = answer(&script.replace('^', ""));

@@ -26,7 +26,7 @@ fn value<'a>(table: &'a Table, key: &str) -> &'a str {
     table.option(key).map_or("", |option| &option.value)
 }
 
-fn set(table: &mut Table, key: &str, value: impl Into<String>) {
+pub(super) fn set(table: &mut Table, key: &str, value: impl Into<String>) {
     table.options.retain(|option| option.key != key);
     let span = table.span;
     table.options.push(TableOption { key: key.to_owned(), value: value.into(), key_span: span, value_span: span });

@@ -2,6 +2,7 @@
 //!
 //! A connector first checks a table without I/O, and returns a function that adds its operators. The planner needs only the first half.
 
+mod bounded;
 mod cdc;
 mod columns;
 mod datagen;
@@ -168,11 +169,12 @@ pub fn is_bounded(plan: &Plan) -> bool {
     })
 }
 
-/// The rows of a table, with its watermarks.
+/// The rows of a table, with its watermarks if `has_watermarks`.
 pub(crate) fn source(
     env: &StreamExecutionEnvironment,
     source: &Source,
     readers: &Readers,
+    has_watermarks: bool,
     test: Option<&ChaosTest>,
     context: &Context<'_>,
 ) -> Result<DataStream<Row>, SqlError> {
@@ -194,7 +196,7 @@ pub(crate) fn source(
     let rows = scale(context.identify(&rows).name(&context.name));
     // Each watermark ends a batch.
     let emit = if context.steps.iter().all(watermark::is_ignored_by) { Emit::Periodic } else { emit };
-    let mut rows = watermark::assign(&rows, table, emit, context.settings, &scale)?;
+    let mut rows = if has_watermarks { watermark::assign(&rows, table, emit, context.settings, &scale)? } else { rows };
     if scan.nulled.is_in_use() {
         rows = scale(nulled::report(&rows, scan.nulled));
     }

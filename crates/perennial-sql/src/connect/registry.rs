@@ -192,6 +192,10 @@ impl Connectors for Registry {
         Ok(source(&Scan::new(table, &Zone::default()))?.changes)
     }
 
+    fn bounded(&self, table: &Table) -> Result<Table, SqlError> {
+        super::bounded::table(table)
+    }
+
     fn sink(&self, table: &Table) -> Result<Changes, SqlError> {
         Ok(sink(&Target {
             table,
@@ -252,6 +256,10 @@ pub struct Offline;
 impl Connectors for Offline {
     fn source(&self, table: &Table) -> Result<Changes, SqlError> {
         Registry.source(table)
+    }
+
+    fn bounded(&self, table: &Table) -> Result<Table, SqlError> {
+        Registry.bounded(table)
     }
 
     fn sink(&self, table: &Table) -> Result<Changes, SqlError> {

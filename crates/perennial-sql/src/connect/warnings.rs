@@ -49,6 +49,9 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
         warnings.extend(own);
     }
     warnings.extend(plan.steps.iter().filter_map(|step| tombstone_warning(plan, step)));
+    if plan.settings.is_batch && !super::is_bounded(plan) {
+        warnings.push("the job reads an unbounded table, so it does not end although it runs in batch mode".to_owned());
+    }
     warnings
 }
 

@@ -44,7 +44,7 @@ impl Demands {
                 Operator::Sink(table) => shows_every_change(table),
                 operator => *operator == Operator::Collect,
             };
-            if shows && !plan.settings.skips_shown_changes {
+            if shows && !plan.settings.skips_shown_changes && !plan.settings.is_batch {
                 own = Self { is_shown: true, is_shown_directly: true, ..own };
             }
             own.is_logged |= matches!(&step.operator, Operator::Sink(table) if is_upsert_table(table));
@@ -93,7 +93,10 @@ impl Demands {
     pub(crate) fn may_skip_input(self, step: &Step, input: &Step, steps: &[Step]) -> bool {
         let is_worthwhile = matches!(
             step.operator,
-            Operator::Aggregate(_) | Operator::TopN(_) | Operator::Join(Join { strategy: JoinStrategy::Regular, .. })
+            Operator::Aggregate(_)
+                | Operator::TopN(_)
+                | Operator::FinalRows
+                | Operator::Join(Join { strategy: JoinStrategy::Regular, .. })
         );
         let below_calc =
             |step: &&Step| step.inputs.first().filter(|_| matches!(step.operator, Operator::Calc(_))).copied();

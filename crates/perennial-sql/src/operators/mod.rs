@@ -1,6 +1,7 @@
 //! The operators that run the steps of a plan, and how they declare their state.
 
 pub(crate) mod aggregate;
+pub(crate) mod at_end;
 pub(crate) mod batch;
 pub(crate) mod calc;
 pub(crate) mod consumers;

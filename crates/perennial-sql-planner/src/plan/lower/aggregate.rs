@@ -2,6 +2,7 @@
 
 use perennial_sql_expr::{DataType, Field};
 
+use super::Context;
 use super::stream::{Attribute, Stream};
 use super::window::WindowedInput;
 use crate::calls::AggregateCall;
@@ -9,25 +10,25 @@ use crate::logical::Relation;
 use crate::physical::{Aggregate, Operator, WindowAggregate, WindowEnd, Windowing};
 use crate::plan::exprs;
 use crate::plan::tree::Tree;
-use crate::table::{Changes, Connectors};
+use crate::table::Changes;
 use crate::{Span, SqlError};
 
 pub(super) fn lower(
     relation: &Relation,
     keys: &[usize],
     calls: &[AggregateCall],
-    connectors: &dyn Connectors,
+    context: Context<'_>,
 ) -> Result<Stream, SqlError> {
     let aggregate = Aggregate { keys: keys.to_vec(), calls: calls.to_vec() };
     if let Some(windowed) = WindowedInput::find(relation.input(0)?).filter(|input| input.can_merge(&aggregate)) {
-        return windowed.aggregate(aggregate, relation, connectors);
+        return windowed.aggregate(aggregate, relation, context);
     }
-    let input = super::lower(relation.input(0)?, connectors)?;
+    let input = super::lower(relation.input(0)?, context)?;
     if let Some((start, end)) = input.window(keys) {
         return Ok(attached(input, aggregate, start, end, relation));
     }
-    // DISTINCT never revises a row unless its input does.
-    let changes = super::retracts_if(input.tree.is_updating() || !calls.is_empty());
+    // DISTINCT never revises a row unless its input does, and batch mode emits each result once.
+    let changes = super::retracts_if(!context.is_batch && (input.tree.is_updating() || !calls.is_empty()));
     let tree = relation.tree(Operator::Aggregate(aggregate), vec![input.tree], changes);
     Ok(Stream::keyed(tree, (0..keys.len()).collect()))
 }

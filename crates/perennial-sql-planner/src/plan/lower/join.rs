@@ -2,13 +2,14 @@
 
 use perennial_sql_expr::Expr;
 
+use super::Context;
 use super::stream::{Attribute, Stream};
 use crate::calls::JoinKind;
 use crate::logical::Relation;
 use crate::physical::{Calc, Join, JoinKey, JoinStrategy, Operator, Time};
 use crate::plan::exprs::{self, Columns, Equality};
 use crate::plan::tree::Tree;
-use crate::table::{Changes, Connectors};
+use crate::table::Changes;
 use crate::{Span, SqlError};
 
 pub(super) fn lower(
@@ -16,10 +17,10 @@ pub(super) fn lower(
     kind: JoinKind,
     condition: &Expr,
     as_of: Option<usize>,
-    connectors: &dyn Connectors,
+    context: Context<'_>,
 ) -> Result<Stream, SqlError> {
     let span = relation.span;
-    let left = super::lower(relation.input(0)?, connectors)?;
+    let left = super::lower(relation.input(0)?, context)?;
     let conditions = exprs::conjuncts(condition);
     if let Some(column) = as_of {
         let user = "FOR SYSTEM_TIME AS OF";
@@ -30,10 +31,11 @@ pub(super) fn lower(
         }
         let time = left.require_time(column, user, span)?;
         if time == Time::Processing {
-            return super::lookup::lower(left, conditions, kind == JoinKind::Left, relation, connectors);
+            return super::lookup::lower(left, conditions, kind == JoinKind::Left, relation, context);
         }
     }
-    let right = super::lower(relation.input(1)?, connectors)?;
+    // A temporal join needs every version of its right rows.
+    let right = super::lower(relation.input(1)?, Context { is_batch: context.is_batch && as_of.is_none(), ..context })?;
     let mut join = JoinInputs { left, right, kind, conditions, equalities: Vec::new() };
     let strategy = match as_of {
         Some(time) => join.temporal(time, span)?,

@@ -4,19 +4,20 @@ use std::sync::Arc;
 
 use perennial_sql_expr::{Expr, functions};
 
+use super::Context;
 use super::stream::Stream;
 use crate::SqlError;
 use crate::logical::{Node, Relation};
 use crate::physical::{JoinKey, Lookup, Operator};
 use crate::plan::exprs::{self, Equality};
-use crate::table::{Connectors, Table};
+use crate::table::Table;
 
 pub(super) fn lower(
     left: Stream,
     conditions: Vec<Expr>,
     outer: bool,
     relation: &Relation,
-    connectors: &dyn Connectors,
+    context: Context<'_>,
 ) -> Result<Stream, SqlError> {
     let span = relation.span;
     let width = left.tree.width();
@@ -26,7 +27,7 @@ pub(super) fn lower(
                 "use a regular join, or an event-time temporal join: FOR SYSTEM_TIME AS OF a column with a WATERMARK",
             ));
     };
-    connectors.lookup(view.table)?;
+    context.connectors.lookup(view.table)?;
     let (values, mut keys, residual) = split_keys(view.conditions, width);
     let (left, key_columns) = left.with_columns(values, span);
     keys.iter_mut().zip(key_columns).for_each(|(key, column)| key.left = column);

@@ -1,6 +1,7 @@
 //! Chooses a streaming operator for each relational one, from the sources up.
 
 mod aggregate;
+mod batch;
 mod interval;
 mod join;
 mod lookup;
@@ -18,13 +19,21 @@ use self::stream::{Attribute, Stream};
 use super::exprs::{self, Columns};
 use super::tree::Tree;
 use crate::logical::{Node, Output, Relation};
-use crate::physical::{Operator, Source, Time, Unnest, UpdatingOver};
+use crate::physical::{Operator, Sort, Source, Time, Unnest, UpdatingOver};
 use crate::table::{Changes, ColumnKind, Connectors, Table};
 use crate::{Span, SqlError};
 
+/// What the choice of operators depends on, besides the query.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) connectors: &'a dyn Connectors,
+    /// Whether each operation must give only its final rows.
+    pub(super) is_batch: bool,
+}
+
 /// The operators of a query and its sink.
-pub(super) fn output(output: &Output, connectors: &dyn Connectors) -> Result<Tree, SqlError> {
-    let stream = lower(&output.query, connectors)?;
+pub(super) fn output(output: &Output, context: Context<'_>) -> Result<Tree, SqlError> {
+    let stream = lower(&output.query, context)?;
     let Some(table) = &output.table else {
         let changes = stream.tree.changes;
         return Ok(Tree { columns: output.query.columns.clone(), ..stream.tree.then(Operator::Collect, changes) });
@@ -36,7 +45,7 @@ pub(super) fn output(output: &Output, connectors: &dyn Connectors) -> Result<Tre
         )
         .hint("declare a PRIMARY KEY (…) NOT ENFORCED, or remove the clause"));
     }
-    let accepted = connectors.sink(table)?;
+    let accepted = context.connectors.sink(table)?;
     if accepted == Changes::InsertOnly {
         let hint = "write to `upsert-kafka`, `jdbc`, `iceberg` or Elasticsearch with a PRIMARY KEY, or use windows so that results are \
                     final";
@@ -75,29 +84,44 @@ fn upserts(stream: Stream, primary_key: &[usize]) -> Tree {
     tree
 }
 
-fn lower(relation: &Relation, connectors: &dyn Connectors) -> Result<Stream, SqlError> {
+fn lower(relation: &Relation, context: Context<'_>) -> Result<Stream, SqlError> {
+    let stream = operation(relation, context)?;
+    Ok(if context.is_batch { batch::final_rows(stream) } else { stream })
+}
+
+fn operation(relation: &Relation, context: Context<'_>) -> Result<Stream, SqlError> {
     let span = relation.span;
     let columns = relation.columns.clone();
-    let input = || lower(relation.input(0)?, connectors);
+    let input = || lower(relation.input(0)?, context);
     match &relation.node {
-        Node::Scan(table) => scan(table, relation, connectors),
+        Node::Scan(table) => scan(table, relation, context),
         Node::Values(rows) => {
             Ok(Stream::plain(relation.tree(Operator::Values(rows.clone()), Vec::new(), Changes::InsertOnly)))
         }
-        Node::Filter(condition) => filter(relation.input(0)?, condition, span, connectors),
+        Node::Filter(condition) => filter(relation.input(0)?, condition, span, context),
         Node::Project(projection) => {
             Ok(check_watermark_calls(input()?, projection, span)?.project(projection.clone(), columns, span))
         }
         Node::Union => {
-            let inputs = relation.inputs.iter().map(|input| lower(input, connectors));
+            let inputs = relation.inputs.iter().map(|input| lower(input, context));
             Ok(union(inputs.collect::<Result<_, _>>()?, relation))
         }
         Node::Unnest { collection, outer } => {
             let unnest = Unnest { collection: collection.clone(), outer: *outer };
             Ok(input()?.extend(Operator::Unnest(unnest), columns, span))
         }
-        Node::Window { window, time, partition } => window::assign(input()?, window, *time, partition, relation),
-        Node::Aggregate { keys, calls } => aggregate::lower(relation, keys, calls, connectors),
+        Node::Window { window, time, partition } => {
+            let input = input()?;
+            let is_declared = input.time(*time).is_some();
+            let mut stream =
+                window::assign(batch::with_event_time(input, *time, context), window, *time, partition, relation)?;
+            // Other operators would refuse the nulls of an ordinary timestamp, and ignore its digits beyond milliseconds.
+            if let Some(attribute) = stream.attributes.get_mut(*time).filter(|_| !is_declared) {
+                *attribute = Attribute::Plain;
+            }
+            Ok(stream)
+        }
+        Node::Aggregate { keys, calls } => aggregate::lower(relation, keys, calls, context),
         Node::RowNumber { function, partition, order } => {
             Ok(rank::ranking(input()?, *function, partition, order, Vec::new(), relation))
         }
@@ -106,8 +130,12 @@ fn lower(relation: &Relation, connectors: &dyn Connectors) -> Result<Stream, Sql
             let over = UpdatingOver { partition, order, frame: *frame, calls, last_rank: None };
             over::aggregates(input()?, over, *mixes_null_orders, relation)
         }
+        Node::Sort { order, offset, limit } if context.is_batch && batch::needs_sort(order, *limit) => {
+            let sort = Operator::Sort(Sort { order: order.clone(), offset: *offset, limit: *limit });
+            Ok(Stream::plain(relation.tree(sort, vec![input()?.tree], Changes::InsertOnly)))
+        }
         Node::Sort { order, offset, limit } => rank::sort(input()?, order, *offset, *limit, relation),
-        Node::Join { kind, condition, as_of } => join::lower(relation, *kind, condition, *as_of, connectors),
+        Node::Join { kind, condition, as_of } => join::lower(relation, *kind, condition, *as_of, context),
     }
 }
 
@@ -126,9 +154,10 @@ fn retracts_if(is_updating: bool) -> Changes {
     if is_updating { Changes::Retract } else { Changes::InsertOnly }
 }
 
-fn scan(table: &Arc<Table>, relation: &Relation, connectors: &dyn Connectors) -> Result<Stream, SqlError> {
+fn scan(table: &Arc<Table>, relation: &Relation, context: Context<'_>) -> Result<Stream, SqlError> {
     let source = Operator::Source(Source { table: Arc::clone(table), usage: Vec::new() });
-    let mut tree = Tree { columns: table.fields(), ..relation.tree(source, Vec::new(), connectors.source(table)?) };
+    let mut tree =
+        Tree { columns: table.fields(), ..relation.tree(source, Vec::new(), context.connectors.source(table)?) };
     if tree.changes == Changes::Upsert {
         tree = tree.normalize(table.primary_key.clone());
     }
@@ -155,12 +184,12 @@ fn definitions(table: &Table) -> Vec<Expr> {
     definitions.collect()
 }
 
-fn filter(input: &Relation, condition: &Expr, span: Span, connectors: &dyn Connectors) -> Result<Stream, SqlError> {
+fn filter(input: &Relation, condition: &Expr, span: Span, context: Context<'_>) -> Result<Stream, SqlError> {
     let conditions = exprs::conjuncts(condition);
     if let Node::RowNumber { function, partition, order } = &input.node {
-        return Ok(rank::ranking(lower(input.input(0)?, connectors)?, *function, partition, order, conditions, input));
+        return Ok(rank::ranking(lower(input.input(0)?, context)?, *function, partition, order, conditions, input));
     }
-    Ok(check_watermark_calls(lower(input, connectors)?, &conditions, span)?.filter(conditions, span))
+    Ok(check_watermark_calls(lower(input, context)?, &conditions, span)?.filter(conditions, span))
 }
 
 fn check_watermark_calls(input: Stream, exprs: &[Expr], span: Span) -> Result<Stream, SqlError> {

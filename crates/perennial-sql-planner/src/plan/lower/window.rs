@@ -2,13 +2,13 @@
 
 use perennial_sql_expr::{DataType, Expr, ExprKind, Field};
 
+use super::Context;
 use super::stream::{Attribute, Stream};
 use crate::calls::{AggregateCall, AggregateFunction, Window, WindowKind};
 use crate::logical::{Node, Relation};
 use crate::physical::{Aggregate, AssignWindows, Operator, Time, Unnest, WindowAggregate, Windowing};
 use crate::plan::exprs::{self, Columns};
 use crate::plan::tree::Tree;
-use crate::table::Connectors;
 use crate::{Span, SqlError};
 
 pub(super) fn assign(
@@ -149,9 +149,10 @@ impl<'a> WindowedInput<'a> {
         &self,
         aggregate: Aggregate,
         relation: &Relation,
-        connectors: &dyn Connectors,
+        context: Context<'_>,
     ) -> Result<Stream, SqlError> {
-        let input = super::lower(self.function.input(0)?, connectors)?;
+        let input = super::lower(self.function.input(0)?, context)?;
+        let input = super::batch::with_event_time(input, self.time, context);
         let clock = clock(&input, self.window, self.time, self.function.span)?;
         let window = self.function.columns.get(self.width..).unwrap_or_default();
         let (input, time) = self.apply_layers(input, window);

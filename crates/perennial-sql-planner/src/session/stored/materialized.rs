@@ -14,6 +14,7 @@ use crate::catalog::path_of;
 use crate::parse::statement::Target;
 use crate::parse::stored::Materialized;
 use crate::physical::{Operator, Plan, Source};
+use crate::session::options::RUNTIME_MODE;
 use crate::table::{Connectors, KAFKA_TRANSACTION_TIMEOUT, Table, TableOption};
 use crate::{Job, SqlError};
 
@@ -60,6 +61,8 @@ impl Session {
             self.catalog.with_connection(&mut table.declaration)?.unwrap_or_else(|| table.declaration.clone());
         let statement = format!("CREATE OR ALTER MATERIALIZED TABLE {} {}", path.to_name(), table.to_sql());
         let options = &mut self.options.0;
+        // The table follows its inputs, even if the session's queries run in batch mode.
+        options.remove(RUNTIME_MODE);
         options.extend(table.freshness.map(|seconds| (CHECKPOINTING_INTERVAL.key.to_owned(), format!("{seconds} s"))));
         options.entry(PIPELINE_NAME.key.to_owned()).or_insert_with(|| deployment.clone());
         let declared = Table {

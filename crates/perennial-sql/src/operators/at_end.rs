@@ -1,0 +1,11 @@
+//! The operators of batch mode, which emit their rows when the input ends.
+//!
+//! Each key has a timer for the last watermark, and a row leaves the state in the call that emits it. A checkpoint therefore has
+//! each row either in this state or downstream, and a restored job emits the rest.
+
+pub(crate) mod aggregate;
+pub(crate) mod final_rows;
+pub(crate) mod sort;
+
+/// The watermark that follows the last row.
+const END_OF_INPUT: i64 = i64::MAX;
