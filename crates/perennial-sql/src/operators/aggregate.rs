@@ -2,6 +2,8 @@
 
 mod accumulator;
 pub(crate) mod combine;
+mod dyadic;
+mod exact;
 mod group;
 mod layout;
 #[cfg(test)]
@@ -26,7 +28,7 @@ use super::{Context, key_by, lineage};
 
 pub(crate) fn build(rows: &DataStream<Row>, spec: &Aggregate, context: &Context) -> DataStream<Row> {
     let calls = lineage::calls(context, &spec.calls);
-    let needs = Needs { retract: context.is_updating(0), merge: false };
+    let needs = Needs::new(context, context.is_updating(0));
     let mut aggregator = Aggregator::new(&calls, context.input_columns(0), needs);
     let is_combined = combine::applies(spec, context);
     let rows =

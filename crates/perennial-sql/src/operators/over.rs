@@ -19,7 +19,7 @@ use super::{Context, StateKey, key_by, lineage};
 pub(crate) fn build(rows: &DataStream<Row>, spec: &Over, context: &Context) -> DataStream<Row> {
     let calls = lineage::calls(context, &spec.calls);
     let Over { time, frame, .. } = *spec;
-    let needs = Needs { retract: is_bounded(frame), merge: false };
+    let needs = Needs::new(context, is_bounded(frame));
     // The engine's TTL would also remove rows that wait for the watermark.
     let retention = match (frame, time) {
         (Frame::Range(Some(millis)), Time::Event(_)) => Some((TimeDomain::EventTime, millis)),

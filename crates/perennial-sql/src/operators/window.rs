@@ -52,7 +52,7 @@ pub(crate) fn aggregate(rows: &DataStream<Row>, spec: &WindowAggregate, context:
         }
         _ => None,
     };
-    let needs = Needs { retract: context.is_updating(0) && settled.is_none(), merge };
+    let needs = Needs { merge, ..Needs::new(context, context.is_updating(0) && settled.is_none()) };
     let rows = settled.as_ref().unwrap_or(rows);
     let setup = setup(context, keys, calls, needs, &format!("{signature} in {}", zone.name()));
     let mut aggregator = Aggregator::new(calls, context.input_columns(0), needs);

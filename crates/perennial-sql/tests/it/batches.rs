@@ -42,6 +42,7 @@ fn merged_changes_are_fewer_and_add_up_to_the_same_table() {
         "SELECT c, COUNT(*), COUNT(s), SUM(s), AVG(s) FROM (SELECT COUNT(*) AS c, NULLIF(SUM(n), 1) AS s FROM t GROUP BY MOD(id * id, 601)) GROUP BY c",
         "SELECT LAST_VALUE(m) FROM (SELECT MAX(id) AS m FROM t GROUP BY k, MOD(id, 3))",
         "SELECT SUM(s) FROM (SELECT SUM(n) AS s FROM t GROUP BY k)",
+        "SELECT SUM(r), AVG(r), VAR_POP(r) FROM (SELECT SUM(f) / (COUNT(*) - 2) AS r FROM t GROUP BY MOD(id, 7))",
         &format!("SELECT * FROM {RANKED} WHERE r <= 20"),
         &format!("SELECT k, id FROM {RANKED} WHERE r BETWEEN 3 AND 15"),
     ] {

@@ -1,6 +1,7 @@
 //! Queries that the binder rewrites to other operations keep their meaning, above all with nulls.
 
 use perennial_sql::run_script;
+use perennial_sql_expr::Value;
 
 pub(crate) const VIEWS: &str = "CREATE VIEW l (k, v) AS VALUES (1, 1), (1, 2), (2, 2), (2, NULL), (3, 3), (3, NULL);
     CREATE VIEW r (k, w) AS VALUES (1, 1), (1, 1), (2, 5), (2, NULL), (4, 3);";
@@ -30,6 +31,17 @@ SELECT v FROM l WHERE v < ANY (SELECT w FROM r WHERE k > 2) ==> 1 2 2
 SELECT v, (SELECT COUNT(*) FROM r WHERE w < v) FROM l ==> -,0 -,0 1,0 2,2 2,2 3,2
 SELECT e, n FROM UNNEST(ARRAY[7, NULL, 5]) WITH ORDINALITY AS u (e, n) ==> -,2 5,3 7,1
 SELECT k FROM (TABLE r) WHERE NOT EXISTS (TABLE r EXCEPT TABLE r) ==> 1 1 2 2 4";
+
+/// The ratio of campaign 2 is infinite until its second row.
+#[test]
+fn a_ratio_that_was_infinite_leaves_no_trace_in_sum_and_average() {
+    let script =
+        "CREATE VIEW ads (campaign, cost) AS VALUES (1, 1e0), (1, 3e0), (2, 0e0), (2, 2e0), (3, 4e0), (3, 0e0);
+        SELECT SUM(ratio), AVG(ratio) FROM (SELECT COUNT(*) / SUM(cost) AS ratio FROM ads GROUP BY campaign);";
+    let rows = run_script(script).unwrap().remove(0).rows;
+    assert!(rows.iter().any(|row| row.values == [f64::INFINITY; 2].map(Value::Float)));
+    assert_eq!(rows.last().unwrap().values, [2.0, 2.0 / 3.0].map(Value::Float));
+}
 
 #[test]
 fn rewritten_queries_give_the_rows_that_the_standard_defines() {

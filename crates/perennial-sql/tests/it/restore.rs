@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use perennial::testing::TestJob;
 use perennial::{Args, JobError, StreamExecutionEnvironment};
+use perennial_sql_expr::Value;
 
 /// The columns of `b` may precede the query, with a colon. A time zone may follow it, after ` @ `.
 fn job(directory: &Path, query: &str) -> StreamExecutionEnvironment {
@@ -198,6 +199,29 @@ fn parsed_times_in_a_key_are_restored_from_each_release() {
         perennial_sql::run_script(&script.replace("'rows-per-second' = '1'", "'rows-per-second' = '10000'"))
             .expect(release);
     }
+}
+
+/// The stored sums continue as one term each, and forget the huge and the infinite value that pass through them afterwards.
+#[test]
+fn rounded_sums_of_an_older_release_become_exact() {
+    let stored = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/float-sums"));
+    let script = std::fs::read_to_string(stored.join("job.sql")).unwrap();
+    let resume = |script: &str| {
+        let savepoint = copy_of(&stored.join("0.1.4"));
+        let script = script.replace("'rows-per-second' = '1'", "'rows-per-second' = '10000'");
+        let script = format!("SET 'execution.state-recovery.path' = '{}'; {script}", savepoint.path().display());
+        perennial_sql::run_script(&script).unwrap()
+    };
+    resume(&script);
+
+    // Only the other sink needs the flag.
+    let out = tempfile::tempdir().unwrap();
+    let files = format!("'filesystem', 'path' = '{}', 'format' = 'debezium-json'", out.path().display());
+    let script = script.replace("'blackhole'", &files);
+    let flag = "SET 'execution.state-recovery.ignore-unclaimed-state' = 'true';";
+    let changes = resume(&format!("{flag}{script} RESET; SELECT * FROM o;")).remove(0).rows;
+    assert!(changes.first().unwrap().kind.is_retraction(), "the job has started without its state");
+    assert_eq!(changes.last().unwrap().values, [18.5, 4.625, 0.078125].map(Value::Float));
 }
 
 fn copy_of(savepoint: &Path) -> tempfile::TempDir {

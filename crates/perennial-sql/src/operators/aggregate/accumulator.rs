@@ -1,17 +1,19 @@
 //! One aggregate function: how values are added to its accumulator, retracted from it and merged.
 
 mod partial;
+pub(super) mod stored;
 
 use std::borrow::Cow;
 use std::ops::Range;
 
-use perennial::Record;
 use perennial_sql_expr::{DataType, Field, Value};
 use perennial_sql_planner::calls::{AggregateCall, AggregateFunction as Function};
 
 pub(super) use self::partial::PARTIAL_WIDTH;
+use super::exact::ExactSums;
 use super::multisets::Multisets;
 use super::numeric::{self, Moments};
+use crate::operators::Context;
 
 // The multisets of an accumulator, counted from its first. The numbers are stored.
 /// The arguments that `DISTINCT` has seen.
@@ -23,7 +25,7 @@ const ARRIVALS: i64 = 2;
 const SET_COUNT: i64 = 3;
 
 /// The state of one aggregate. All functions share this type, so that it decodes without the plan.
-#[derive(Clone, Debug, Default, Record)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Accumulator {
     /// The number of values.
     count: i64,
@@ -33,9 +35,17 @@ pub(super) struct Accumulator {
     pub(super) extra: i64,
     /// Its first multiset, or 0 if it has none yet.
     first_set: i64,
+    /// What `value` is rounded from. Present from the start exactly if the call [is exact](Call::is_exact), as the layout declares.
+    exact: Option<Box<ExactSums>>,
 }
 
 impl Accumulator {
+    fn loaded_sums(&mut self) -> Option<&mut ExactSums> {
+        let sums = self.exact.as_deref_mut()?;
+        sums.load(&self.value, self.count);
+        Some(sums)
+    }
+
     pub(super) fn sets(&self) -> Option<Range<i64>> {
         (self.first_set != 0).then(|| self.first_set..self.first_set + SET_COUNT)
     }
@@ -67,6 +77,15 @@ fn part(pair: &Value, index: usize) -> &Value {
 pub(crate) struct Needs {
     pub(crate) retract: bool,
     pub(crate) merge: bool,
+    /// Whether sums of floating-point numbers must not depend on the order or the history of their terms.
+    pub(crate) exact: bool,
+}
+
+impl Needs {
+    /// Updating input needs exact sums even if no accumulator sees a retraction: the order of its rows depends on where batches end.
+    pub(crate) fn new(context: &Context, retract: bool) -> Self {
+        Self { retract, merge: false, exact: retract || context.is_updating(0) }
+    }
 }
 
 /// What a function keeps of its values.
@@ -91,6 +110,12 @@ pub(super) struct Call {
     scale: u8,
     /// Whether accumulators of any parts of the rows can be merged, with the same result and without their values.
     pub(super) is_associative: bool,
+    /// Whether its accumulators have [`ExactSums`]. Sums of integers and decimals are exact without them.
+    pub(super) is_exact: bool,
+}
+
+fn is_variance(function: &Function) -> bool {
+    matches!(function, Function::VarPop | Function::VarSamp | Function::StddevPop | Function::StddevSamp)
 }
 
 impl Call {
@@ -113,7 +138,14 @@ impl Call {
             Function::Sum | Function::Avg => !is_float,
             _ => false,
         };
-        Self { spec: spec.clone(), storage, distinct, retracts: needs.retract, scale, is_associative }
+        let is_float_sum = is_float && matches!(spec.function, Function::Sum | Function::Avg);
+        let is_exact = needs.exact && (is_float_sum || is_variance(&spec.function));
+        Self { spec: spec.clone(), storage, distinct, retracts: needs.retract, scale, is_associative, is_exact }
+    }
+
+    /// An accumulator without values.
+    pub(super) fn accumulator(&self) -> Accumulator {
+        Accumulator { exact: self.is_exact.then(Box::default), ..Accumulator::default() }
     }
 
     /// The value that a row contributes, if any.
@@ -159,6 +191,9 @@ impl Call {
     /// Adds a value that stands for `count` arguments: a repeated one, or that of another accumulator.
     #[inline(always)]
     fn add(&self, acc: &mut Accumulator, value: &Value, count: i64, arrival: i64, sets: &mut Multisets) {
+        if self.is_exact {
+            return self.add_exactly(acc, value, count);
+        }
         if self.storage != Storage::Folded {
             self.store(acc, value, count, arrival, sets);
         }
@@ -201,11 +236,38 @@ impl Call {
                 acc.value = numeric::from_float(numeric::float(&acc.value), &DataType::Float);
             }
             Function::Sum | Function::Avg => numeric::add(acc, value, count.signum()),
-            Function::VarPop | Function::VarSamp | Function::StddevPop | Function::StddevSamp => {
-                Moments::of(value).add_to(&mut acc.value, count);
-            }
+            _ if is_variance(&self.spec.function) => Moments::of(value).add_to(&mut acc.value, count),
             _ => {}
         }
+    }
+
+    /// Adds one number, or removes it if `sign` is -1.
+    fn add_exactly(&self, acc: &mut Accumulator, number: &Value, sign: i64) {
+        let Some(sums) = acc.loaded_sums() else { return };
+        let number = numeric::float(number);
+        sums.add(number, sign);
+        if is_variance(&self.spec.function) {
+            sums.add_square(number, sign);
+        }
+        acc.count += sign;
+        self.round(acc);
+    }
+
+    fn merge_exactly(&self, acc: &mut Accumulator, mut other: Accumulator) {
+        let Some((sums, other_sums)) = acc.loaded_sums().zip(other.loaded_sums()) else { return };
+        sums.merge(std::mem::take(other_sums));
+        acc.count += other.count;
+        self.round(acc);
+    }
+
+    /// Derives the value of an accumulator from its exact sums.
+    fn round(&self, acc: &mut Accumulator) {
+        let Some(sums) = &acc.exact else { return };
+        acc.value = match self.spec.function {
+            Function::Sum => numeric::from_float(sums.rounded_sum(), &self.spec.ty),
+            Function::Avg => Value::Float(sums.rounded_sum()),
+            _ => sums.rounded_moments(acc.count).into_value(),
+        };
     }
 
     /// Ignores a value that it can tell was never added, as happens after state has expired.
@@ -217,7 +279,7 @@ impl Call {
         }
         let values = acc.first_set + VALUES;
         match self.storage {
-            Storage::Folded => self.add_number(acc, value, -1),
+            Storage::Folded => self.add(acc, value, -1, 0, sets),
             Storage::Sorted => {
                 let Some(remaining) = sets.remove(values, value.clone()) else { return };
                 if remaining == 0 && *value == acc.value {
@@ -225,17 +287,18 @@ impl Call {
                     let next = if is_max { sets.greatest(values) } else { sets.least(values, Value::Null) };
                     acc.value = next.unwrap_or_default();
                 }
+                acc.count -= 1;
             }
             Storage::Sequence => {
                 let Some(arrival) = acc.arrival_of(value, sets) else { return };
                 sets.remove(values, pair(Value::Int(arrival), value.clone()));
                 sets.remove(acc.first_set + ARRIVALS, pair(value.clone(), Value::Int(arrival)));
+                acc.count -= 1;
             }
         }
-        acc.count -= 1;
         if acc.count == 0 {
-            // Also discards rounding errors and infinities.
-            *acc = Accumulator::default();
+            // Also discards the rounding errors and infinities of state without exact sums.
+            *acc = self.accumulator();
         }
     }
 
@@ -245,6 +308,9 @@ impl Call {
             return;
         }
         if self.storage == Storage::Folded && !self.distinct {
+            if self.is_exact {
+                return self.merge_exactly(acc, other.clone());
+            }
             if matches!(self.spec.function, Function::Sum | Function::Avg) {
                 acc.extra += other.extra;
             }

@@ -30,7 +30,7 @@ pub(crate) fn applies(spec: &Aggregate, context: &Context) -> bool {
         matches!(step.operator, physical::Operator::Source(_)) && step.changes == Changes::Retract
     };
     let are_retractions_exact = !context.refreshes_state() && !context.steps.iter().any(is_changelog);
-    let needs = Needs { retract: true, merge: false };
+    let needs = Needs::new(context, true);
     let is_invertible = spec.calls.iter().all(|call| Call::new(call, context.input_columns(0), needs).is_associative);
     context.may_group_input && (!context.is_updating(0) || (are_retractions_exact && is_invertible))
 }

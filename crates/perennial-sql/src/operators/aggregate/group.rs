@@ -4,6 +4,7 @@ use perennial::operator::{DynamicRecord, prefetch_slice};
 use perennial::{DecodeError, Key, Record, Shape, Types};
 use perennial_sql_expr::{Field, Row, RowKind, Value};
 use perennial_sql_planner::calls::AggregateCall;
+use perennial_types::heap::allocation;
 
 use super::accumulator::{Accumulator, Call, Needs, PARTIAL_WIDTH};
 use super::layout::GROUP;
@@ -61,7 +62,8 @@ impl Record for Group {
     }
 
     fn heap_bytes(&self) -> usize {
-        self.accumulators.heap_bytes()
+        let own: usize = self.accumulators.iter().map(Accumulator::heap_bytes).sum();
+        allocation(self.accumulators.capacity() * size_of::<Accumulator>()) + own
     }
 }
 
@@ -93,7 +95,7 @@ impl Aggregator {
 
     /// A group without rows.
     pub(crate) fn group(&self) -> Group {
-        Group { rows: 0, accumulators: self.calls.iter().map(|_| Accumulator::default()).collect() }
+        Group { rows: 0, accumulators: self.calls.iter().map(Call::accumulator).collect() }
     }
 
     fn each<'a>(&'a self, group: &'a mut Group) -> impl Iterator<Item = (&'a Call, &'a mut Accumulator)> {

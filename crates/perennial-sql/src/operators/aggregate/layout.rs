@@ -4,7 +4,8 @@ use perennial::operator::{OperatorSetup, RecordLayout};
 use perennial_sql_expr::DataType;
 use perennial_sql_planner::calls::AggregateCall;
 
-use super::accumulator::{Accumulator, Needs};
+use super::accumulator::stored::{Accumulator, ExactField};
+use super::accumulator::{Call, Needs};
 use crate::operators::{Context, lineage};
 
 /// The ID of the layout of a [`Group`](super::Group).
@@ -24,6 +25,9 @@ pub(crate) fn setup(
         if needs.retract {
             // An accumulator that started empty would get retractions of rows that it never had.
             layout = layout.required();
+        }
+        if Call::new(call, context.input_columns(0), needs).is_exact {
+            layout = layout.with_field::<ExactField>(&format!("exact sums of {}", call.identity));
         }
     }
     let input = if context.is_updating(0) { "updates" } else { "inserts" };

@@ -6,14 +6,15 @@ use super::accumulator::Accumulator;
 
 /// Adds a number or a partial sum, or subtracts it if `sign` is -1.
 ///
-/// Integers and decimals are summed exactly, so that a retraction or a wider result type undoes an overflow.
+/// Integers and decimals are summed exactly, so that a retraction or a wider result type undoes an overflow. Floating-point
+/// numbers come here only if they are never retracted.
 #[inline]
 pub(super) fn add(sum: &mut Accumulator, number: &Value, sign: i64) {
     let term = match *number {
         Value::Int(number) => i128::from(number),
         Value::Decimal(number) => number,
         Value::Float(number) => {
-            sum.value = Value::Float(float(&sum.value) + number * sign as f64);
+            sum.value = Value::Float(float(&sum.value) + number);
             return;
         }
         _ => return,
@@ -72,9 +73,9 @@ pub(super) fn quotient(sum: &Accumulator, scale: u8, divisor: i64, ty: &DataType
 
 /// Sums of the distances from the first number. Sums of the numbers themselves would cancel when the mean is large.
 pub(super) struct Moments {
-    origin: f64,
-    sum: f64,
-    squares: f64,
+    pub(super) origin: f64,
+    pub(super) sum: f64,
+    pub(super) squares: f64,
 }
 
 impl Moments {
@@ -85,13 +86,17 @@ impl Moments {
         Self { origin, sum, squares }
     }
 
-    /// Adds these moments of `count` numbers to stored ones. A count of -1 removes a single number.
+    /// Adds these moments of `count` numbers to stored ones.
     pub(super) fn add_to(self, stored: &mut Value, count: i64) {
         let mut total = if stored.is_null() { Self::of(&Value::Float(self.origin)) } else { Self::of(stored) };
         let shift = self.origin - total.origin;
         total.sum += self.sum + count as f64 * shift;
         total.squares += self.squares + shift * (2.0 * self.sum + count as f64 * shift);
-        *stored = Value::List([total.origin, total.sum, total.squares].map(Value::Float).into());
+        *stored = total.into_value();
+    }
+
+    pub(super) fn into_value(self) -> Value {
+        Value::List([self.origin, self.sum, self.squares].map(Value::Float).into())
     }
 
     /// The squared deviations of `count` numbers with `scale`, divided by `divisor`.

@@ -158,8 +158,8 @@ fn the_values_of_a_dropped_aggregate_are_removed() {
         ty: DataType::BigInt,
         identity: "COUNT(DISTINCT n)".to_owned(),
     };
-    let [before, after] =
-        [&[call][..], &[]].map(|calls| Aggregator::new(calls, &[], Needs { retract: false, merge: false }));
+    let [before, after] = [&[call][..], &[]]
+        .map(|calls| Aggregator::new(calls, &[], Needs { retract: false, merge: false, exact: false }));
     let mut sets = Multisets::default();
     let mut group = before.group();
     (0..1000).for_each(|number| before.add(&mut group, &[Value::Int(number)], &mut sets));

@@ -17,7 +17,7 @@ pub(crate) fn applies(spec: &Aggregate, context: &Context<'_>) -> bool {
 
 pub(crate) fn build(rows: &DataStream<Row>, spec: &Aggregate, context: &Context<'_>) -> DataStream<Row> {
     let calls = lineage::calls(context, &spec.calls);
-    let needs = Needs { retract: false, merge: false };
+    let needs = Needs::new(context, false);
     let mut aggregator = Aggregator::new(&calls, context.input_columns(0), needs);
     let rows = if combine::applies(spec, context) {
         combine::build(rows, &spec.keys, None, &mut aggregator, context)

@@ -35,7 +35,7 @@ const ROWS_PER_PAUSE_MS: u64 = 5;
 
 pub(crate) fn build(rows: &DataStream<Row>, spec: &UpdatingOver, context: &Context<'_>) -> DataStream<Row> {
     let calls = lineage::calls(context, &spec.calls);
-    let needs = Needs { retract: is_bounded(spec.frame), merge: false };
+    let needs = Needs::new(context, is_bounded(spec.frame));
     let order = Order { fields: spec.order.clone(), later_wins: false, takes_retractions: context.is_updating(0) };
     let results = Vec::from_iter(calls.iter().map(|call| format!("{} {}", call.identity, call.ty))).join(", ");
     let signature = format!("({results}) over {} in {}", describe_extent(spec), order.signature(context));

@@ -58,7 +58,7 @@ impl Call {
             _ => {}
         }
         if self.retracts && acc.count <= 0 {
-            *acc = Accumulator::default();
+            *acc = self.accumulator();
         }
     }
 }

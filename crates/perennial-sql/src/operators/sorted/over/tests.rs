@@ -120,7 +120,7 @@ fn a_pass_survives_checkpoints_and_changes_between_its_calls() {
         identity: "SUM(n)".to_owned(),
     };
     let function = OverFunction {
-        aggregator: Aggregator::new(&[sum], &[], Needs { retract: true, merge: false }),
+        aggregator: Aggregator::new(&[sum], &[], Needs { retract: true, merge: false, exact: true }),
         order: Order { fields: vec![SortField::ascending(NUMBER)], later_wins: false, takes_retractions: true },
         frame: Frame::Rows(Some(4)),
         last_rank: None,
