@@ -33,6 +33,8 @@ pub enum AggregateFunction {
     StddevPop,
     /// `STDDEV_SAMP`.
     StddevSamp,
+    /// `PERCENTILE` with its percentages, from 0 to 1. A second argument is the frequency of the first.
+    Percentile(Vec<f64>),
     /// `LAG` with its offset and default, only with `OVER`.
     Lag(u64, Value),
     /// `RANK`, only with `OVER`. Its arguments are the columns of `ORDER BY`.

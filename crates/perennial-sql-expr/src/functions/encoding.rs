@@ -11,7 +11,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use super::compile::{string, string_or_null};
 use super::signature::Parameter::{Any, Binary, Integer, Text};
-use super::{Arguments, Checked, Evaluated, Function, Signature, compiled, rewritten, strict};
+use super::{Arguments, Checked, Evaluated, Function, Signature, compiled, strict};
 use crate::error::check_size;
 use crate::text::hex;
 use crate::{DataType, EvalError, Value};
@@ -20,10 +20,17 @@ pub(super) fn table() -> Vec<Function> {
     vec![
         strict("MD5(string)", "The MD5 hash, in hexadecimal.", binary, |a| string(hex(&Md5::digest(a.bytes(0))))),
         strict("SHA1(string)", "The SHA-1 hash.", binary, |a| digest(a, &SHA1_FOR_LEGACY_USE_ONLY)),
+        strict("SHA224(string)", "The SHA-224 hash.", binary, sha224),
         strict("SHA256(string)", "The SHA-256 hash.", binary, |a| digest(a, &SHA256)),
         strict("SHA384(string)", "The SHA-384 hash.", binary, |a| digest(a, &SHA384)),
         strict("SHA512(string)", "The SHA-512 hash.", binary, |a| digest(a, &SHA512)),
-        rewritten("SHA2(string, 256 | 384 | 512)", "The SHA-2 hash with the given length in bits.", check_sha2),
+        strict(
+            "SHA2(string, 224 | 256 | 384 | 512)",
+            "The SHA-2 hash with the given length in bits.",
+            check_sha2,
+            sha2,
+        )
+        .fallible(),
         strict(
             "HASH_CODE(string | integer)",
             "Java's `hashCode`; for a string, the absolute value of the hash.",
@@ -110,13 +117,33 @@ fn string_or_integer(s: Signature, result: DataType) -> Checked {
 
 fn check_sha2(s: Signature) -> Checked {
     let mut s = s.takes(&[Any, Integer])?;
-    let Some(Value::Int(bits @ (256 | 384 | 512))) = s.constant(1) else { return Err(s.mismatch()) };
-    s.arguments.pop();
-    s.means(&format!("SHA{bits}"))
+    match s.constant(1) {
+        Some(Value::Int(bits @ (224 | 256 | 384 | 512))) => {
+            s.arguments.pop();
+            s.means(&format!("SHA{bits}"))
+        }
+        Some(Value::Int(_)) => Err(s.mismatch()),
+        _ => s.takes(&[Binary, Integer])?.returns(DataType::String),
+    }
+}
+
+fn sha2(a: &Arguments) -> Evaluated {
+    match a.int(1) {
+        224 => sha224(a),
+        256 => digest(a, &SHA256),
+        384 => digest(a, &SHA384),
+        512 => digest(a, &SHA512),
+        bits => Err(EvalError::argument("hash length", &bits.to_string(), "use 224, 256, 384 or 512")),
+    }
 }
 
 fn digest(a: &Arguments, algorithm: &'static Algorithm) -> Evaluated {
     string(hex(ring::digest::digest(algorithm, a.bytes(0)).as_ref()))
+}
+
+/// The one hash that `ring` lacks.
+fn sha224(a: &Arguments) -> Evaluated {
+    string(hex(&<sha2::Sha224 as sha2::Digest>::digest(a.bytes(0))))
 }
 
 fn hash_code(a: &Arguments) -> Evaluated {

@@ -31,6 +31,12 @@ pub const AGGREGATES: &[(&str, &str)] = &[
     ("LISTAGG", "`LISTAGG(x [, separator])` joins strings with a constant separator, by default a comma."),
     ("MAX", "The greatest value."),
     ("MIN", "The least value."),
+    (
+        "PERCENTILE",
+        "`PERCENTILE(x, percentage [, frequency])` is the exact percentile as a `DOUBLE`, interpolated between the two \
+         nearest values. `percentage` is a constant from 0 to 1, or an array of them, which gives an array. Each row \
+         counts `frequency` times. All distinct values are kept in state.",
+    ),
     ("RANK", "`RANK() OVER (…)` is 1 plus the number of rows that sort before the row in its partition."),
     (
         "ROW_NUMBER",
@@ -57,6 +63,7 @@ pub(super) fn by_name(name: &str) -> Option<Function> {
         "LISTAGG" => Function::ListAgg(",".to_owned()),
         "MAX" => Function::Max,
         "MIN" => Function::Min,
+        "PERCENTILE" => Function::Percentile(Vec::new()),
         "STDDEV_POP" => Function::StddevPop,
         "STDDEV_SAMP" | "STDDEV" => Function::StddevSamp,
         "SUM" => Function::Sum,
@@ -105,6 +112,10 @@ impl Aggregate {
         match &self.function {
             Function::Count if arguments.is_empty() => arguments.push("*".to_owned()),
             Function::ListAgg(separator) => arguments.push(build::string(separator).display(input)),
+            Function::Percentile(percentages) => {
+                let list = Vec::from_iter(percentages.iter().map(f64::to_string)).join(", ");
+                arguments.insert(1, if self.ty == DataType::Double { list } else { format!("ARRAY[{list}]") });
+            }
             Function::Lag(offset, default) => {
                 arguments.push(offset.to_string());
                 arguments.extend(
@@ -148,6 +159,9 @@ impl Block<'_> {
                 .error(format!("{} cannot be applied to {}", call.name, value.ty))
                 .hint(format!("convert the argument, as in CAST(… AS {wanted})"))
         })?;
+        if matches!(function, Function::Percentile(_)) {
+            return Ok(Aggregate { distinct: call.distinct, filter, ..self.percentile(value, parameters)? });
+        }
         self.parameters(&mut function, parameters, &ty)?;
         if keeps_nulls && call.null_treatment == Some(ast::NullTreatment::IgnoreNulls) {
             let is_present = binder.not_if(true, binder.call("IS NULL", vec![binder.copy(&value)?])?)?;
@@ -172,6 +186,50 @@ impl Block<'_> {
             call.distinct || !matches!(&argument.kind, ExprKind::Literal(value) if !value.is_null())
         });
         Ok(arguments)
+    }
+
+    fn percentile(&mut self, value: Expr, parameters: &[&ast::Expr]) -> Result<Aggregate> {
+        let ([percentage] | [percentage, _]) = parameters else {
+            return Err(self.binder.error("PERCENTILE takes two or three arguments").hint("write PERCENTILE(x, 0.5)"));
+        };
+        let (percentages, ty) = self.percentages(percentage)?;
+        let mut arguments = vec![value];
+        if let Some(written) = parameters.get(1) {
+            let frequency = self.expr(written)?;
+            if !frequency.ty.is_integer() {
+                let message = format!("the frequency of PERCENTILE must be an integer, not {}", frequency.ty);
+                return Err(self.binder.at_expr(written).error(message).hint("use CAST(… AS BIGINT)"));
+            }
+            arguments.push(frequency);
+        }
+        let function = Function::Percentile(percentages);
+        Ok(Aggregate { name: "PERCENTILE".to_owned(), function, ty, ..Aggregate::count(arguments) })
+    }
+
+    /// With the type of the result.
+    fn percentages(&mut self, written: &ast::Expr) -> Result<(Vec<f64>, DataType)> {
+        let binder = self.binder.at_expr(written);
+        let invalid = || {
+            binder
+                .error("the percentage of PERCENTILE must be a number from 0 to 1, or an array of such numbers")
+                .hint("write 0.95 for the 95th percentile")
+        };
+        let expr = self.expr(written)?;
+        let ty = match &expr.ty {
+            DataType::Array(element) if element.is_numeric() => DataType::Array(Box::new(DataType::Double)),
+            number if number.is_numeric() => DataType::Double,
+            _ => return Err(invalid()),
+        };
+        let expr = functions::assign(expr, &ty).map_err(|error| binder.type_error(&error))?;
+        let values = match binder.constant(&expr, "the percentage of PERCENTILE")? {
+            Value::List(values) => values,
+            value => vec![value],
+        };
+        let checked = values.into_iter().map(|value| match value {
+            Value::Float(percentage) if (0.0..=1.0).contains(&percentage) => Ok(percentage),
+            _ => Err(invalid()),
+        });
+        Ok((checked.collect::<Result<_>>()?, ty))
     }
 
     /// Binds the constants after the first argument.

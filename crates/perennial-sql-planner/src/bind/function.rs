@@ -166,7 +166,6 @@ fn alternative(name: &str) -> Option<&'static str> {
         "PERCENT_RANK" | "CUME_DIST" | "NTILE" => "compute the value from RANK and COUNT(*) OVER (…)",
         "LEAD" => "use LAG with the ORDER BY reversed",
         "APPROX_COUNT_DISTINCT" => "use COUNT(DISTINCT …)",
-        "PERCENTILE" => "to estimate a percentile, count the rows in each value range with COUNT(*) FILTER (WHERE …)",
         _ => return None,
     })
 }

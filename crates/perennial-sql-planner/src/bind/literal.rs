@@ -126,7 +126,7 @@ fn is_constant(expr: &Expr) -> bool {
     match &expr.kind {
         ExprKind::Literal(_) => true,
         ExprKind::Call(
-            "CAST" | "NEGATE" | "+" | "-" | "*" | "/" | "||" | "CHR" | "AS VARCHAR" | "AS CHAR",
+            "CAST" | "NEGATE" | "+" | "-" | "*" | "/" | "||" | "CHR" | "AS VARCHAR" | "AS CHAR" | "ARRAY",
             operands,
         ) => !matches!(expr.ty, DataType::TimestampLtz(_)) && operands.iter().all(is_constant),
         _ => false,

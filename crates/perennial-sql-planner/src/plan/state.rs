@@ -122,9 +122,9 @@ impl Plan {
 }
 
 fn keeps_values(calls: &[AggregateCall], retracts: bool) -> bool {
-    use AggregateFunction::{ArrayAgg, Collect, FirstValue, LastValue, ListAgg, Max, Min};
+    use AggregateFunction::{ArrayAgg, Collect, FirstValue, LastValue, ListAgg, Max, Min, Percentile};
     calls.iter().any(|call| match call.function {
-        ArrayAgg | Collect | ListAgg(_) => true,
+        ArrayAgg | Collect | ListAgg(_) | Percentile(_) => true,
         Min | Max | FirstValue | LastValue => retracts,
         _ => call.distinct,
     })

@@ -10,6 +10,7 @@ mod layout;
 pub(super) mod model;
 mod multisets;
 mod numeric;
+mod percentile;
 #[cfg(test)]
 mod tests;
 

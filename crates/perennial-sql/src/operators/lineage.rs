@@ -161,6 +161,10 @@ impl Lineage {
         let mut arguments: Vec<_> = call.arguments.iter().filter_map(name).collect();
         match &call.function {
             AggregateFunction::ListAgg(separator) => arguments.push(format!("'{separator}'")),
+            AggregateFunction::Percentile(percentages) => {
+                let list = Vec::from_iter(percentages.iter().map(f64::to_string)).join(", ");
+                arguments.push(format!("[{list}] AS {}", call.ty));
+            }
             AggregateFunction::Lag(offset, default) => {
                 arguments.extend([offset.to_string(), Expr::literal(default.clone(), call.ty.clone()).display(&[])]);
             }

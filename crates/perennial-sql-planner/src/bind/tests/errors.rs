@@ -53,6 +53,11 @@ SELECT ^SUM(s) FROM t ==> cannot be applied to STRING
 SELECT ^ABS(DISTINCT a) FROM t ==> not an aggregate
 SELECT ^LISTAGG(s ORDER BY a) FROM t ==> ORDER BY
 SELECT LISTAGG(s, ^s) FROM t ==> must be a constant
+SELECT PERCENTILE(a, ^95) FROM t ==> from 0 to 1
+SELECT PERCENTILE(a, ^ARRAY[0.5, NULL]) FROM t ==> from 0 to 1
+SELECT PERCENTILE(a, ^a) FROM t ==> must be a constant
+SELECT PERCENTILE(a, 0.5, ^s) FROM t ==> must be an integer
+SELECT ^PERCENTILE(a) FROM t ==> two or three arguments
 SELECT ^TUMBLE_END(ts, INTERVAL '2' DAY) FROM t GROUP BY TUMBLE(ts, INTERVAL '1' DAY) ==> same arguments
 SELECT * FROM TUMBLE(TABLE t, DESCRIPTOR(^a), INTERVAL '1' DAY) ==> WATERMARK
 SELECT * FROM TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL ^'1' MONTH) ==> days, hours

@@ -13,6 +13,7 @@ pub(super) use self::partial::PARTIAL_WIDTH;
 use super::exact::ExactSums;
 use super::multisets::Multisets;
 use super::numeric::{self, Moments};
+use super::percentile;
 use crate::operators::Context;
 
 // The multisets of an accumulator, counted from its first. The numbers are stored.
@@ -29,7 +30,7 @@ const SET_COUNT: i64 = 3;
 pub(super) struct Accumulator {
     /// The number of values.
     count: i64,
-    /// The sum, the moments, the result, or the order columns of the last ranked row.
+    /// The sum, the moments, the result, the cursors of percentiles, or the order columns of the last ranked row.
     pub(super) value: Value,
     /// The carry of a sum, the arrival of a first or last value, or a rank.
     pub(super) extra: i64,
@@ -121,7 +122,7 @@ fn is_variance(function: &Function) -> bool {
 impl Call {
     pub(super) fn new(spec: &AggregateCall, input: &[Field], needs: Needs) -> Self {
         let storage = match spec.function {
-            Function::Collect => Storage::Sorted,
+            Function::Collect | Function::Percentile(_) => Storage::Sorted,
             Function::ArrayAgg => Storage::Sequence,
             Function::Min | Function::Max if needs.retract => Storage::Sorted,
             Function::FirstValue | Function::LastValue if needs.retract || spec.distinct => Storage::Sequence,
@@ -219,6 +220,9 @@ impl Call {
         let values = acc.set(VALUES, sets);
         if self.storage == Storage::Sorted {
             sets.add(values, value.clone(), count);
+            if let Function::Percentile(percentages) = &self.spec.function {
+                percentile::update(&mut acc.value, percentages, value, count, values, sets);
+            }
             return;
         }
         sets.add(values, pair(Value::Int(arrival), value.clone()), 1);
@@ -282,7 +286,9 @@ impl Call {
             Storage::Folded => self.add(acc, value, -1, 0, sets),
             Storage::Sorted => {
                 let Some(remaining) = sets.remove(values, value.clone()) else { return };
-                if remaining == 0 && *value == acc.value {
+                if let Function::Percentile(percentages) = &self.spec.function {
+                    percentile::update(&mut acc.value, percentages, value, -1, values, sets);
+                } else if remaining == 0 && *value == acc.value {
                     let is_max = self.spec.function == Function::Max;
                     let next = if is_max { sets.greatest(values) } else { sets.least(values, Value::Null) };
                     acc.value = next.unwrap_or_default();
@@ -384,6 +390,9 @@ impl Call {
             (Function::VarSamp, _) => numeric::from_float(variance(acc.count - 1), ty),
             (Function::StddevPop, _) => numeric::from_float(variance(acc.count).sqrt(), ty),
             (Function::StddevSamp, _) => numeric::from_float(variance(acc.count - 1).sqrt(), ty),
+            (Function::Percentile(percentages), _) => {
+                percentile::result(&acc.value, percentages, self.scale, ty, values, sets)
+            }
             (Function::Collect, _) => {
                 let mut entries = Vec::new();
                 sets.for_each(values, |value, count| entries.push((value.clone(), Value::Int(count))));

@@ -127,7 +127,7 @@ pub(crate) fn retraction(row: Row) -> Row {
 type Naive = fn(&[i64]) -> Option<Value>;
 
 /// `?` is the place of `DISTINCT`. The last four depend on the order of rows.
-const FUNCTIONS: [(&str, Naive); 16] = [
+const FUNCTIONS: [(&str, Naive); 19] = [
     ("COUNT(?n)", |all| Some(Value::Int(all.len() as i64))),
     ("SUM(?n)", |all| sum(all).map(Value::Int)),
     ("SUM(?CAST(n AS DOUBLE))", |all| Some(Value::Float(sum(all)? as f64))),
@@ -141,6 +141,13 @@ const FUNCTIONS: [(&str, Naive); 16] = [
     ("VAR_SAMP(?CAST(n AS DOUBLE) + 1e12)", |all| variance(all, 1).map(Value::Float)),
     ("STDDEV_POP(?CAST(n AS DOUBLE))", |all| Some(Value::Float(variance(all, 0)?.sqrt()))),
     ("STDDEV_SAMP(?n)", |all| Some(Value::Int(variance(all, 1)?.sqrt() as i64))),
+    ("PERCENTILE(?n, 0.5)", |all| percentile(all.to_vec(), 2)),
+    ("PERCENTILE(?CAST(n AS DECIMAL(5, 2)), ARRAY[0.75, 0, 1])", |all| {
+        [3, 0, 4].map(|quarters| percentile(all.to_vec(), quarters)).into_iter().collect::<Option<_>>().map(Value::List)
+    }),
+    ("PERCENTILE(?n, 0.25, n - 2)", |all| {
+        percentile(all.iter().flat_map(|number| (2..*number).map(|_| *number)).collect(), 1)
+    }),
     ("COLLECT(?n)", |all| {
         let count = |number| Value::Int(all.iter().filter(|other| *other == number).count() as i64);
         Some(Value::map(all.iter().map(|number| (Value::Int(*number), count(number))).collect()))
@@ -157,6 +164,13 @@ const FUNCTIONS: [(&str, Naive); 16] = [
 
 fn sum(all: &[i64]) -> Option<i64> {
     (!all.is_empty()).then(|| all.iter().sum())
+}
+
+fn percentile(mut all: Vec<i64>, quarters: usize) -> Option<Value> {
+    all.sort_unstable();
+    let position = all.len().checked_sub(1)? * quarters;
+    let (lower, upper) = (all[position / 4], all[position.div_ceil(4)]);
+    Some(Value::Float(lower as f64 + (upper - lower) as f64 * (position % 4) as f64 / 4.0))
 }
 
 /// From the differences of all pairs, unlike the accumulator.

@@ -23,6 +23,8 @@ pub(crate) struct Multisets {
     pub(super) query: u32,
 }
 
+type Visitor<'a> = dyn FnMut(&Value, i64) -> ControlFlow<()> + 'a;
+
 fn entries_of(sets: Range<i64>) -> Range<(i64, Value)> {
     (sets.start, Value::Null)..(sets.end, Value::Null)
 }
@@ -79,6 +81,18 @@ impl Multisets {
 
     pub(super) fn greatest(&self, set: i64) -> Option<Value> {
         self.counts.scan_rev(entries_of(set..set + 1), |(_, value), _| ControlFlow::Break(value.clone()))
+    }
+
+    /// The first value, from `start` upwards, at which `each` breaks. `each` also gets the counts.
+    pub(super) fn scan_from(&self, set: i64, start: Value, each: &mut Visitor<'_>) -> Option<Value> {
+        let range = (set, start)..(set + 1, Value::Null);
+        self.counts.scan(range, |(_, value), count| each(value, *count).map_break(|()| value.clone()))
+    }
+
+    /// The same for the values below `end`, downwards.
+    pub(super) fn scan_below(&self, set: i64, end: Value, each: &mut Visitor<'_>) -> Option<Value> {
+        let range = (set, Value::Null)..(set, end);
+        self.counts.scan_rev(range, |(_, value), count| each(value, *count).map_break(|()| value.clone()))
     }
 
     /// Visits the values and their counts in ascending order.

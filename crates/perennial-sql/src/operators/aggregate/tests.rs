@@ -48,6 +48,24 @@ fn a_retraction_undoes_an_overflow() {
 }
 
 #[test]
+fn a_percentile_survives_the_largest_frequencies() {
+    let mut query = Query::start(
+        "CREATE TABLE big_updates (n INT, f BIGINT) WITH ('connector' = 'test');
+        SELECT PERCENTILE(n, ARRAY[0, 0.5, 1], f) FROM big_updates",
+    );
+    let row = |number, frequency| Row::insert(vec![Value::Int(number), Value::Int(frequency)]);
+    let results = |numbers: [f64; 3]| [[Value::List(numbers.map(Value::Float).into())]];
+    let large = [2, 3, 4].map(|number| row(number, i64::MAX));
+    let mut table = Table::new();
+    for change in [row(1, 1), row(9, i64::MIN)].into_iter().chain(large.clone()) {
+        apply(&mut table, query.send(change));
+    }
+    assert_eq!(table, results([1.0, 3.0, 4.0]));
+    large.into_iter().for_each(|row| apply(&mut table, query.send(retraction(row))));
+    assert_eq!(table, results([1.0; 3]));
+}
+
+#[test]
 fn an_idle_group_expires() {
     let mut query = Query::start("SET 'table.exec.state.ttl' = '10 s'; SELECT MAX(n) FROM updates");
     assert_eq!(show(query.send(row(1, 5, 0))), "+I[5]");
@@ -133,6 +151,7 @@ fn a_change_that_would_give_wrong_results_is_refused() {
         (&with_type("BIGINT"), "BIGINT", "INT"),
         (&with_type("BIGINT"), "BIGINT", "DOUBLE"),
         (&with_type("DECIMAL(9, 2)"), "9, 2", "9, 3"),
+        ("SELECT PERCENTILE(n, 0.5) FROM updates", "0.5", "0.6"),
         (NESTED, "SUM(n)", "MAX(n)"),
         (NESTED, "< 9", "< 8"),
         (WINDOWS, "'1'", "'2'"),

@@ -12,11 +12,16 @@ const TRUNCATE: &str = "/* TRUNC */";
 /// An aggregate of no rows has no result in a stream, so an uncorrelated `(SELECT COUNT(*) …)` is null and not 0.
 const UNLESS_EMPTY: &str = " /* unless empty */";
 
+/// The text before and after an argument. The result is a whole number, so both engines compute it without rounding.
+const PERCENTILE: &str = "PERCENTILE(4 * ";
+const PERCENTAGE: &str = ", 0.25";
+
 /// Bounds the size of results: joins multiply them.
 const TABLES_MAX: usize = 5;
 
 pub(super) fn for_postgres(query: &str) -> String {
-    query.replace(TRUNCATE, "TRUNC").replace(UNLESS_EMPTY, " HAVING COUNT(*) > 0")
+    let query = query.replace(TRUNCATE, "TRUNC").replace(UNLESS_EMPTY, " HAVING COUNT(*) > 0");
+    query.replace(PERCENTILE, "percentile_cont(0.25) WITHIN GROUP (ORDER BY 4 * ").replace(PERCENTAGE, "")
 }
 
 pub(super) struct Generator {
@@ -124,12 +129,16 @@ impl Generator {
         self.call_over(alias, "")
     }
 
-    /// PostgreSQL has no `DISTINCT` with `OVER`.
+    /// PostgreSQL has no `DISTINCT` and no percentile with `OVER`.
     fn call_over(&mut self, alias: &str, over: &str) -> String {
         let function = self.pick(&["COUNT", "SUM", "MIN", "MAX", "AVG"]);
         let distinct = if over.is_empty() { self.pick(&["", "", "DISTINCT "]) } else { "" };
         let argument = format!("{distinct}{}", self.column(&[alias]));
-        let call = if self.one_in(6) { "COUNT(*)".to_owned() } else { format!("{function}({argument})") };
+        let call = match self.rng.u32(..6) {
+            0 => "COUNT(*)".to_owned(),
+            1 if over.is_empty() && distinct.is_empty() => format!("{PERCENTILE}{argument}{PERCENTAGE})"),
+            _ => format!("{function}({argument})"),
+        };
         let filter =
             if self.one_in(5) { format!(" FILTER (WHERE {})", self.condition(&[alias])) } else { String::new() };
         format!("CAST({TRUNCATE}({call}{filter}{over}) AS INT)")
