@@ -98,13 +98,16 @@ impl Demands {
                 | Operator::FinalRows
                 | Operator::Join(Join { strategy: JoinStrategy::Regular, .. })
         );
-        let below_calc =
-            |step: &&Step| step.inputs.first().filter(|_| matches!(step.operator, Operator::Calc(_))).copied();
-        let origin = std::iter::successors(Some(input), |step| steps.get(below_calc(step)?)).last().unwrap_or(input);
-        let has_changes = input.changes == Changes::Retract && identity(origin).is_none();
+        let has_changes = input.changes == Changes::Retract && identity(origin(input, steps)).is_none();
         let is_join = matches!(step.operator, Operator::Join(_));
         is_worthwhile && has_changes && !self.is_shown && self.may_skip_results(step) && !(self.is_logged && is_join)
     }
+}
+
+/// The step itself, or for a `Calc` the nearest step before it that is no `Calc`.
+pub(super) fn origin<'a>(step: &'a Step, steps: &'a [Step]) -> &'a Step {
+    let below_calc = |step: &&Step| step.inputs.first().filter(|_| matches!(step.operator, Operator::Calc(_))).copied();
+    std::iter::successors(Some(step), |step| steps.get(below_calc(step)?)).last().unwrap_or(step)
 }
 
 fn depends_on_order(step: &Step) -> bool {

@@ -31,6 +31,10 @@ impl StoredRow {
         })
     }
 
+    pub(super) fn bytes(&self) -> &[u8] {
+        self.0.as_slice()
+    }
+
     /// The row, with the kind that it arrived with.
     pub(super) fn row(&self) -> Result<Row, DecodeError> {
         Row::decode(&mut self.0.as_slice())

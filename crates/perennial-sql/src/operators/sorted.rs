@@ -9,6 +9,7 @@ pub(crate) mod temporal_sort;
 #[cfg(test)]
 mod tests;
 pub(crate) mod top_n;
+mod top_n_buffer;
 
 use std::ops::ControlFlow::{Break, Continue};
 

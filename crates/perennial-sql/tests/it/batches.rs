@@ -53,6 +53,21 @@ fn merged_changes_are_fewer_and_add_up_to_the_same_table() {
     }
 }
 
+/// A job with a TTL passes every change to its top-N.
+#[test]
+fn a_top_n_over_updates_emits_the_same_changes_with_and_without_its_buffer() {
+    let (_file, ddl) = input();
+    let sums =
+        "SELECT MOD(k, 2) AS p, MOD(id * id, 601) AS g, SUM(f - 5e8) AS s FROM t GROUP BY MOD(k, 2), MOD(id * id, 601)";
+    let query = format!(
+        "SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY p ORDER BY s DESC) AS r FROM ({sums})) WHERE r <= 3"
+    );
+    let [buffered, plain] = ["", "SET 'table.exec.state.ttl' = '1 d';"]
+        .map(|option| run_script(&format!("{ddl} {option} {query}")).unwrap().remove(0).rows);
+    assert!(buffered.len() > 100);
+    assert_eq!(buffered, plain);
+}
+
 #[test]
 fn rows_of_a_source_with_its_own_parallelism_keep_their_order() {
     let (_file, ddl) = input();

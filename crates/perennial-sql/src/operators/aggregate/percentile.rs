@@ -100,7 +100,14 @@ pub(super) fn update(value: &mut Value, percentages: &[f64], entry: &Value, coun
 }
 
 /// Interpolates between the two nearest numbers, which have `scale` if they are decimals.
-pub(super) fn result(value: &Value, percentages: &[f64], scale: u8, ty: &DataType, set: i64, sets: &Multisets) -> Value {
+pub(super) fn result(
+    value: &Value,
+    percentages: &[f64],
+    scale: u8,
+    ty: &DataType,
+    set: i64,
+    sets: &Multisets,
+) -> Value {
     let Cursors { total, cursors } = Cursors::of(value, percentages.len());
     if total <= 0 {
         return Value::Null;

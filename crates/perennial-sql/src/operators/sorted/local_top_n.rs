@@ -15,7 +15,6 @@ use crate::operators::batch::{Bypass, keeps_order};
 pub(super) fn build(rows: &DataStream<Row>, spec: &TopN, context: &Context<'_>) -> DataStream<Row> {
     if !context.may_group_input
         || !keeps_order(rows, context)
-        || context.is_updating(0)
         || spec.order.is_empty()
         || spec.later_wins
         || spec.window.is_some()

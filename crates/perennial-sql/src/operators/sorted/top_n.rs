@@ -7,7 +7,7 @@ use perennial::{DataStream, DecodeError, KeyState, Timer, UpdateType, UserError}
 use perennial_sql_expr::{Row, RowKind, Value, Zone};
 use perennial_sql_planner::physical::{TopN, WindowEnd};
 
-use super::{Order, Position, Rows, Sorted, local_top_n};
+use super::{Order, Position, Rows, Sorted, local_top_n, top_n_buffer};
 use crate::operators::keyed::{Call, Keyed, RowFunction};
 use crate::operators::rows::StoredRow;
 use crate::operators::window::upstream_windows;
@@ -37,7 +37,8 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &TopN, context: &Context<'_>) 
         None => (Keyed::new(ranking), context.ttl().map(|ttl| ttl.update_type(UpdateType::OnReadAndWrite)), signature),
     };
     let setup = context.keyed_setup(&spec.partition, &signature);
-    let rows = local_top_n::build(rows, spec, context);
+    let filter = if context.is_updating(0) { top_n_buffer::build } else { local_top_n::build };
+    let rows = filter(rows, spec, context);
     context.identify(&key_by(&rows, &spec.partition, ttl).transform(setup, operator))
 }
 
