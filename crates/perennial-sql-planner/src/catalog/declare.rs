@@ -31,6 +31,7 @@ impl Like {
             && inherits(Feature::Constraints, first(&table.primary_key), "a PRIMARY KEY", "EXCLUDING CONSTRAINTS")?
         {
             table.primary_key.clone_from(&base.primary_key);
+            table.primary_key_name.clone_from(&base.primary_key_name);
         }
         if !base.partitioned_by.is_empty()
             && inherits(Feature::Partitions, first(&table.partitioned_by), "partitions", "EXCLUDING PARTITIONS")?

@@ -1,5 +1,6 @@
 //! The tables and views of a session.
 
+mod alter;
 mod connections;
 mod declare;
 mod functions;

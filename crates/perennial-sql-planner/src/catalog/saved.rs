@@ -3,7 +3,7 @@
 use perennial_types::sql_catalog::{self as stored, CATALOG, DEFAULT_DATABASE, Name};
 use serde::{Deserialize, Serialize};
 
-use super::{Catalog, Namespace, Namespaces, Path};
+use super::{Catalog, Definition, Namespace, Namespaces, Path};
 use crate::parse::statement::{Command, parse};
 use crate::script::Sources;
 use crate::{Span, SqlError, secrets};
@@ -24,6 +24,13 @@ pub(super) struct Statement {
     sql: String,
 }
 
+impl Statement {
+    fn of((path, is_temporary): &(Path, bool), definition: &Definition) -> Self {
+        let (context, sql) = (definition.context.clone(), definition.sql.clone());
+        Self { path: path.clone(), is_temporary: *is_temporary, context, sql }
+    }
+}
+
 /// A database of the cluster's catalog.
 pub(crate) fn in_cluster(database: &str) -> Namespace {
     Namespace { catalog: CATALOG.to_owned(), database: database.to_owned() }
@@ -39,19 +46,34 @@ impl Catalog {
     pub(crate) fn save(&self) -> Saved {
         let mut definitions = Vec::from_iter(&self.definitions);
         definitions.sort_by_key(|(_, definition)| definition.number);
-        let valid = definitions.into_iter().map(|((path, is_temporary), definition)| Statement {
-            path: path.clone(),
-            is_temporary: *is_temporary,
-            context: definition.context.clone(),
-            sql: definition.sql.clone(),
-        });
+        let valid = definitions.into_iter().map(|(key, definition)| Statement::of(key, definition));
         let all = valid.chain(self.invalid.values().map(|(statement, _)| statement.clone()));
         let mut namespaces = self.namespaces.clone();
         namespaces.remove_databases(&|namespace| self.is_stored(namespace));
-        Saved {
-            namespaces,
-            statements: all.filter(|it| it.is_temporary || !self.is_stored(&it.path.namespace)).collect(),
+        Saved { namespaces, statements: all.filter(|it| self.is_own(it)).collect() }
+    }
+
+    fn is_own(&self, statement: &Statement) -> bool {
+        statement.is_temporary || !self.is_stored(&statement.path.namespace)
+    }
+
+    /// Creates the views that have read a definition again, and retries the session's invalid objects. Returns the name of each view
+    /// that becomes invalid, with the reason.
+    pub(super) fn bind_views_again(&mut self, number: u64, sources: &mut Sources) -> Vec<(String, String)> {
+        let mut views = Vec::from_iter(self.definitions.extract_if(.., |_, it| it.dependencies.contains_key(&number)));
+        views.sort_by_key(|(_, view)| view.number);
+        let mut statements = Vec::from_iter(views.iter().map(|(key, view)| Statement::of(key, view)));
+        for (key, (statement, reason)) in std::mem::take(&mut self.invalid) {
+            if self.is_own(&statement) {
+                statements.push(statement);
+            } else {
+                self.invalid.insert(key, (statement, reason));
+            }
         }
+        let current = self.namespaces.current.clone();
+        self.create_all(statements, sources);
+        self.namespaces.current = current;
+        views.iter().filter_map(|(key, _)| Some((key.0.name.clone(), self.invalid.get(key)?.1.clone()))).collect()
     }
 
     /// A statement that fails makes only its own object unusable.

@@ -1,5 +1,6 @@
 //! From text to syntax trees. `sqlparser` parses queries and expressions; Flink's own statements are parsed here.
 
+pub(crate) mod alter;
 mod cursor;
 pub(crate) mod dialect;
 pub(crate) mod query;

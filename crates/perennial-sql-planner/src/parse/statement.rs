@@ -3,6 +3,7 @@
 use sqlparser::ast::{self, Ident, ObjectName};
 use sqlparser::tokenizer::Token;
 
+use super::alter::{TableChange, alter_table};
 use super::cursor::Cursor;
 use super::stored::{self, Alteration, Materialized};
 use super::table::{self, Declaration, Like};
@@ -38,6 +39,7 @@ pub(crate) enum Command {
     /// Another name for the function that was registered under this one.
     CreateFunction(Target, (String, Span)),
     Alter(Object, ObjectName, Alteration),
+    AlterTable(Target, TableChange),
     Drop {
         object: Object,
         target: Target,
@@ -83,7 +85,7 @@ pub(crate) struct CatalogOptions {
     pub(crate) iceberg: Option<Vec<(String, String)>>,
 }
 
-/// What is created or dropped.
+/// What is created, altered or dropped.
 pub(crate) struct Target {
     pub(crate) name: ObjectName,
     pub(crate) is_temporary: bool,
@@ -156,7 +158,7 @@ fn unquoted_setting(Statement { text, span }: &Statement) -> Option<Command> {
 }
 
 fn refuse_unsupported(cursor: &Cursor) -> Result<(), SqlError> {
-    let alter = "ALTER TABLE, ALTER VIEW, ALTER, CREATE OR REPLACE, REPLACE TABLE";
+    let alter = "ALTER VIEW, ALTER, CREATE OR REPLACE, REPLACE TABLE";
     cursor.refuse("", alter, "use DROP, then CREATE; in the catalog `cluster`, use CREATE OR ALTER")?;
     cursor.refuse(
         "",
@@ -170,6 +172,9 @@ fn refuse_unsupported(cursor: &Cursor) -> Result<(), SqlError> {
 }
 
 fn command(cursor: &mut Cursor) -> Result<Command, SqlError> {
+    if cursor.accept("ALTER TABLE") {
+        return alter_table(cursor);
+    }
     if cursor.accept("ALTER CONNECTION") {
         return stored::alter_connection(cursor).map(|(name, how)| Command::Alter(Object::Connection, name, how));
     }
@@ -421,7 +426,7 @@ fn pipeline(cursor: &mut Cursor) -> Result<Pipeline, SqlError> {
     } else {
         Err(cursor.expected_one_of(
             "a statement",
-            "SELECT INSERT CREATE DROP SET RESET SHOW DESCRIBE EXPLAIN USE EXECUTE STOP",
+            "SELECT INSERT CREATE ALTER DROP SET RESET SHOW DESCRIBE EXPLAIN USE EXECUTE STOP",
         ))
     }
 }

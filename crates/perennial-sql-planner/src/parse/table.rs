@@ -11,13 +11,15 @@ use crate::script::{quote_name, quote_string};
 use crate::table::TableOption;
 
 /// The most columns and the most options of a table. Their names are compared pairwise.
-const ITEMS_MAX: usize = 4096;
+pub(crate) const ITEMS_MAX: usize = 4096;
 
 /// A table as it was written.
 #[derive(Clone, Default)]
 pub(crate) struct Declaration {
     pub(crate) columns: Vec<ColumnDeclaration>,
     pub(crate) primary_key: Vec<Ident>,
+    /// The name after `CONSTRAINT`.
+    pub(crate) primary_key_name: Option<String>,
     pub(crate) watermark: Option<(Ident, Expression)>,
     pub(crate) comment: Option<String>,
     pub(crate) partitioned_by: Vec<Ident>,
@@ -91,10 +93,15 @@ pub(super) fn table(cursor: &mut Cursor) -> Result<(Declaration, Option<Like>), 
     Ok((table, cursor.accept("LIKE").then(|| like(cursor)).transpose()?))
 }
 
-/// An optional `WITH (…)`. As in Flink, the last value of a key wins.
+/// An optional `WITH (…)`.
 pub(super) fn options(cursor: &mut Cursor) -> Result<Vec<TableOption>, SqlError> {
+    if cursor.accept("WITH") { option_list(cursor) } else { Ok(Vec::new()) }
+}
+
+/// Options in parentheses. As in Flink, the last value of a key wins.
+pub(super) fn option_list(cursor: &mut Cursor) -> Result<Vec<TableOption>, SqlError> {
     let mut options: Vec<TableOption> = Vec::new();
-    if cursor.accept("WITH") && !cursor.parser.consume_tokens(&[Token::LParen, Token::RParen]) {
+    if !cursor.parser.consume_tokens(&[Token::LParen, Token::RParen]) {
         cursor.list(|cursor| {
             check_count(cursor, options.len(), "options")?;
             let option = option(cursor)?;
@@ -163,7 +170,15 @@ impl Declaration {
         self.options.iter().find(|option| option.key == key).map(|option| option.value.as_str())
     }
 
-    fn element(&mut self, cursor: &mut Cursor) -> Result<(), SqlError> {
+    /// Replaces the value of a key, or appends the option.
+    pub(crate) fn set_option(&mut self, option: TableOption) {
+        match self.options.iter_mut().find(|old| old.key == option.key) {
+            Some(old) => *old = option,
+            None => self.options.push(option),
+        }
+    }
+
+    pub(super) fn element(&mut self, cursor: &mut Cursor) -> Result<(), SqlError> {
         let at = cursor.span();
         if cursor.accept("WATERMARK FOR") {
             let column = cursor.identifier()?;
@@ -193,6 +208,7 @@ impl Declaration {
                 .hint("write PRIMARY KEY (a, b) NOT ENFORCED for a key of several columns"));
         }
         cursor.expect("PRIMARY KEY")?;
+        self.primary_key_name = name.map(|name| name.value);
         self.primary_key = column.map_or_else(|| cursor.list(Cursor::identifier), |column| Ok(vec![column.clone()]))?;
         cursor
             .expect("NOT ENFORCED")
@@ -249,7 +265,9 @@ impl Declaration {
             elements.push(format!("WATERMARK FOR {} AS {}", quote_name(&column.value), expression.text));
         }
         if !self.primary_key.is_empty() {
-            elements.push(format!("PRIMARY KEY ({}) NOT ENFORCED", names(&self.primary_key)));
+            let name = self.primary_key_name.as_ref().map(|name| format!("CONSTRAINT {} ", quote_name(name)));
+            let columns = names(&self.primary_key);
+            elements.push(format!("{}PRIMARY KEY ({columns}) NOT ENFORCED", name.unwrap_or_default()));
         }
         let mut sql = if elements.is_empty() { String::new() } else { format!("(\n  {}\n)", elements.join(",\n  ")) };
         sql.extend(self.comment.iter().map(|comment| format!(" COMMENT {}", quote_string(comment))));

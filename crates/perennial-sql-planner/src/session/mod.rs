@@ -31,6 +31,7 @@ const STACK_BYTES: usize = 64 << 20;
 const HELP: &str = "\
 Statements end with a semicolon.
   CREATE TABLE | VIEW | DATABASE | CATALOG ...   declare an object for this session; DROP removes it
+  ALTER TABLE name ADD | MODIFY | DROP | RENAME | SET | RESET ...
   SELECT ...                                     run a query in this process; Ctrl-C stops it
   INSERT INTO table SELECT ...                   submit a job
   CREATE TABLE name WITH (...) AS SELECT ...     declare a table and submit the job that fills it
@@ -242,6 +243,9 @@ impl Session {
             Command::CreateTable(target, declaration, like) => {
                 catalog.create_table(&target, *declaration, like)?;
                 return Ok(self.create_in_iceberg_catalog(&target, connectors).map_or(Action::Done, Action::Warn));
+            }
+            Command::AlterTable(target, change) => {
+                self.warnings = catalog.alter_table(&target, change, &mut self.sources)?;
             }
             Command::CreateTableAs(target, declaration, query, text) => {
                 let job = self.create_and_insert(&target, *declaration, query, &text, connectors)?;

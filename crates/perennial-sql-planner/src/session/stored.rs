@@ -14,6 +14,7 @@ use sqlparser::ast::ObjectName;
 
 use super::{Action, Session, with_large_stack};
 use crate::catalog::{Catalog, Entry, Namespace, Path, Saved, name_span, path_of};
+use crate::parse::alter::TableChange;
 use crate::parse::statement::{Command, Object, Target, parse};
 use crate::parse::stored::{Alteration, Materialized};
 use crate::parse::table::Declaration;
@@ -47,6 +48,10 @@ impl Subject {
             Some(entry) => Err(self.error(format!("`{name}` is a {}, not a {kind}", entry.kind.keyword()))),
             None => Err(self.error(format!("there is no {} `{name}`", kind.to_lowercase()))),
         }
+    }
+
+    fn invalid_definition(&self) -> SqlError {
+        self.error("the object's stored definition is not valid").hint("replace the definition with CREATE OR ALTER")
     }
 
     fn generation(&self) -> Option<u64> {
@@ -153,6 +158,7 @@ impl Session {
                 subject => subject,
             },
             (Command::Drop { object, target, .. }, _) => permanent(*object, target).filter(is_visible),
+            (Command::AlterTable(target, _), _) => permanent(Object::Table, target).filter(is_visible),
             (Command::Alter(object, name, _) | Command::ShowCreate(object, name), _) => {
                 self.subject(*object, name).filter(is_visible)
             }
@@ -231,13 +237,11 @@ impl Session {
             }
             Command::CreateTable(target, declaration, like) => {
                 self.catalog.create_table(&target, *declaration, like)?;
-                // Hints may still complete or correct the options.
-                if let Some(Err(error)) = self.catalog.table(&subject.path).map(|table| connectors.check_keys(table)) {
-                    let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-                    self.warnings
-                        .push(format!("`{}` cannot be used as it is declared: {}{hint}", subject.name, error.message));
-                }
-                self.catalog.definition(&name)?.sql.clone()
+                self.table_statement(subject, connectors)?
+            }
+            Command::AlterTable(target, change) => {
+                self.alter_table(subject, &target, change)?;
+                self.table_statement(subject, connectors)?
             }
             Command::CreateView(target, columns, query, text) => {
                 self.catalog.create_view(&target, &columns, &query, String::new())?;
@@ -260,6 +264,29 @@ impl Session {
             }
         };
         Ok(subject.change(Change::Put(self.entry(subject, &statement)?)))
+    }
+
+    /// The statement to store for the table that the current statement has just declared.
+    fn table_statement(&mut self, subject: &Subject, connectors: &dyn Connectors) -> Result<String, SqlError> {
+        // Hints may still complete or correct the options.
+        if let Some(Err(error)) = self.catalog.table(&subject.path).map(|table| connectors.check_keys(table)) {
+            let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+            self.warnings.push(format!("`{}` cannot be used as it is declared: {}{hint}", subject.name, error.message));
+        }
+        Ok(self.catalog.definition(&subject.path.to_name())?.sql.clone())
+    }
+
+    fn alter_table(&mut self, subject: &Subject, target: &Target, change: TableChange) -> Result<(), SqlError> {
+        let Text { sql, secrets } = &subject.existing()?.statement;
+        if let TableChange::Rename(new) = &change {
+            // A log entry changes one name, so a failure could leave the table under both.
+            return Err(SqlError::unsupported(name_span(new), "RENAME TO in the catalog `cluster`")
+                .hint(format!("use CREATE TABLE {new} LIKE {0}, then DROP TABLE {0}", target.name)));
+        }
+        match parse(&self.sources.definition(&subject.path.name, &secrets::insert(sql, secrets)?)) {
+            Ok(Command::CreateTable(_, table, None)) => self.catalog.create_altered_table(target, *table, change),
+            _ => Err(subject.invalid_definition()),
+        }
     }
 
     fn drop_stored(&mut self, subject: &Subject, target: &Target, cascade: bool) -> Result<Action, SqlError> {
@@ -307,12 +334,7 @@ impl Session {
                 return self.materialize(subject, Materialized { rebuild: Some(rebuild), ..*table }, connectors);
             }
             (Alteration::SetOptions(options), Ok(Command::CreateConnection(_, mut connection))) => {
-                for option in options {
-                    match connection.options.iter_mut().find(|old| old.key == option.key) {
-                        Some(old) => *old = option,
-                        None => connection.options.push(option),
-                    }
-                }
+                options.into_iter().for_each(|option| connection.set_option(option));
                 connection
             }
             (Alteration::ResetOptions(keys), Ok(Command::CreateConnection(_, mut connection))) => {
@@ -324,11 +346,7 @@ impl Session {
                 }
                 connection
             }
-            _ => {
-                return Err(subject
-                    .error("the object's stored definition is not valid")
-                    .hint("replace the definition with CREATE OR ALTER"));
-            }
+            _ => return Err(subject.invalid_definition()),
         };
         let statement = self.connection_statement(subject, &connection, connectors)?;
         Ok(subject.change(Change::Put(self.entry(subject, &statement)?)))

@@ -1,3 +1,5 @@
+mod alter;
+
 use super::*;
 use crate::table::{Changes, Table};
 
@@ -108,7 +110,7 @@ fn statements_give_their_results() {
 fn refusals_have_a_position_and_a_reason() {
     for (script, reason) in [
         ("^SELEC 1", "did you mean `SELECT`?"),
-        ("^ALTER TABLE t ADD x INT", "ALTER TABLE is not supported"),
+        ("^ALTER VIEW v RENAME TO w", "ALTER VIEW is not supported"),
         ("CREATE TEMPORARY FUNCTION f AS ^'a.B'", "CREATE FUNCTION without LANGUAGE RUST is not supported"),
         ("CREATE TABLE ^u AS SELECT NULL AS n", "add a CAST"),
         ("CREATE CATALOG c WITH ('type' = ^'hive')", "`hive` is not supported"),
@@ -131,13 +133,22 @@ fn refusals_have_a_position_and_a_reason() {
         ("SET 'execution.runtime-mode' = ^'automatic'", "'streaming'"),
         ("SET 'parallelism.default' = ^'0'", "at least 1"),
     ] {
-        let error = answer(&script.replace('^', ""));
-        let position = format!("q.sql:1:{}\n", script.find('^').unwrap() + 1);
-        assert!(error.contains(reason) && error.contains(&position), "{script}\n{error}");
+        assert_refused(script, reason);
     }
 }
 
-const JOBS: [&str; 4] = [
+/// `^` marks the position of the error.
+#[track_caller]
+fn assert_refused(script: &str, reason: &str) {
+    let error = answer(&script.replace('^', ""));
+    let position = format!("q.sql:1:{}\n", script.find('^').unwrap() + 1);
+    assert!(error.contains(reason) && error.contains(&position), "{script}\n{error}");
+}
+
+const JOBS: [&str; 5] = [
+    "CREATE VIEW v AS SELECT ms, id FROM t; ALTER TABLE t ADD ( x INT FIRST, y AS x + 1 AFTER id ); ALTER TABLE t RENAME id TO k;
+     ALTER TABLE t MODIFY CONSTRAINT c PRIMARY KEY (ms) NOT ENFORCED; ALTER TABLE t ADD id INT;
+     ALTER TABLE sink RENAME TO results; INSERT INTO results SELECT * FROM v",
     "CREATE TABLE `a copy` WITH ('a' = '1') AS SELECT /*+ STATE_TTL('t' = '1 h') */ r, SUM(twice) FROM t GROUP BY r",
     "SET 'table.local-time-zone' = 'Asia/Taipei'; SET 'table.exec.state.ttl' = '1 h';
      INSERT INTO sink /*+ OPTIONS('password' = 'hunter2') */ PARTITION (p = 1) (n) (SELECT SUM(twice) FROM t)",
@@ -172,6 +183,7 @@ fn a_table_whose_query_cannot_be_planned_is_not_created() {
 fn no_typo_reveals_a_password() {
     for script in [
         "CREATE TABLE u (x INT) WITH ('a' = 'b', 'password' = 'letmein', 'c' = 'd'); SHOW CREATE TABLE u",
+        "ALTER TABLE t SET ('a' = 'b', 'password' = 'letmein'); SHOW CREATE TABLE t",
         "SELECT x FROM t /*+ OPTIONS('a' = 'b', 'password' = 'letmein') */",
     ] {
         for at in 0..script.len() {
