@@ -53,6 +53,7 @@ fn insert_script(definitions: &str, query: &str) -> String {
 fn jobs() -> Vec<(String, String)> {
     let mut jobs = vec![
         ("state-v1".to_owned(), read("state-v1/job.sql")),
+        ("float-sums".to_owned(), read("float-sums/job.sql")),
         ("released".to_owned(), read("../../../tests/released/job.sql")),
     ];
     for (query, number) in OPTIMIZED.into_iter().zip(1..) {
