@@ -7,6 +7,7 @@ mod error;
 mod location;
 mod logical;
 mod parse;
+pub mod pattern;
 pub mod physical;
 mod plan;
 pub mod script;

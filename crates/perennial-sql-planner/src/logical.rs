@@ -7,6 +7,7 @@ use perennial_sql_expr::{Expr, Field, SortField};
 
 use crate::Span;
 use crate::calls::{AggregateCall, Frame, JoinKind, Window};
+use crate::pattern::MatchRecognize;
 use crate::table::Table;
 
 /// A tree of operations. A view that is used twice is in it twice.
@@ -63,6 +64,7 @@ pub(crate) enum Node {
         /// The calls disagree on the position of nulls, so the order must be a time attribute, which has none.
         mixes_null_orders: bool,
     },
+    Match(MatchRecognize),
     /// `ORDER BY`, `LIMIT`, or both.
     Sort {
         order: Vec<SortField>,

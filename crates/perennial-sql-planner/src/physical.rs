@@ -9,6 +9,7 @@ use std::time::Duration;
 use perennial_sql_expr::{Expr, ExprKind, Field, SortField, Value, Zone};
 
 use crate::calls::{AggregateCall, Frame, JoinKind, Window};
+use crate::pattern::MatchRecognize;
 use crate::table::{Changes, Table};
 
 /// The operators of one job.
@@ -194,6 +195,8 @@ pub enum Operator {
     TopN(TopN),
     /// Emits rows in this order. The first field is ascending event time.
     TemporalSort(Vec<SortField>),
+    /// `MATCH_RECOGNIZE`. Takes only inserts.
+    Match(MatchRecognize),
     /// Batch mode: emits its inserts in order when the input ends.
     Sort(Sort),
     /// Batch mode: applies all changes, and inserts the remaining rows when the input ends.

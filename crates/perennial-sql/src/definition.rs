@@ -4,6 +4,8 @@
 //! conditions and branches, and how the planner has merged projections. The texts are stored, and a changed wording would refuse
 //! every savepoint: `tests/signatures.txt` records them.
 
+mod match_recognize;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_sql_expr::{DataType, Expr, ExprKind, Field, SortField};
@@ -369,6 +371,7 @@ fn operation(step: &Step, inputs: &[&Meaning], input: &mut Meaning) -> Operation
             operation
         }
         Operator::TemporalSort(order) => forward(format!("ORDER BY {}", input.order(order))),
+        Operator::Match(spec) => match_recognize::operation(spec, input),
         Operator::Sort(sort) => {
             let limit = sort.limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
             forward(format!("SORTED BY {}{limit} OFFSET {}", input.order(&sort.order), sort.offset))

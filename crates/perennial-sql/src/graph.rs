@@ -155,6 +155,7 @@ pub(crate) fn operator(
         (Operator::Deduplicate(spec), [rows]) => deduplicate::build(rows, spec, context),
         (Operator::TopN(spec), [rows]) => top_n::build(rows, spec, context),
         (Operator::TemporalSort(order), [rows]) => temporal_sort::build(rows, order, context),
+        (Operator::Match(spec), [rows]) => crate::operators::match_recognize::build(rows, spec, context),
         (Operator::Sort(spec), [rows]) => at_end::sort::build(rows, spec, context),
         (Operator::FinalRows, [rows]) => at_end::final_rows::build(rows, context),
         (Operator::Join(spec), [left, right]) => join::build(left, right, spec, context),

@@ -4,6 +4,7 @@ use perennial_sql_expr::{DataType, Expr};
 use sqlparser::ast::{self, Ident};
 
 use super::aggregate::Aggregate;
+use super::match_recognize::MatchValue;
 use super::over::Over;
 use super::scope::Scope;
 use super::subquery::Subquery;
@@ -58,6 +59,7 @@ pub(super) enum Deferred {
     WindowColumn(GroupWindow, WindowColumn),
     Over(Over),
     Subquery(Subquery),
+    Match(MatchValue),
 }
 
 pub(super) struct Placeholder {
@@ -161,7 +163,7 @@ impl<'a> Block<'a> {
                     .unsupported("a reference to a column of an outer query two or more levels up")
                     .hint("rewrite one of the nested subqueries as a join"));
             }
-            if self.clause != Clause::Where {
+            if self.clause != Clause::Where && !(binder.is_lateral && self.clause == Clause::Select) {
                 let error = binder.unsupported(format!("using a column of the outer query in {}", self.clause.name()));
                 return Err(error.hint("use the column in the subquery's WHERE, or rewrite the subquery as a join"));
             }

@@ -68,6 +68,10 @@ pub(super) fn expressions(node: &Node) -> Vec<&Expr> {
         Node::Values(rows) => rows.iter().flatten().collect(),
         Node::Project(exprs) => exprs.iter().collect(),
         Node::Filter(expr) | Node::Unnest { collection: expr, .. } | Node::Join { condition: expr, .. } => vec![expr],
+        Node::Match(spec) => {
+            let conditions = spec.variables.iter().map(|variable| &variable.condition);
+            conditions.chain(spec.operands().flat_map(|operand| &operand.arguments)).collect()
+        }
         _ => Vec::new(),
     }
 }

@@ -1,13 +1,14 @@
 //! Moves a subquery's conditions on the outer query to its top, where they can become the condition of a join.
 
-use perennial_sql_expr::{Expr, ExprKind};
+use perennial_sql_expr::{DataType, Expr, ExprKind, Field, SortField};
 
 use super::block::OUTER;
 use super::{Binder, Result, build};
 use crate::calls::AggregateCall;
-use crate::logical::{Node, Relation};
+use crate::logical::{Node, Ranking, Relation};
 
-/// A subquery in the form `SELECT values FROM relation WHERE conditions`. Only the conditions use outer columns.
+/// A subquery in the form `SELECT values FROM relation WHERE conditions`. `relation` uses no outer columns, and only the values of a
+/// `LATERAL` subquery do.
 pub(super) struct Decorrelated {
     pub(super) relation: Relation,
     pub(super) conditions: Vec<Expr>,
@@ -22,7 +23,7 @@ fn is_inner(expr: &Expr) -> bool {
     build::uses(expr, &|column| column < OUTER)
 }
 
-fn has_correlation(relation: &Relation) -> bool {
+pub(super) fn has_correlation(relation: &Relation) -> bool {
     build::expressions(&relation.node).into_iter().any(is_correlated) || relation.inputs.iter().any(has_correlation)
 }
 
@@ -39,7 +40,7 @@ impl Binder<'_> {
                 let condition = binder.substitute(condition, &input.values)?;
                 return input.filter(binder, build::conjuncts(condition));
             }
-            (Node::Project(exprs), [input]) if !exprs.iter().any(is_correlated) => {
+            (Node::Project(exprs), [input]) => {
                 let input = self.decorrelate(input)?;
                 let values = exprs.iter().map(|expr| binder.substitute(expr, &input.values)).collect::<Result<_>>()?;
                 return Ok(Decorrelated { values, ..input });
@@ -47,8 +48,12 @@ impl Binder<'_> {
             (Node::Aggregate { keys, calls }, [input]) if !keys.is_empty() => {
                 return self.decorrelate(input)?.group(binder, keys, calls);
             }
+            (Node::Sort { order, offset, limit: Some(limit) }, [input]) if !order.is_empty() => {
+                return self.decorrelate(input)?.top(binder, order, *offset, *limit);
+            }
             (Node::Aggregate { .. }, _) => "this aggregate without GROUP BY",
-            (Node::Sort { .. }, _) => "LIMIT",
+            (Node::Sort { .. }, _) => "OFFSET without LIMIT, or an unordered LIMIT",
+            (Node::Match(_), _) => "MATCH_RECOGNIZE",
             (Node::Union, _) => "UNION",
             (Node::Window { .. } | Node::Over { .. } | Node::RowNumber { .. }, _) => "a window",
             _ => "a join or a nested subquery",
@@ -81,23 +86,9 @@ impl Decorrelated {
     /// Aggregates `values`. The inner side of each condition becomes another key, so an outer row matches whole groups.
     pub(super) fn group(self, binder: Binder, keys: &[usize], calls: &[AggregateCall]) -> Result<Self> {
         let Self { relation, mut conditions, mut values } = self;
+        refuse_outer_columns(binder, &values, "GROUP BY or DISTINCT")?;
         let mut all_keys = keys.to_vec();
-        for condition in conditions.iter_mut().filter(|condition| is_inner(condition)) {
-            let sides = match &mut condition.kind {
-                ExprKind::Call("=" | "IS NOT DISTINCT FROM", sides) if !sides.iter().all(is_inner) => {
-                    sides.as_mut_slice()
-                }
-                _ => &mut [],
-            };
-            let Some(inner) = sides.iter_mut().find(|side| !is_correlated(side)) else {
-                let error = binder.unsupported(
-                    "in this kind of subquery, comparing with a column of the outer query by an operator other than \
-                     `=`",
-                );
-                return Err(error.hint(
-                    "use a join, or a simple IN or EXISTS subquery that is combined with other conditions only by AND",
-                ));
-            };
+        for inner in inner_sides(binder, &mut conditions)? {
             let key = build::intern(&mut all_keys, build::intern(&mut values, inner.clone()));
             inner.kind = ExprKind::Column(key);
         }
@@ -108,4 +99,53 @@ impl Decorrelated {
         values.drain(added);
         Ok(Self { relation, conditions, values })
     }
+
+    /// Applies `ORDER BY … LIMIT` to the rows of each outer row, as a top-N that the inner sides of the conditions partition.
+    fn top(mut self, binder: Binder, order: &[SortField], offset: u64, limit: u64) -> Result<Self> {
+        let keys = Vec::from_iter(order.iter().filter_map(|field| self.values.get(field.column).cloned()));
+        refuse_outer_columns(binder, &keys, "ORDER BY")?;
+        let sides = inner_sides(binder, &mut self.conditions)?.into_iter().map(|side| side.clone()).collect();
+        let mut partition = Vec::new();
+        for column in binder.materialize(&mut self.relation, sides)? {
+            build::intern(&mut partition, column);
+        }
+        let columns = binder.materialize(&mut self.relation, keys)?;
+        let order = order.iter().zip(columns).map(|(field, column)| SortField { column, ..*field }).collect();
+        let rank = Expr::column(self.relation.columns.len(), DataType::BigInt);
+        let node = Node::RowNumber { function: Ranking::RowNumber, partition, order };
+        let ranked = binder.append(self.relation, node, vec![Field::new("ROW_NUMBER()", DataType::BigInt)])?;
+        let compare = |sign, bound: u64| {
+            binder.call(sign, vec![rank.clone(), build::bigint(bound.try_into().unwrap_or(i64::MAX))])
+        };
+        let bounds = vec![compare(">", offset)?, compare("<=", offset.saturating_add(limit))?];
+        Ok(Self { relation: binder.filter(ranked, bounds)?, ..self })
+    }
+}
+
+/// The subquery's side of each condition that reads it. Fails unless all those are equalities with the outer query.
+fn inner_sides<'e>(binder: Binder, conditions: &'e mut [Expr]) -> Result<Vec<&'e mut Expr>> {
+    let inner_side = |condition: &'e mut Expr| {
+        let is_equality = matches!(condition.kind, ExprKind::Call("=" | "IS NOT DISTINCT FROM", _));
+        let sides = match &mut condition.kind {
+            ExprKind::Call(_, sides) if is_equality && !sides.iter().all(is_inner) => sides.as_mut_slice(),
+            _ => &mut [],
+        };
+        sides.iter_mut().find(|side| !is_correlated(side)).ok_or_else(|| {
+            let error = binder.unsupported(
+                "in this kind of subquery, comparing with a column of the outer query by an operator other than `=`",
+            );
+            error.hint(
+                "use a join, or a simple IN or EXISTS subquery that is combined with other conditions only by AND",
+            )
+        })
+    };
+    conditions.iter_mut().filter(|condition| is_inner(condition)).map(inner_side).collect()
+}
+
+fn refuse_outer_columns(binder: Binder, values: &[Expr], clause: &str) -> Result<()> {
+    if !values.iter().any(is_correlated) {
+        return Ok(());
+    }
+    let error = binder.unsupported(format!("using a column of the outer query in the input of {clause}"));
+    Err(error.hint("use the column outside the subquery"))
 }

@@ -57,7 +57,7 @@ impl Block<'_> {
             Syntax::UnaryOp { op, expr } => self.unary(*op, expr),
             Syntax::BinaryOp { op: op @ (BinaryOperator::And | BinaryOperator::Or), .. } => self.chain(op, expr),
             Syntax::BinaryOp { left, op, right } => self.binary(left, op, right),
-            Syntax::Function(function) => self.function(function),
+            Syntax::Function(function) => self.match_function(function)?.map_or_else(|| self.function(function), Ok),
             Syntax::Subquery(query) => self.scalar_subquery(query),
             Syntax::Case { case_token: _, end_token: _, operand, conditions, else_result } => {
                 self.case(operand.as_deref(), conditions, else_result.as_deref())

@@ -48,6 +48,7 @@ pub(super) fn position(factor: &TableFactor) -> Span {
         TableFactor::Derived { subquery, .. } => syntax::query_position(&subquery.body),
         TableFactor::TableFunction { expr, .. } => syntax::position(expr),
         TableFactor::NestedJoin { table_with_joins, .. } => position(&table_with_joins.relation),
+        TableFactor::MatchRecognize { table, .. } => position(table),
         _ => Span::default(),
     }
 }
@@ -90,7 +91,8 @@ fn with_options(table: &Arc<Table>, overrides: Vec<TableOption>) -> Arc<Table> {
 }
 
 impl Binder<'_> {
-    pub(super) fn factor(self, factor: &TableFactor) -> Result<Factor<'_>> {
+    /// `left` has the columns of the items before it.
+    pub(super) fn factor<'e>(self, factor: &'e TableFactor, left: Option<&Scope>) -> Result<Factor<'e>> {
         let (source, alias, as_of) = match factor {
             TableFactor::Table {
                 name,
@@ -134,16 +136,18 @@ impl Binder<'_> {
                 };
                 (self.table(&syntax::path(name))?, alias, as_of)
             }
-            TableFactor::Derived { lateral: true, .. } => {
-                return Err(self.unsupported("a LATERAL subquery").hint("use a join with ON, or CROSS JOIN UNNEST"));
-            }
-            TableFactor::Derived { lateral: false, subquery, alias, sample } => {
+            TableFactor::Derived { lateral, subquery, alias, sample } => {
                 self.refuse(&[(sample.is_some(), "TABLESAMPLE")])?;
-                (Source::of(self.query(subquery)?), alias, None)
+                let relation = match left.filter(|_| *lateral) {
+                    Some(left) => self.lateral_query(subquery, left)?,
+                    None => self.query(subquery)?,
+                };
+                (Source::of(relation), alias, None)
             }
             TableFactor::NestedJoin { table_with_joins, alias } => {
                 (self.from(std::slice::from_ref(table_with_joins))?, alias, None)
             }
+            TableFactor::MatchRecognize { alias, .. } => (self.match_recognize(factor)?, alias, None),
             TableFactor::TableFunction { expr, alias } => return self.table_call(expr, alias.as_ref()),
             TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
                 return self.table_function(&syntax::function_name(name), args, alias.as_ref(), *with_ordinality);

@@ -128,7 +128,7 @@ impl Stage<'_> {
                 }
                 Deferred::WindowColumn(_, WindowColumn::ProcessingTime) => binder.call("PROCTIME", Vec::new())?,
                 Deferred::WindowColumn(_, which) => column(key_count - 3 + *which as usize),
-                Deferred::Over(_) | Deferred::Subquery(_) => continue,
+                Deferred::Over(_) | Deferred::Subquery(_) | Deferred::Match(_) => continue,
             };
             self.computed.push((placeholder.expr.clone(), result));
         }

@@ -6,6 +6,7 @@ use perennial_sql_expr::{DataType, Expr, Field};
 use sqlparser::ast::{self, Ident, JoinConstraint, JoinOperator};
 
 use super::block::{Block, Clause};
+use super::decorrelate::has_correlation;
 use super::from::{self, Factor, Source, UnnestCall};
 use super::scope::{Scope, Visible};
 use super::{Binder, Result, build, syntax};
@@ -66,12 +67,17 @@ impl Binder<'_> {
         kind: JoinKind,
         constraint: &JoinConstraint,
     ) -> Result<Source> {
-        match (left, self.factor(factor)?) {
+        let is_lateral = matches!(factor, ast::TableFactor::Derived { lateral: true, .. });
+        let factor = self.factor(factor, left.as_ref().map(|left| &left.scope))?;
+        match (left, factor) {
             (left, Factor::Unnest(call)) => self.unnest(self.or_unit(left)?, call, kind, constraint),
             (None, Factor::Table { source, as_of: None }) => Ok(*source),
             (None, Factor::Table { .. }) => Err(self
                 .unsupported("FOR SYSTEM_TIME AS OF on the first table in FROM")
                 .hint("put this table on the right side of a join")),
+            (Some(left), Factor::Table { source: right, .. }) if is_lateral && has_correlation(&right.relation) => {
+                self.correlated_join(left, *right, kind, constraint)
+            }
             (Some(Source { mut relation, scope }), Factor::Table { source: right, as_of }) => {
                 let time = as_of.map(|time| self.scalar(time, &scope, "FOR SYSTEM_TIME AS OF")).transpose()?;
                 let as_of = time.map(|time| self.materialize_one(&mut relation, time)).transpose()?;
@@ -85,7 +91,7 @@ impl Binder<'_> {
     }
 
     /// The scope after a join, and its condition.
-    fn constrain(
+    pub(super) fn constrain(
         self,
         mut left: Scope,
         mut right: Scope,

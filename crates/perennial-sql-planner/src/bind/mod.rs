@@ -13,8 +13,10 @@ mod function;
 mod group;
 mod insert;
 mod join;
+mod lateral;
 mod limits;
 mod literal;
+mod match_recognize;
 mod order;
 mod over;
 mod query;
@@ -76,6 +78,8 @@ struct Binder<'a> {
     common_tables: &'a [Rc<(String, Relation)>],
     /// The columns of enclosing queries, innermost last.
     outer: &'a [&'a Scope],
+    /// The innermost of `outer` is the left side of a `LATERAL` subquery.
+    is_lateral: bool,
     /// The rows go to another query, which cannot observe their order.
     is_nested: bool,
     /// The tables of the current `FROM` that a hint gives a TTL.
@@ -86,7 +90,16 @@ struct Binder<'a> {
 
 impl<'a> Binder<'a> {
     fn new(catalog: &'a Catalog, budget: &'a Budget) -> Self {
-        Self { catalog, budget, common_tables: &[], outer: &[], is_nested: false, ttls: &[], span: Span::default() }
+        Self {
+            catalog,
+            budget,
+            common_tables: &[],
+            outer: &[],
+            is_lateral: false,
+            is_nested: false,
+            ttls: &[],
+            span: Span::default(),
+        }
     }
 
     /// Moves to a position, if that is known.

@@ -71,7 +71,7 @@ impl Block<'_> {
                 .hint("use the subquery in WHERE or SELECT"));
         }
         let outer = [self.binder.outer, &[self.scope]].concat();
-        Binder { outer: &outer, ..self.binder.nested() }.query(query)
+        Binder { outer: &outer, is_lateral: false, ..self.binder.nested() }.query(query)
     }
 }
 
@@ -113,7 +113,7 @@ fn is_repeatable(relation: &Relation) -> bool {
         }),
         Node::Aggregate { calls, .. } => calls.iter().all(|call| matches!(call.function, Count | Min | Max)),
         Node::Window { .. } | Node::RowNumber { .. } | Node::Over { .. } | Node::Sort { .. } => false,
-        Node::Join { as_of: Some(_), .. } => false,
+        Node::Join { as_of: Some(_), .. } | Node::Match(_) => false,
         node => build::expressions(node).into_iter().all(is_deterministic),
     };
     is_repeatable_itself && relation.inputs.iter().all(is_repeatable)
@@ -219,7 +219,13 @@ impl Stage<'_> {
         }
     }
 
-    fn aggregates(&mut self, binder: Binder, rows: Decorrelated, calls: &[AggregateCall]) -> Result<Vec<Expr>> {
+    /// Joins the results of an aggregate without `GROUP BY`, which has a row for each outer row.
+    pub(super) fn aggregates(
+        &mut self,
+        binder: Binder,
+        rows: Decorrelated,
+        calls: &[AggregateCall],
+    ) -> Result<Vec<Expr>> {
         // An uncorrelated count is null while it has no row. With 0, `x / (SELECT COUNT(*) …)` would fail at the start.
         let is_correlated = !rows.conditions.is_empty();
         let rows = self.with_equalities_only(binder, rows)?;

@@ -2,6 +2,7 @@
 
 mod errors;
 pub(crate) mod hints;
+mod match_recognize;
 pub(crate) mod types;
 
 use sqlparser::keywords::Keyword;
@@ -57,6 +58,7 @@ pub(crate) fn parser(tokens: Vec<TokenWithSpan>) -> Result<Parser<'static>, SqlE
             token => push(token),
         }
     }
+    let rewritten = match_recognize::rewrite(&rewritten)?;
     check_depth(&rewritten)?;
     Ok(unchecked_parser(rewritten))
 }

@@ -93,6 +93,7 @@ fn kind(operator: &Operator) -> &'static str {
         Operator::TopN(TopN { window: None, .. }) => "top-n",
         Operator::TopN(_) => "window-top-n",
         Operator::TemporalSort(_) => "sort",
+        Operator::Match(_) => "match",
         Operator::Sort(_) => "full-sort",
         Operator::FinalRows => "final-rows",
         Operator::Join(join) => match join.strategy {
@@ -124,7 +125,7 @@ fn is_repetition(a: &Step, b: &Step) -> bool {
     let is_shareable = match &a.operator {
         Operator::Union | Operator::Aggregate(_) | Operator::WindowAggregate(_) | Operator::Join(_) => true,
         Operator::Over(_) | Operator::UpdatingOver(_) | Operator::Deduplicate(_) | Operator::TopN(_) => true,
-        Operator::Sort(_) | Operator::FinalRows => true,
+        Operator::Match(_) | Operator::Sort(_) | Operator::FinalRows => true,
         Operator::Unnest(unnest) => is_deterministic(&unnest.collection),
         _ => false,
     };

@@ -6,6 +6,7 @@ use perennial_sql_expr::{DataType, Expr, Field, SortField};
 
 use super::exprs::{self, names};
 use crate::calls::{AggregateCall, Frame, JoinKind, Window, WindowKind};
+use crate::pattern::{MatchRecognize, name_of};
 use crate::physical::{Calc, Join, JoinKey, JoinStrategy, Operator, Plan, Step, Time, TopN, Usage, Windowing};
 use crate::table::{Changes, Table};
 
@@ -107,6 +108,7 @@ impl Plan {
             }
             Operator::TopN(top) => vec![order(&top.order, input), ("ranks", format!("{} to {}", top.first, top.last))],
             Operator::TemporalSort(fields) => vec![order(fields, input)],
+            Operator::Match(spec) => match_details(spec, input),
             Operator::Sort(sort) => {
                 let offset = (sort.offset > 0).then(|| sort.offset.to_string());
                 let limit = sort.limit.map(|limit| limit.to_string());
@@ -141,6 +143,7 @@ fn title(operator: &Operator) -> &'static str {
         Operator::TopN(TopN { window: None, .. }) => "TopN",
         Operator::TopN(_) => "WindowTopN",
         Operator::TemporalSort(_) => "TemporalSort",
+        Operator::Match(_) => "Match",
         Operator::Sort(_) => "Sort",
         Operator::FinalRows => "FinalRows",
         Operator::Join(join) => match join.strategy {
@@ -230,6 +233,21 @@ fn frame(frame: Frame) -> String {
         Frame::Range(Some(millis)) => format!("RANGE {} PRECEDING", duration(millis)),
         Frame::Whole => "the whole partition".to_owned(),
     }
+}
+
+fn match_details(spec: &MatchRecognize, input: &[Field]) -> Vec<(&'static str, String)> {
+    let name = |index| name_of(&spec.variables, index);
+    let conditions = spec.variables.iter().filter(|it| it.condition != exprs::boolean(true)).map(|variable| {
+        let operands = Vec::from_iter(variable.operands.iter().map(|operand| operand.field(&spec.variables, input)));
+        format!("{} AS {}", variable.name, variable.condition.display(&operands))
+    });
+    vec![
+        if spec.order.is_empty() { ("order", clock(spec.time(), input)) } else { order(&spec.order, input) },
+        ("pattern", spec.describe_pattern(&name)),
+        ("within", list(spec.within.map(duration))),
+        ("skip", spec.skip.describe(&name)),
+        ("define", list(conditions)),
+    ]
 }
 
 fn join_details(join: &Join, left: &[Field], right: &[Field]) -> Vec<(&'static str, String)> {

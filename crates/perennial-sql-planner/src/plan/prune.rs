@@ -5,6 +5,7 @@ use perennial_sql_expr::Expr;
 use super::exprs::{self, Columns};
 use super::tree::Tree;
 use crate::calls::{AggregateCall, JoinKind};
+use crate::pattern::MatchRecognize;
 use crate::physical::{Aggregate, Calc, Join, JoinStrategy, Operator, Sort, Source, Time, WindowAggregate, Windowing};
 use crate::table::ColumnKind;
 
@@ -59,7 +60,7 @@ fn identifying_columns(tree: &Tree) -> Columns {
         }
         Operator::Source(source) => source.table.primary_key.iter().copied().collect(),
         Operator::Aggregate(Aggregate { keys, .. }) => (0..keys.len()).collect(),
-        Operator::WindowAggregate(_) => tree.all_columns(),
+        Operator::WindowAggregate(_) | Operator::Match(_) => tree.all_columns(),
         Operator::Calc(calc) => {
             let below = of_input(0);
             let is_copy = |expr: &Expr| expr.operands().is_empty() && !exprs::reads([expr]).is_disjoint(&below);
@@ -90,7 +91,7 @@ fn select(mut tree: Tree, columns: Vec<usize>) -> Tree {
 /// How many leading columns of the output are those of the inputs.
 fn forwarded(operator: &Operator, widths: &[usize]) -> usize {
     match operator {
-        Operator::Calc(_) | Operator::Aggregate(_) | Operator::WindowAggregate(_) => 0,
+        Operator::Calc(_) | Operator::Aggregate(_) | Operator::WindowAggregate(_) | Operator::Match(_) => 0,
         Operator::Join(join) if !matches!(join.kind, JoinKind::Semi | JoinKind::Anti) => widths.iter().sum(),
         _ => widths.first().copied().unwrap_or(0),
     }
@@ -105,6 +106,7 @@ fn drop_unused_results(tree: &mut Tree, forwarded: usize, required: &Columns) ->
         Operator::WindowAggregate(window) => retain(&mut window.aggregate.calls, window.aggregate.keys.len(), required),
         Operator::Over(over) => retain(&mut over.calls, forwarded, required),
         Operator::UpdatingOver(over) if over.last_rank.is_none() => retain(&mut over.calls, forwarded, required),
+        Operator::Match(spec) => retain(&mut spec.results, spec.partition.len(), required),
         Operator::TopN(top) => {
             top.with_rank &= required.contains(&forwarded);
             forwarded..width
@@ -166,6 +168,11 @@ impl<'a> References<'a> {
             }
             Operator::TemporalSort(order) | Operator::Sort(Sort { order, .. }) => {
                 found.left.extend(order.iter_mut().map(|field| &mut field.column))
+            }
+            Operator::Match(MatchRecognize { partition, order, variables, results, .. }) => {
+                found.left.extend(partition.iter_mut().chain(order.iter_mut().map(|field| &mut field.column)));
+                let operands = variables.iter_mut().flat_map(|variable| &mut variable.operands).chain(results);
+                found.exprs.extend(operands.flat_map(|operand| &mut operand.arguments));
             }
             Operator::Join(join) => found.add_join(join),
             Operator::Lookup(lookup) => {

@@ -32,6 +32,7 @@ impl Plan {
             Operator::UpdatingOver(over) => &over.partition,
             Operator::Deduplicate(rows) => &rows.keys,
             Operator::TopN(top) => &top.partition,
+            Operator::Match(spec) => &spec.partition,
             Operator::Lookup(_) if self.takes_updates(step) => &(0..self.input_columns(step, 0).len()).collect(),
             Operator::FinalRows => &(0..step.columns.len()).collect(),
             Operator::Join(join) => &join.keys.iter().map(|key| key.left).collect(),
@@ -65,6 +66,7 @@ impl Plan {
             Operator::TopN(top) if top.order.is_empty() && !retracts => "a row count",
             Operator::TopN(_) if !retracts => "the rows up to the last rank",
             Operator::TopN(_) | Operator::TemporalSort(_) | Operator::Materialize(_) => "all rows",
+            Operator::Match(_) => "rows that wait for the watermark, and partial matches",
             Operator::Sort(sort) if sort.limit.is_some() => "the rows up to the limit",
             Operator::Sort(_) | Operator::FinalRows => "all rows",
             Operator::Lookup(_) if retracts => "each row with its matches",
@@ -102,6 +104,10 @@ impl Plan {
                 "forever".to_owned()
             }
             Operator::TemporalSort(_) => "until the watermark passes them".to_owned(),
+            Operator::Match(spec) => match spec.within {
+                Some(millis) => format!("for {}", duration(millis)),
+                None => "until they match or fail".to_owned(),
+            },
             Operator::Over(over) => match over.frame {
                 Frame::Range(Some(millis)) => format!("for {}", duration(millis)),
                 _ => by_ttl,

@@ -354,6 +354,38 @@ fn a_monitored_directory_without_an_idle_timeout_gets_a_warning() {
 }
 
 #[test]
+fn a_pattern_that_can_take_rows_forever_gets_a_warning() {
+    let query = |pattern| {
+        format!(
+            "SELECT * FROM t MATCH_RECOGNIZE (PARTITION BY k ORDER BY ts MEASURES A.s AS s PATTERN {pattern} DEFINE B AS v > A.v)"
+        )
+    };
+    for pattern in ["(A B+ C)", "(A B*? C)", "(A B{2,} C)"] {
+        assert!(plan(&query(pattern)).warnings().concat().contains("satisfy `B`"), "{pattern}");
+    }
+    let within = "(A B+ C) WITHIN INTERVAL '1' HOUR";
+    for pattern in [within, "(A B{1,9} C)", "(A B+?)"] {
+        assert!(plan(&query(pattern)).warnings().is_empty(), "{pattern}");
+    }
+    let explained = plan(&query(within)).explain();
+    for line in
+        ["pattern: A B+ C", "define: B AS v > `A.v`", "partial matches; by k; kept for 1 h", "reads: k, v, s, ts"]
+    {
+        assert!(explained.contains(line), "{explained}");
+    }
+}
+
+#[test]
+fn a_lateral_subquery_needs_a_join_only_for_its_tables() {
+    check_outlines(
+        "SELECT w FROM t, LATERAL (SELECT v + 1 AS w) => t;
+        SELECT w FROM t, LATERAL (SELECT v AS w FROM u WHERE k = t.k ORDER BY v LIMIT 2) => t u TopN(k) Join(k);
+        SELECT w FROM t, LATERAL (SELECT SUM(v) AS w FROM u WHERE k = t.k) => t u GroupAggregate(k) Join(k);
+        SELECT w FROM t, LATERAL (SELECT v AS w FROM u WHERE k = t.k AND ts = t.ts) => t u IntervalJoin(k);",
+    );
+}
+
+#[test]
 fn a_hint_sets_the_ttl_of_each_input() {
     check_explains(
         "SELECT /*+ STATE_TTL('t' = '2 h', 'x' = '0') */ 1 FROM t JOIN u x USING (k)

@@ -42,6 +42,7 @@ impl Plan {
         }
         warnings.extend(self.steps.iter().filter_map(|step| self.idleness_warning(step)));
         warnings.extend(self.steps.iter().filter_map(|step| self.repeats_warning(step)));
+        warnings.extend(self.steps.iter().filter_map(|step| self.pattern_warning(step)));
         warnings.extend(self.expiry_warning());
         warnings.extend(self.division_warning().filter(|_| !self.settings.is_batch));
         warnings.extend(self.steps.iter().flat_map(precision_warnings));
@@ -108,6 +109,16 @@ impl Plan {
             outer_joins.push(is_outer.then_some(&step.uid).or(inherited));
         }
         None
+    }
+
+    fn pattern_warning(&self, step: &Step) -> Option<String> {
+        let Operator::Match(spec) = &step.operator else { return None };
+        let name = &spec.unbounded_variable().filter(|_| !self.settings.is_batch)?.name;
+        Some(format!(
+            "the pattern of `{}` keeps rows for as long as they satisfy `{name}`, so its state can grow without limit: add \
+             WITHIN, or give the quantifier an upper bound",
+            step.uid
+        ))
     }
 
     fn expiry_warning(&self) -> Option<String> {

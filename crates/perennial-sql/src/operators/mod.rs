@@ -9,6 +9,7 @@ pub(crate) mod deduplicate;
 pub(crate) mod join;
 mod keyed;
 pub(crate) mod lineage;
+pub(crate) mod match_recognize;
 pub(crate) mod over;
 mod paths;
 mod rows;

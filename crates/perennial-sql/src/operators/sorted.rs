@@ -39,6 +39,11 @@ struct Sorted {
     emitted_until: Option<i64>,
 }
 
+/// For the signature of an operator that sorts inserts, and keeps ties in the order of arrival.
+pub(super) fn describe_inserts(fields: &[SortField], context: &Context<'_>) -> String {
+    Order { fields: fields.to_vec(), later_wins: false, takes_retractions: false }.signature(context)
+}
+
 /// Assigns positions to rows.
 struct Order {
     fields: Vec<SortField>,

@@ -27,3 +27,13 @@ WITH ('connector' = 'filesystem', 'path' = '${DATA}/products.json', 'format' = '
 CREATE TABLE rates (product INT PRIMARY KEY NOT ENFORCED, rate INT, ts TIMESTAMP(3),
   WATERMARK FOR ts AS ts - INTERVAL '59' SECOND)
 WITH ('connector' = 'filesystem', 'path' = '${DATA}/rates.json', 'format' = 'debezium-json');
+
+-- Out of order, but never late. The ids ascend with time, and a symbol has one row at a time.
+CREATE TABLE ticks (id INT, symbol STRING, price INT, volume INT, ts TIMESTAMP(3),
+  WATERMARK FOR ts AS ts - INTERVAL '8' SECOND)
+WITH ('connector' = 'filesystem', 'path' = '${DATA}/ticks.csv', 'format' = 'csv', 'csv.null-literal' = '');
+
+-- The same rows, of which some are now late.
+CREATE TABLE late_ticks (id INT, symbol STRING, price INT, volume INT, ts TIMESTAMP(3),
+  WATERMARK FOR ts AS ts - INTERVAL '2' SECOND)
+WITH ('connector' = 'filesystem', 'path' = '${DATA}/ticks.csv', 'format' = 'csv', 'csv.null-literal' = '');

@@ -8,6 +8,8 @@
 
 #![expect(clippy::indexing_slicing, reason = "a result with too few columns fails the test")]
 
+mod restart;
+
 use std::fs;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -118,7 +120,7 @@ fn check_query(head: &str, settings: &str, body: &str) {
 
 #[test]
 fn results_equal_those_of_flink() {
-    for file in ["expressions", "alter", "rows", "aggregates", "windows", "joins", "ranks", "collections"] {
+    for file in "expressions alter rows aggregates windows joins ranks collections lateral patterns".split(' ') {
         for case in fs::read_to_string(format!("{CASES}/{file}.slt")).unwrap().split("\n\n") {
             let (head, body) = case.split_once('\n').unwrap();
             if head.starts_with("expressions") {

@@ -3,6 +3,7 @@
 //! `PERENNIAL_SQL_SEEDS` sets the number of seeds, and `PERENNIAL_SQL_FIRST_SEED` the first one.
 
 mod life;
+mod pattern;
 mod queries;
 mod tables;
 

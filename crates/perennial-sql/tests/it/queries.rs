@@ -30,7 +30,13 @@ SELECT v FROM l WHERE v >= ALL (SELECT w FROM r WHERE r.k = l.k) ==> - 1 2 3
 SELECT v FROM l WHERE v < ANY (SELECT w FROM r WHERE k > 2) ==> 1 2 2
 SELECT v, (SELECT COUNT(*) FROM r WHERE w < v) FROM l ==> -,0 -,0 1,0 2,2 2,2 3,2
 SELECT e, n FROM UNNEST(ARRAY[7, NULL, 5]) WITH ORDINALITY AS u (e, n) ==> -,2 5,3 7,1
-SELECT k FROM (TABLE r) WHERE NOT EXISTS (TABLE r EXCEPT TABLE r) ==> 1 1 2 2 4";
+SELECT k FROM (TABLE r) WHERE NOT EXISTS (TABLE r EXCEPT TABLE r) ==> 1 1 2 2 4
+SELECT DISTINCT k, n, m FROM l, LATERAL (SELECT COUNT(*) AS n, MAX(w) AS m FROM r WHERE r.k = l.k) ==> 1,2,1 2,2,5 3,0,-
+SELECT DISTINCT k, n FROM l LEFT JOIN LATERAL (SELECT COUNT(w) AS n FROM r WHERE r.k = l.k HAVING COUNT(w) < 2) ON k > 1 ==> 1,- 2,1 3,0
+SELECT v, c FROM l LEFT JOIN LATERAL (SELECT COALESCE(v, w) AS c FROM r WHERE r.k = l.k AND w > 1) ON TRUE ==> -,- -,5 1,- 2,- 2,2 3,-
+SELECT w, v FROM r, LATERAL (SELECT v FROM l WHERE l.k = r.k ORDER BY v DESC LIMIT 1) ==> -,2 1,2 1,2 5,2
+SELECT b FROM r, LATERAL (SELECT w * 2 AS a WHERE k > 1), LATERAL (SELECT a + k AS b) ==> - 10 12
+SELECT k, (SELECT v FROM l WHERE l.k = r.k ORDER BY v LIMIT 1 OFFSET 1) FROM r ==> 1,2 1,2 2,2 2,2 4,-";
 
 /// The ratio of campaign 2 is infinite until its second row.
 #[test]

@@ -105,6 +105,22 @@ fn edits_that_keep_all_results_are_restored() {
 }
 
 #[test]
+fn a_changed_pattern_is_refused_and_a_changed_condition_needs_the_flag() {
+    let query = |measure, pattern, condition| {
+        format!(
+            "SELECT n FROM a MATCH_RECOGNIZE (ORDER BY p MEASURES {measure} AS n PATTERN ({pattern}) DEFINE B AS {condition})"
+        )
+    };
+    let renamed = query("[A|Z].x", "[A|Z] B", "[x > 0 AND y > 0|y > 0 AND x > 0]");
+    restore(&renamed, false).unwrap();
+    for changed in [query("A.x", "A B", "x [>|<] y"), query("[A|B].x", "A B", "x > y")] {
+        assert_refused("`o/match-1` changes", &[&changed]);
+        restore(&changed, true).expect(&changed);
+    }
+    restore(&query("A.x", "A[|+] B", "x > y"), true).unwrap_err();
+}
+
+#[test]
 fn another_name_of_utc_is_the_same_time_zone() {
     let columns = "x INT, t TIMESTAMP_LTZ(3), WATERMARK FOR t AS t";
     let windows = "TABLE(TUMBLE(TABLE b, DESCRIPTOR(t), INTERVAL '1' DAY))";

@@ -61,7 +61,7 @@ fn jobs() -> Vec<(String, String)> {
         jobs.push((format!("optimized/{number}"), insert_script(table, query)));
     }
     let tables = read("cases/tables.sql");
-    for file in ["rows", "aggregates", "windows", "joins", "ranks", "collections"] {
+    for file in ["rows", "aggregates", "windows", "joins", "ranks", "collections", "lateral", "patterns"] {
         for case in read(&format!("cases/{file}.slt")).split("\n\n") {
             let (head, body) = case.split_once('\n').unwrap();
             let Some(head) = head.strip_prefix("query ") else { continue };

@@ -30,6 +30,10 @@ const QUERIES: &[&str] = &[
     "SELECT a, e b, ts FROM (#Q), UNNEST(ARRAY[a, b]) e",
     "SELECT * FROM (#Q) o WHERE NOT EXISTS (SELECT 1 FROM (#Q) WHERE a = o.b AND #C)",
     "SELECT a, (SELECT #A FROM (#Q) WHERE a = o.a) b, ts FROM (#Q) o",
+    "SELECT x.a, y.b, x.ts FROM (#Q) x #J JOIN LATERAL (SELECT #E + x.b b FROM (#Q) WHERE a = x.a ORDER BY ts LIMIT #N) y ON x.a < y.b",
+    "SELECT x.a, y.b, x.ts FROM (#Q) x, LATERAL (SELECT #A b FROM (#Q) WHERE a < x.a AND #C) y",
+    "SELECT * FROM (#Q) MATCH_RECOGNIZE (PARTITION BY a ORDER BY ts MEASURES #A + LAST(X.b, #N) b, MATCH_ROWTIME() ts \
+        AFTER MATCH SKIP TO Y PATTERN (X{#N,} Y+?) WITHIN #I DEFINE X AS #C, Y AS FIRST(#E) > #A)",
     "(#Q) #S (#Q)",
 ];
 

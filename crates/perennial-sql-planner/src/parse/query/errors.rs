@@ -92,8 +92,6 @@ fn advise(error: SqlError, previous: &Token, found: &Token) -> SqlError {
         Token::DoubleColon => error.hint("write CAST(value AS type)"),
         Token::DoubleEq => error.hint("write `=`"),
         Token::Spaceship => error.hint("write IS NOT DISTINCT FROM"),
-        _ if words::is_any(found, "MATCH_RECOGNIZE") => SqlError::unsupported(error.span, "MATCH_RECOGNIZE")
-            .hint("compare consecutive rows with LAG, or use an interval join"),
         _ if *previous == Token::Comma && (*found == Token::RParen || words::is_any(found, "FROM")) => {
             error.hint("remove the comma after the last item")
         }

@@ -5,6 +5,7 @@ mod batch;
 mod interval;
 mod join;
 mod lookup;
+mod match_recognize;
 mod over;
 mod rank;
 mod refusals;
@@ -135,6 +136,7 @@ fn operation(relation: &Relation, context: Context<'_>) -> Result<Stream, SqlErr
             Ok(Stream::plain(relation.tree(sort, vec![input()?.tree], Changes::InsertOnly)))
         }
         Node::Sort { order, offset, limit } => rank::sort(input()?, order, *offset, *limit, relation),
+        Node::Match(spec) => match_recognize::lower(input()?, spec, relation, context),
         Node::Join { kind, condition, as_of } => join::lower(relation, *kind, condition, *as_of, context),
     }
 }

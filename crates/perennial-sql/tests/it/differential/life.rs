@@ -14,6 +14,7 @@ use perennial_test_servers::postgres::{Server, Session};
 use perennial_types::error_chain;
 use serde_json::{Value, json};
 
+use super::pattern::{self, Pattern};
 use super::queries::{self, Generator};
 use super::tables::{self, NAMES};
 use super::{FAILURES_MAX, Table, jdbc, parse, seeds};
@@ -86,6 +87,7 @@ struct Life<'a> {
     changes: Vec<Vec<Value>>,
     /// Whether the changelog with a primary key repeats changes, as after a crash of Debezium.
     has_repeats: bool,
+    pattern: Pattern,
     query: String,
     /// An edit has given the query another plan in the current planner, so it keeps that of the first version.
     keeps_first_plan: bool,
@@ -97,13 +99,29 @@ impl<'a> Life<'a> {
         let mut rng = Rng::with_seed(seed);
         let changes = NAMES.map(|name| {
             fs::create_dir(dir.join(name)).unwrap();
-            let (changes, rows) = tables::changelog(&mut rng, name == "keyed");
+            let (changes, mut rows) = tables::changelog(&mut rng, name == "keyed");
+            for round in 1..=ROUNDS {
+                let (start, end) = (rows.len() * (round - 1) / ROUNDS, rows.len() * round / ROUNDS);
+                pattern::add_times(&mut rng, rows.iter_mut().take(end).skip(start), round);
+            }
             let inserts = rows.into_iter().map(|row| json!({ "after": row, "op": "c" }));
             if name == "appended" { inserts.collect() } else { changes }
         });
         let (query, has_repeats) = (random_query(&mut rng), rng.u32(..3) == 0);
-        let log = vec![format!("repeats: {has_repeats}; {query}")];
-        Self { rng, dir, server, session, changes: changes.into(), has_repeats, query, keeps_first_plan: false, log }
+        let pattern = Pattern::random(&mut rng);
+        let log = vec![format!("repeats: {has_repeats}; {pattern:?}; {query}")];
+        Self {
+            rng,
+            dir,
+            server,
+            session,
+            changes: changes.into(),
+            has_repeats,
+            pattern,
+            query,
+            keeps_first_plan: false,
+            log,
+        }
     }
 
     fn play(&mut self, edits: &mut Edits) -> Checked {
@@ -157,8 +175,11 @@ impl<'a> Life<'a> {
                 self.dir.join(name).display()
             );
         }
-        let markers =
-            NAMES.map(|name| format!("SELECT id FROM all_{name} WHERE id >= {FIRST_MARKER}")).join(" UNION ALL ");
+        let monitored = ", 'source.monitor-interval' = '10 ms'";
+        script += &self.pattern.for_perennial(&self.dir.join("appended"), monitored, FIRST_MARKER);
+        let sources = NAMES.map(|name| format!("all_{name}")).into_iter().chain([pattern::INPUT.to_owned()]);
+        let markers = sources.map(|table| format!("SELECT id FROM {table} WHERE id >= {FIRST_MARKER}"));
+        let markers = Vec::from_iter(markers).join(" UNION ALL ");
         script += &format!("EXECUTE STATEMENT SET BEGIN INSERT INTO results {query}; INSERT INTO seen {markers}; END");
         let (script, secrets) = perennial_sql_planner::secrets::extract(&script);
         let env = StreamExecutionEnvironment::local();
@@ -233,7 +254,8 @@ impl<'a> Life<'a> {
             if self.has_repeats && name == "keyed" {
                 start = self.rng.usize(..=start);
             }
-            let marker = json!({ "after": { "id": FIRST_MARKER + round * NAMES.len() + number }, "op": "c" });
+            let id = FIRST_MARKER + round * NAMES.len() + number;
+            let marker = json!({ "after": { "id": id, "ms": pattern::end_of_round(round) }, "op": "c" });
             let messages = changes.iter().take(end).skip(start).chain([&marker]);
             let lines =
                 messages.filter_map(|message| if name == "appended" { message.get("after") } else { Some(message) });
@@ -255,7 +277,7 @@ impl<'a> Life<'a> {
             }
             script += &tables::view(name, rows);
         }
-        parse(&self.session.sql(&(script + &queries::for_postgres(&self.query))))
+        parse(&self.session.sql(&(script + &self.pattern.for_postgres() + &queries::for_postgres(&self.query))))
     }
 
     fn compare(&mut self, job: &TestJob, round: usize) -> Checked {

@@ -4,6 +4,7 @@
 
 use fastrand::Rng;
 
+use super::pattern;
 use super::tables::NAMES;
 
 /// PostgreSQL's average of integers has a fraction. To Perennial this is a comment.
@@ -35,8 +36,10 @@ impl Generator {
     }
 
     pub(super) fn query(&mut self, depth: u32) -> String {
-        let Some(depth) = depth.checked_sub(1) else { return format!("SELECT a, b, s FROM {}", self.pick(&NAMES)) };
-        let choice = self.rng.u32(..if self.tables < TABLES_MAX { 15 } else { 8 });
+        let Some(depth) = depth.checked_sub(1) else {
+            return format!("SELECT a, b, s FROM {}", if self.one_in(6) { pattern::VIEW } else { self.pick(&NAMES) });
+        };
+        let choice = self.rng.u32(..if self.tables < TABLES_MAX { 17 } else { 8 });
         self.tables += usize::from(choice >= 8);
         let x = self.input(depth, "x");
         match choice {
@@ -58,6 +61,7 @@ impl Generator {
             8..=11 if self.one_in(3) => self.three_joined(&x, depth),
             8..=11 => self.join(&x, depth),
             12 | 13 => self.subquery(&x, depth),
+            14 | 15 => self.lateral(&x, depth),
             _ => {
                 let operator = self.pick(&["UNION", "UNION ALL", "INTERSECT", "INTERSECT ALL", "EXCEPT", "EXCEPT ALL"]);
                 let items = self.pick(&["a, b, s", "a, 0 AS b, s", "b AS a, b, CAST(NULL AS VARCHAR) AS s"]);
@@ -218,6 +222,33 @@ impl Generator {
         let rest = self.maybe("AND", &["z"]) + &self.maybe("AND", all);
         let query = format!("SELECT {} FROM {x}, {z}, shared y WHERE {second} AND {first}{rest}", self.items(all));
         format!("SELECT a, b, s FROM (WITH shared AS ({view}) {query}) joined")
+    }
+
+    fn lateral(&mut self, x: &str, depth: u32) -> String {
+        let both = &["x", "y"];
+        let y = self.input(depth, "y");
+        let by_key = format!("{y} WHERE {}{}", self.equality(), self.maybe("AND", &["y"]));
+        let subquery = match self.rng.u32(..7) {
+            0 | 1 => format!("{} FROM {y} WHERE {}{}", self.items(both), self.correlation(), self.maybe("AND", both)),
+            2 | 3 => {
+                let (a, b, having) = (self.call("y"), self.call("y"), self.pick(&["", "", " HAVING COUNT(*) < 2"]));
+                format!("{a} AS a, {b}{} AS b, MAX(y.s) AS s FROM {by_key}{having}", self.pick(&["", " + x.b"]))
+            }
+            4 => format!("y.a, {} AS b, MIN(y.s) AS s FROM {by_key} GROUP BY y.a", self.call("y")),
+            5 => format!(
+                "a, b, s FROM {by_key} ORDER BY {} LIMIT {}",
+                self.order(),
+                self.pick(&["1", "2", "2 OFFSET 1"])
+            ),
+            _ => self.items(&["x"]) + &self.filter(&["x"]),
+        };
+        let kind = self.pick(&[",", "CROSS JOIN", "JOIN", "LEFT JOIN", "LEFT JOIN"]);
+        let on = if matches!(kind, "," | "CROSS JOIN") {
+            String::new()
+        } else {
+            format!(" ON TRUE{}", self.maybe("AND", both))
+        };
+        format!("SELECT {} FROM {x} {kind} LATERAL (SELECT {subquery}) y{on}{}", self.items(both), self.filter(both))
     }
 
     fn subquery(&mut self, x: &str, depth: u32) -> String {

@@ -5,6 +5,8 @@ use std::path::Path;
 use fastrand::Rng;
 use serde_json::{Value, json};
 
+use super::pattern::{self, Pattern};
+
 /// A changelog with a primary key, one with duplicates, and an insert-only table.
 pub(super) const NAMES: [&str; 3] = ["keyed", "unkeyed", "appended"];
 
@@ -18,7 +20,8 @@ pub(super) struct Definitions {
 pub(super) fn write(rng: &mut Rng, dir: &Path) -> Definitions {
     let mut definitions = Definitions::default();
     for name in NAMES {
-        let (changes, rows) = changelog(rng, name == "keyed");
+        let (changes, mut rows) = changelog(rng, name == "keyed");
+        pattern::add_times(rng, &mut rows, 1);
         let (format, lines) = if name == "appended" { ("json", &rows) } else { ("debezium-json", &changes) };
         let path = dir.join(format!("{name}.json"));
         std::fs::write(&path, lines.iter().map(|line| line.to_string() + "\n").collect::<String>()).unwrap();
@@ -30,6 +33,9 @@ pub(super) fn write(rng: &mut Rng, dir: &Path) -> Definitions {
         );
         definitions.postgres += &view(name, rows);
     }
+    let pattern = Pattern::random(rng);
+    definitions.perennial += &pattern.for_perennial(&dir.join("appended.json"), "", 1);
+    definitions.postgres += &pattern.for_postgres();
     definitions
 }
 
@@ -37,7 +43,7 @@ pub(super) fn write(rng: &mut Rng, dir: &Path) -> Definitions {
 pub(super) fn view(name: &str, rows: Vec<Value>) -> String {
     let rows = Value::Array(rows);
     format!(
-        "CREATE TEMPORARY VIEW {name} AS SELECT * FROM json_to_recordset('{rows}') AS t (id INT, a INT, b INT, s TEXT);\n"
+        "CREATE TEMPORARY VIEW {name} AS SELECT * FROM json_to_recordset('{rows}') AS t (id INT, a INT, b INT, s TEXT, ms INT);\n"
     )
 }
 

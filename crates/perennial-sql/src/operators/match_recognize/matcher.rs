@@ -1,0 +1,241 @@
+//! Finds the matches in the ordered rows of one partition.
+//!
+//! Each row starts an *attempt*. An attempt has a *branch* for each way to assign the rows since its start to the variables. The rows
+//! of a match are consecutive and no variable repeats, so a branch is just a row count for each variable, and all attempts share one
+//! copy of the rows. The first branch to reach the end of the pattern completes its attempt. That match is final once all earlier
+//! attempts have ended, because an earlier match may skip it.
+//!
+//! The rules are those of Flink, which does not backtrack: see [`Quantifier::is_greedy`].
+
+use std::ops::ControlFlow::Continue;
+
+use perennial::Record;
+use perennial_sql_expr::{EvalError, Evaluator, Row, Value, Zone};
+use perennial_sql_planner::pattern::{MatchRecognize, Quantifier, Skip};
+
+use super::operands::{Operands, Rows, Run};
+use crate::operators::rows::RowMap;
+
+/// The row count of each variable, up to the variable that has taken the last row.
+type Branch = Vec<u64>;
+
+#[derive(Clone, Record)]
+struct Attempt {
+    /// Of its first row.
+    time: i64,
+    /// In the order of preference.
+    branches: Vec<Branch>,
+    /// Its only branch is then the match.
+    is_complete: bool,
+}
+
+/// The matcher's state for one partition.
+#[derive(Clone, Default, Record)]
+pub(super) struct Progress {
+    /// The rows that an attempt can still read.
+    rows: Rows,
+    /// By the number of their first row.
+    attempts: RowMap<u64, Attempt>,
+    /// Of the last row or timeout.
+    time: i64,
+}
+
+impl Progress {
+    /// The time of the last row or timeout.
+    pub(super) fn time(&self) -> i64 {
+        self.time
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Removes the rows that precede all attempts.
+    pub(super) fn trim(&mut self) {
+        let oldest = self.attempts.first().map_or(u64::MAX, |(start, _)| *start);
+        while self.rows.pop_first_if(|number| *number < oldest).is_some() {}
+    }
+
+    fn next_number(&self) -> u64 {
+        self.rows.last().map_or(0, |(number, _)| number + 1)
+    }
+}
+
+/// A final match. Its rows stay until [`Progress::trim`].
+pub(super) struct Match {
+    start: u64,
+    counts: Branch,
+}
+
+/// Why `AFTER MATCH SKIP` has no row to continue with.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum SkipError {
+    #[error("AFTER MATCH SKIP cannot skip to the variable `{0}`, because it has no row in a match")]
+    NoRow(String),
+    #[error("AFTER MATCH SKIP cannot skip to the first row of a match, which would find the same match again")]
+    FirstRow,
+}
+
+struct Variable {
+    name: String,
+    quantifier: Quantifier,
+    condition: Evaluator,
+    operands: Operands,
+}
+
+pub(super) struct Matcher {
+    variables: Vec<Variable>,
+    within: Option<i64>,
+    skip: Skip,
+    results: Operands,
+}
+
+impl Matcher {
+    pub(super) fn new(spec: &MatchRecognize, zone: &Zone) -> Self {
+        let variables = spec.variables.iter().map(|variable| Variable {
+            name: variable.name.clone(),
+            quantifier: variable.quantifier,
+            condition: Evaluator::new(&variable.condition, zone),
+            operands: Operands::new(&variable.operands, zone),
+        });
+        Self {
+            variables: variables.collect(),
+            within: spec.within,
+            skip: spec.skip,
+            results: Operands::new(&spec.results, zone),
+        }
+    }
+
+    /// Offers the next row to all attempts. Before, the caller pops all matches, and expires the attempts that are due at `time`.
+    pub(super) fn push(&self, progress: &mut Progress, row: Row, time: i64) -> Result<(), EvalError> {
+        let number = progress.next_number();
+        let Progress { rows, attempts, .. } = progress;
+        rows.insert(number, row);
+        attempts.insert(number, Attempt { time, branches: vec![Branch::new()], is_complete: false });
+        let mut failed = Vec::new();
+        attempts.scan_mut::<(), EvalError>(.., |start, attempt| {
+            if !attempt.is_complete {
+                self.advance(attempt, Run { rows, start: *start, counts: &[], time })?;
+            }
+            if attempt.branches.is_empty() {
+                failed.push(*start);
+            }
+            Ok(Continue(()))
+        })?;
+        for start in failed {
+            attempts.remove(&start);
+        }
+        progress.time = time;
+        Ok(())
+    }
+
+    /// Replaces each branch by its continuations with the newest row.
+    fn advance(&self, attempt: &mut Attempt, run: Run<'_>) -> Result<(), EvalError> {
+        for branch in std::mem::take(&mut attempt.branches) {
+            let before = Run { counts: &branch, ..run };
+            for (index, variable) in self.variables.iter().enumerate().skip(branch.len().saturating_sub(1)) {
+                let Quantifier { min, max, is_greedy } = variable.quantifier;
+                let count = branch.get(index).copied().unwrap_or(0);
+                let can_take = max.is_none_or(|max| count < max);
+                let continued = if can_take || is_greedy { variable.take(index, before)? } else { None };
+                let ends_here = count < min || (is_greedy && continued.is_some());
+                if let Some(continued) = continued.filter(|_| can_take) {
+                    if self.is_complete(&continued, before)? {
+                        attempt.branches = vec![continued];
+                        attempt.is_complete = true;
+                        return Ok(());
+                    }
+                    attempt.branches.push(continued);
+                }
+                if ends_here {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a branch is a match. `before` is that branch without the newest row.
+    ///
+    /// As in Flink, a greedy variable that the newest row satisfies cannot be left, even if only optional variables follow.
+    fn is_complete(&self, branch: &Branch, before: Run<'_>) -> Result<bool, EvalError> {
+        let remaining = self.variables.iter().enumerate().skip(branch.len().saturating_sub(1));
+        let count = |index| branch.get(index).copied().unwrap_or(0);
+        if remaining.clone().any(|(index, variable)| count(index) < variable.quantifier.min) {
+            return Ok(false);
+        }
+        for (index, variable) in remaining {
+            if variable.quantifier.is_greedy && variable.take(index, before)?.is_some() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// When the oldest attempt times out.
+    pub(super) fn deadline(&self, progress: &Progress) -> Option<i64> {
+        let (_, oldest) = progress.attempts.first()?;
+        Some(oldest.time.saturating_add(self.within?))
+    }
+
+    /// Ends the oldest attempt at its deadline. Before, the caller pops all matches.
+    pub(super) fn expire(&self, progress: &mut Progress) {
+        if let Some(deadline) = self.deadline(progress) {
+            progress.attempts.pop_first();
+            progress.time = deadline;
+        }
+    }
+
+    /// Removes the oldest attempt if it is complete, and the attempts that its match skips.
+    pub(super) fn pop_match(&self, progress: &mut Progress) -> Result<Option<Match>, SkipError> {
+        let Some((&start, attempt)) = progress.attempts.first().filter(|(_, attempt)| attempt.is_complete) else {
+            return Ok(None);
+        };
+        let found = Match { start, counts: attempt.branches.concat() };
+        let resume = self.resume_at(found.run(progress))?;
+        while progress.attempts.pop_first_if(|start| *start < resume).is_some() {}
+        Ok(Some(found))
+    }
+
+    /// The first row that may start another match.
+    fn resume_at(&self, found: Run<'_>) -> Result<u64, SkipError> {
+        let (index, row) = match self.skip {
+            Skip::PastLastRow => return Ok(found.range(None).end),
+            Skip::ToNextRow => return Ok(found.start + 1),
+            Skip::ToFirst(index) => (index, found.range(Some(index)).next()),
+            Skip::ToLast(index) => (index, found.range(Some(index)).next_back()),
+        };
+        match row {
+            None => Err(SkipError::NoRow(self.variables.get(index).map(|it| it.name.clone()).unwrap_or_default())),
+            Some(row) if row == found.start => Err(SkipError::FirstRow),
+            Some(row) => Ok(row),
+        }
+    }
+
+    pub(super) fn append_results(
+        &self,
+        found: &Match,
+        progress: &Progress,
+        values: &mut Vec<Value>,
+    ) -> Result<(), EvalError> {
+        self.results.append_values(found.run(progress), values)
+    }
+}
+
+impl Match {
+    fn run<'a>(&'a self, progress: &'a Progress) -> Run<'a> {
+        Run { rows: &progress.rows, start: self.start, counts: &self.counts, time: progress.time }
+    }
+}
+
+impl Variable {
+    /// The branch in which this variable has taken the row after `before`, if that row satisfies it.
+    fn take(&self, index: usize, before: Run<'_>) -> Result<Option<Branch>, EvalError> {
+        let mut counts = before.counts.to_vec();
+        counts.resize(index, 0);
+        counts.push(before.counts.get(index).map_or(1, |count| count + 1));
+        let mut operands = Vec::new();
+        self.operands.append_values(Run { counts: &counts, ..before }, &mut operands)?;
+        Ok(self.condition.test(&operands)?.then_some(counts))
+    }
+}
