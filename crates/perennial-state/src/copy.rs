@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::OnceLock;
 
 use perennial_types::frozen_text::IS_DAMAGED;
 use perennial_types::{CheckpointMetadata, PreparedOutput, SnapshotKind, StateFile};
 
 use crate::metadata::files;
-use crate::{EncodedMetadata, Places, Storage, read_metadata, write_metadata};
+use crate::{EncodedMetadata, Places, Storage, concurrently, read_metadata, write_metadata};
 
 /// Files that are copied at a time: each waits for a disk or a server.
 const THREADS_MAX: usize = 8;
@@ -52,32 +51,13 @@ pub fn copy_files(
     for file in all {
         alike.entry((file.bytes, file.crc, file.content_digest())).or_default().push(file);
     }
-    let threads = alike.len().min(THREADS_MAX);
-    let left = Mutex::new(alike.into_values());
-    let has_failed = AtomicBool::new(false);
-    let go_on = || !has_failed.load(Ordering::Relaxed) && is_wanted();
-    let next = || left.lock().unwrap_or_else(PoisonError::into_inner).next();
-    let copy = || -> io::Result<()> {
-        while let Some(files) = next() {
-            copy_alike(places, &files, checkpoint, (&*to, savepoint), &go_on)
-                .inspect_err(|_| has_failed.store(true, Ordering::Relaxed))?;
-        }
-        Ok(())
-    };
-    std::thread::scope(|scope| {
-        let copying: Vec<_> = (0..threads).map(|_| scope.spawn(copy)).collect();
-        let results = copying.into_iter().map(|thread| {
-            thread.join().unwrap_or_else(|_| {
-                Err(io::Error::other(
-                    "internal error: a thread that copied checkpoint \
-                files has panicked",
-                ))
-            })
-        });
-        // The cause has the others give up.
-        let errors = results.filter_map(Result::err);
-        errors.min_by_key(|error| error.kind() == io::ErrorKind::Interrupted).map_or(Ok(()), Err)
-    })
+    // The first error cancels the other copies, and is the one to report.
+    let first_error = OnceLock::new();
+    let is_wanted = || first_error.get().is_none() && is_wanted();
+    _ = concurrently(&Vec::from_iter(alike.into_values()), THREADS_MAX, &|files| {
+        copy_alike(places, files, checkpoint, (&*to, savepoint), &is_wanted).map_err(|error| first_error.set(error))
+    });
+    first_error.into_inner().map_or(Ok(()), Err)
 }
 
 /// Copies files that have the same length, checksum and digest.

@@ -1,6 +1,5 @@
 //! Writes a state file.
 
-use std::collections::VecDeque;
 use std::io;
 
 use perennial_types::layout::Layout;
@@ -77,7 +76,7 @@ pub fn write_state_file(
         EntryOrder::ByKeyGroup => Blocks::by_key_group(entries, header, uid),
         EntryOrder::AsSwept => Blocks::as_swept(entries, uid),
     };
-    let mut blocks = VecDeque::new();
+    let mut blocks = Vec::new();
     for KeyedState { operator, uid, name, version, layout, frozen } in states {
         let Frozen { base, entries, removed, runs: unnamed, named: runs, queues, stores, memory_bytes, .. } = frozen;
         if !unnamed.is_empty() {
@@ -124,42 +123,25 @@ pub(super) fn write_blocks(
     path: &str,
     header: &StateFileHeader,
     version: u32,
-    mut blocks: VecDeque<GroupBlock>,
+    blocks: Vec<GroupBlock>,
 ) -> io::Result<WrittenFile> {
-    let seam = encode_header(header, version)?;
-    let mut file = Pieces { version, bytes: 0, crc: crc32fast::Hasher::new(), index: Vec::new(), seam };
-    let (mut payload, mut ended, mut failed) = (None, false, None);
+    let (mut head, mut blocks) = (Some(encode_header(header, version)?), blocks.into_iter());
+    let (mut bytes, mut crc, mut index, mut failure) = (0, crc32fast::Hasher::new(), Some(Vec::new()), None);
     let pieces = std::iter::from_fn(|| {
-        let (piece, crc) = match payload.take() {
-            Some(payload) => payload,
-            None => {
-                let seam = match blocks.pop_front() {
-                    Some(GroupBlock { group, entries, payload: held }) => {
-                        let bytes = held.take().map_err(|error| failed = Some(error)).ok()?;
-                        // Read once, for its own checksum and that of the file.
-                        let mut crc = crc32fast::Hasher::new();
-                        crc.update(&bytes);
-                        let seam = file.begin_block(group, entries, bytes.len() as u32, crc.clone().finalize());
-                        payload = Some((bytes, crc));
-                        seam
-                    }
-                    None if !ended => {
-                        ended = true;
-                        file.end()
-                    }
-                    None => return None,
-                };
-                let mut crc = crc32fast::Hasher::new();
-                crc.update(&seam);
-                (seam, crc)
-            }
+        let piece = if let Some(head) = head.take() {
+            head
+        } else if let Some(block) = blocks.next() {
+            Row { group: block.group, offset: bytes, entries: block.entries }.encode(index.as_mut()?);
+            encode_block(block).map_err(|error| failure = Some(error)).ok()?
+        } else {
+            encode_end(&index.take()?, bytes, version)
         };
-        file.bytes += piece.len() as u64;
-        file.crc.combine(&crc);
+        bytes += piece.len() as u64;
+        crc.update(&piece);
         Some(piece)
     });
     storage.put(path, &mut pieces.fuse())?;
-    failed.map_or(Ok(WrittenFile { bytes: file.bytes, crc: file.crc.finalize() }), Err)
+    failure.map_or(Ok(WrittenFile { bytes, crc: crc.finalize() }), Err)
 }
 
 fn encode_header(header: &StateFileHeader, version: u32) -> io::Result<Vec<u8>> {
@@ -172,37 +154,15 @@ fn encode_header(header: &StateFileHeader, version: u32) -> io::Result<Vec<u8>> 
     Ok(head)
 }
 
-/// What was written so far. Payloads are handed on as they are: there may be as much of them as the machine has room for once.
-struct Pieces {
-    version: u32,
-    bytes: u64,
-    crc: crc32fast::Hasher,
-    index: Vec<u8>,
-    /// What stands between the last payload and the next.
-    seam: Vec<u8>,
+fn encode_block(GroupBlock { group, entries, payload }: GroupBlock) -> io::Result<Vec<u8>> {
+    let payload = payload.take()?;
+    let [entries, bytes, crc] = [entries, payload.len() as u32, crc32fast::hash(&payload)].map(u32::to_le_bytes);
+    Ok([&group.0.to_le_bytes()[..], &entries, &bytes, &payload, &crc].concat())
 }
 
-impl Pieces {
-    /// What comes before the payload of a block.
-    fn begin_block(&mut self, group: KeyGroup, entries: u32, bytes: u32, crc: u32) -> Vec<u8> {
-        let end_of_last = std::mem::replace(&mut self.seam, crc.to_le_bytes().to_vec());
-        let offset = self.bytes + end_of_last.len() as u64;
-        Row { group, offset, entries }.encode(&mut self.index);
-        [&end_of_last, &group.0.to_le_bytes()[..], &entries.to_le_bytes(), &bytes.to_le_bytes()].concat()
-    }
-
-    /// What comes after the last payload.
-    fn end(&mut self) -> Vec<u8> {
-        let mut piece = std::mem::take(&mut self.seam);
-        let offset = self.bytes + piece.len() as u64;
-        let crc = crc32fast::hash(&self.index);
-        piece.append(&mut self.index);
-        piece.extend_from_slice(&offset.to_le_bytes());
-        piece.extend_from_slice(&crc.to_le_bytes());
-        piece.extend_from_slice(&self.version.to_le_bytes());
-        piece.extend_from_slice(&END_MAGIC);
-        piece
-    }
+/// The index, which begins at `offset`, and the footer.
+fn encode_end(index: &[u8], offset: u64, version: u32) -> Vec<u8> {
+    [index, &offset.to_le_bytes(), &crc32fast::hash(index).to_le_bytes(), &version.to_le_bytes(), &END_MAGIC].concat()
 }
 
 /// Entries, cut into blocks.
