@@ -1,49 +1,79 @@
-//! Whether an executor is there, asked of its machine.
+//! Finds out whether an executor is alive, by connecting to its data port.
 //!
-//! An executor listens at its data port from its first moment to its last. Its kernel refuses connections from the moment its
-//! process is gone, within a round trip, and accepts them on its behalf while it is alive, even stopped or swamped. So a
-//! connection attempt tells in a millisecond what a heartbeat tells in seconds. That whoever accepts is that very executor
-//! is not checked: another one that has got the port since only means waiting for the TaskManager as long as for a living
-//! one. A machine that is gone or cut off does not answer, and then nothing is known.
+//! The executor's kernel accepts connections while the process exists, even if it is stopped or overloaded, and refuses them once it
+//! has exited. So a connection attempt tells in a millisecond what a heartbeat tells in seconds. If another process has taken the port,
+//! the leader only waits for the heartbeat timeout. A machine that is lost or cut off does not answer, and then nothing is known.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use perennial_coordination::job::Liveness;
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
 
-/// Longest wait for one answer: many round trips of a network that is well.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(100);
+/// The longest wait for one connection: many round trips of a healthy network.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Pauses before the attempts. A process that dies with its TaskManager may do so a moment later, so one answer that it
-/// lives is not enough.
-const PAUSES: [Duration; 4] =
-    [Duration::ZERO, Duration::from_millis(20), Duration::from_millis(80), Duration::from_millis(200)];
+/// How long the port is watched. A killed process closes its sockets only after it has freed its memory, which takes about half a
+/// second for a few gigabytes.
+const WATCH_DURATION: Duration = Duration::from_secs(2);
 
-/// Asks several times, until one answer says that the process is gone; else what the last one said.
+/// The pause after the first attempt. It doubles with each further one.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+
+/// Returns as soon as the port refuses a connection, and otherwise with the result of the last attempt.
 pub(crate) async fn liveness(address: &str) -> Liveness {
     let mut last = Liveness::Unknown;
-    for pause in PAUSES {
-        tokio::time::sleep(pause).await;
-        last = match tokio::time::timeout(ANSWER_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(_)) => Liveness::Alive,
-            Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => return Liveness::Gone,
-            Ok(Err(_)) | Err(_) => Liveness::Unknown,
-        };
-    }
-    last
+    let watch = async {
+        let mut pause = FIRST_PAUSE;
+        loop {
+            match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+                Ok(Ok(connection)) => {
+                    last = Liveness::Alive;
+                    wait_until_closed(connection).await;
+                }
+                Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return Liveness::Gone,
+                Ok(Err(_)) | Err(_) => last = Liveness::Unknown,
+            }
+            sleep(pause).await;
+            pause *= 2;
+        }
+    };
+    timeout(WATCH_DURATION, watch).await.unwrap_or(last)
+}
+
+async fn wait_until_closed(mut connection: TcpStream) {
+    while connection.read(&mut [0; 256]).await.is_ok_and(|bytes| bytes > 0) {}
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    async fn listen() -> (TcpListener, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        (listener, address)
+    }
 
     #[tokio::test]
     async fn who_listens_is_alive_who_refuses_is_gone_and_who_has_no_address_is_unknown() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        assert_eq!(liveness(&address).await, Liveness::Alive);
+        let (listener, address) = listen().await;
+        assert_eq!(tokio::join!(liveness(&address), liveness("no address")), (Liveness::Alive, Liveness::Unknown));
         drop(listener);
         assert_eq!(liveness(&address).await, Liveness::Gone);
-        assert_eq!(liveness("no address").await, Liveness::Unknown);
+    }
+
+    #[tokio::test]
+    async fn a_process_that_exits_slowly_is_gone() {
+        let (listener, address) = listen().await;
+        let exit = async move {
+            let _connection = listener.accept().await.unwrap();
+            sleep(WATCH_DURATION / 5).await;
+        };
+        assert_eq!(tokio::join!(liveness(&address), exit).0, Liveness::Gone);
     }
 }
