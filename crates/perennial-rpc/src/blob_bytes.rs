@@ -14,6 +14,9 @@ use crate::blob::{Blob, BlobContent, BlobGateway};
 /// How long the store keeps what nothing in the log names yet. The entry that names it follows within seconds.
 const KEEP: Duration = Duration::from_secs(3600);
 
+/// The most memory that is reserved for a range before its bytes have arrived.
+const RESERVED_BYTES_MAX: u64 = 16 << 20;
+
 /// A file, or a range of it.
 pub async fn read(from: &dyn BlobGateway, digest: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
     let wanted = range.as_ref().map(|range| range.end.saturating_sub(range.start));
@@ -22,7 +25,7 @@ pub async fn read(from: &dyn BlobGateway, digest: FileDigest, range: Option<Rang
 
 /// The content of a file, or of a range with `wanted` bytes.
 pub async fn collect(mut content: BlobContent, digest: FileDigest, wanted: Option<u64>) -> io::Result<Vec<u8>> {
-    let mut read = Vec::new();
+    let mut read = Vec::with_capacity(wanted.map_or(0, |wanted| wanted.min(RESERVED_BYTES_MAX) as usize));
     while let Some(chunk) = content.bytes.next().await {
         read.extend_from_slice(&chunk?);
     }

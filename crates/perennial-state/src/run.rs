@@ -109,6 +109,14 @@ impl fmt::Debug for Run {
 }
 
 impl Run {
+    /// The length of the footer, with which the file of a run ends.
+    pub const FOOTER_BYTES: u64 = FOOTER_BYTES;
+
+    /// Where the index begins in a file with this footer at `footer_at`. A restore reads from there to the end before its task starts.
+    pub fn index_offset(footer: &[u8], footer_at: u64) -> Option<u64> {
+        Footer::parse(footer, footer_at).map(|footer| footer.index_at)
+    }
+
     /// No other run of the process has this number.
     pub fn number(&self) -> u64 {
         self.number
@@ -314,18 +322,19 @@ impl Footer {
                 ));
             }
         }
-        let footer = read(footer_at..bytes).map_err(StateFileError::Read)?;
-        let end = || damaged(path, footer_at, "the file does not end with the footer of a sorted state file");
-        let (numbers, rest) = footer.split_at_checked(24).ok_or_else(end)?;
+        Self::parse(&read(footer_at..bytes).map_err(StateFileError::Read)?, footer_at)
+            .ok_or_else(|| damaged(path, footer_at, "the file does not end with the footer of a sorted state file"))
+    }
+
+    fn parse(footer: &[u8], footer_at: u64) -> Option<Self> {
+        let (numbers, rest) = footer.split_at_checked(24)?;
         let (&[index_at, blocks, entries], &[crc, END_MAGIC]) = (numbers.as_chunks().0, rest.as_chunks().0) else {
-            return Err(end());
+            return None;
         };
         let [index_at, blocks, entries] = [index_at, blocks, entries].map(u64::from_le_bytes);
         let filter_at = index_at.saturating_add(blocks.saturating_mul(ROW_BYTES));
-        if index_at < HEAD_BYTES || filter_at > footer_at || !(footer_at - filter_at).is_multiple_of(8) {
-            return Err(end());
-        }
-        Ok(Self { index_at, filter_at, blocks, entries, crc: u32::from_le_bytes(crc) })
+        let is_valid = index_at >= HEAD_BYTES && filter_at <= footer_at && (footer_at - filter_at).is_multiple_of(8);
+        is_valid.then_some(Self { index_at, filter_at, blocks, entries, crc: u32::from_le_bytes(crc) })
     }
 }
 

@@ -7,6 +7,7 @@
 //!            /offered/<digest>       files of a job that this one may replace
 //!            /downgraded-<number>/   a checkpoint, rewritten for an executor of an older release
 //! <dir>/prefetched.removed/<digest>  runs of subtasks that may move here
+//!                         /<digest>.index  the index and filter of such a run
 //! ```
 //! An executor writes to this directory and no other place. What it says of its snapshot waits until every file that the snapshot names is in the
 //! cluster's store, or in the report itself if it is small. The files of the newest checkpoint stay, so that a task which starts here again reads them at once.
@@ -16,6 +17,7 @@ mod damage;
 mod downgrade;
 mod extract;
 mod handover;
+mod index_prefetch;
 mod local_runs;
 mod pack;
 mod prefetch;
@@ -46,6 +48,8 @@ use tracing::{info, warn};
 use self::batch::Batches;
 pub(crate) use self::downgrade::legacy_format;
 use self::extract::Member;
+pub(crate) use self::index_prefetch::IndexPrefetcher;
+use self::index_prefetch::PrefetchedIndexes;
 use self::local_runs::LocalRuns;
 pub(crate) use self::prefetch::{RunPrefetcher, WantedRuns};
 pub(crate) use self::relay::Relay;
@@ -80,6 +84,7 @@ pub(crate) struct Courier {
     under_way: Arc<Semaphore>,
     background_uploads: Arc<Semaphore>,
     damaged_count: Arc<AtomicU64>,
+    prefetched_indexes: PrefetchedIndexes,
     /// Applies to prefetching, and to the uploads of compactions.
     pub(crate) transfer_pause: TransferPause,
     /// Wraps the bytes of each download.
@@ -140,6 +145,7 @@ impl Courier {
             under_way: Arc::new(Semaphore::new(UNDER_WAY_MAX)),
             background_uploads: Arc::new(Semaphore::new(BACKGROUND_UPLOADS_MAX)),
             damaged_count: Arc::default(),
+            prefetched_indexes: Arc::default(),
             transfer_pause: TransferPause::default(),
             throttle: |_, chunks| chunks,
         }

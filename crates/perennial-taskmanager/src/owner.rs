@@ -26,7 +26,7 @@ use tracing::{debug, error, info, warn};
 
 use crate::artifacts::ArtifactCache;
 use crate::attachment::{self, Pulsing, Stream};
-use crate::courier::{Courier, RunPrefetcher, WantedRuns};
+use crate::courier::{Courier, IndexPrefetcher, RunPrefetcher, WantedRuns};
 use crate::executor::{ExecutorEvent, LeaderFeatures, Sink};
 use crate::fitness::Fitness;
 use crate::ledger::Ledger;
@@ -274,7 +274,8 @@ impl Owner {
         self.start_relay();
         let programs = prefetch::run(self.cache.clone(), self.prefetched.subscribe());
         let runs = RunPrefetcher::new(&self.courier, self.prefetched_runs.subscribe()).run();
-        let prefetching = Box::pin(async { tokio::join!(programs, runs) });
+        let indexes = IndexPrefetcher::new(self.courier.clone(), self.prefetched_runs.subscribe()).run();
+        let prefetching = Box::pin(async { tokio::join!(programs, runs, indexes) });
         let prefetching = self.tasks.token().clone().run_until_cancelled_owned(prefetching);
         self.tasks.spawn("prefetch", OnError::Report, async move {
             prefetching.await;

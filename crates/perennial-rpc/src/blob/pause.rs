@@ -46,14 +46,19 @@ impl TransferPause {
     pub fn apply(&self, chunks: ArtifactBytes) -> ArtifactBytes {
         let this = self.clone();
         Box::pin(chunks.then(move |chunk| {
-            let ends_at = this.ends_at();
+            let this = this.clone();
             async move {
-                if let Some(ends_at) = ends_at {
-                    sleep_until(ends_at).await;
-                }
+                this.wait().await;
                 chunk
             }
         }))
+    }
+
+    /// Waits until the current pause ends, but not for its extensions.
+    pub async fn wait(&self) {
+        if let Some(ends_at) = self.ends_at() {
+            sleep_until(ends_at).await;
+        }
     }
 
     /// None unless transfers are paused now.

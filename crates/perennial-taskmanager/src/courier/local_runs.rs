@@ -80,8 +80,9 @@ impl Courier {
         self.job(job, |job| job.runs.insert(digest, run));
     }
 
-    /// A task, a snapshot or the executor has failed here, and a restored run may be the cause.
+    /// A task, a snapshot or the executor has failed here, and a restored run or a prefetched index may be the cause.
     pub(crate) fn forget_unverified_runs(&self, job: JobId) {
+        lock(&self.prefetched_indexes).clear();
         if let Some(job) = lock(&self.jobs).get_mut(&job) {
             job.runs.runs.retain(|_, run| run.is_verified);
         }

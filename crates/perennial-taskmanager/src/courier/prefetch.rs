@@ -26,13 +26,13 @@ pub(super) const DIRECTORY: &str = "prefetched.removed";
 const AGE_MS_MIN: u64 = 5000;
 
 /// How long a run is kept after it was last wanted. The leader stops naming a run before the deployment that needs it arrives.
-const RETENTION: Duration = Duration::from_secs(30);
+pub(super) const RETENTION: Duration = Duration::from_secs(30);
 
 /// Time before a failed download is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Time between two checks of the free space and the retention.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A download has this time, and a second for each MiB.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -54,7 +54,7 @@ pub(super) struct DiskSpace {
 }
 
 impl DiskSpace {
-    fn of(dir: &Path) -> Option<Self> {
+    pub(super) fn of(dir: &Path) -> Option<Self> {
         let disk = rustix::fs::statvfs(dir).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         // As in the percentage of `df`, reserved blocks do not count.
@@ -67,7 +67,7 @@ impl DiskSpace {
         (self.total_bytes / 5).max(1 << 30)
     }
 
-    fn is_low(self) -> bool {
+    pub(super) fn is_low(self) -> bool {
         self.free_bytes < self.reserve()
     }
 
@@ -213,6 +213,6 @@ fn throttle(pause: &TransferPause, chunks: ArtifactBytes) -> ArtifactBytes {
     }))
 }
 
-async fn delete(path: PathBuf) {
+pub(super) async fn delete(path: PathBuf) {
     _ = spawn_blocking(move || remove(&path)).await;
 }

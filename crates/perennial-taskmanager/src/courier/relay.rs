@@ -80,7 +80,10 @@ async fn answer(mut stream: UnixStream, courier: Courier, keepers: Vec<String>) 
     let result = match Upload::decode(&question) {
         None => {
             let (digest, range) = decode(&question)?;
-            read(&courier, digest, range, &keepers).await
+            match courier.read_prefetched_index(digest, range.clone()).await {
+                Some(bytes) => Ok(bytes),
+                None => read_remote(&courier, digest, range, &keepers).await,
+            }
         }
         Some((upload, path_bytes)) => {
             let mut path = vec![0; path_bytes];
@@ -137,7 +140,12 @@ async fn hash_chunks(mut chunks: ArtifactBytes) -> io::Result<(Blob, u32)> {
 }
 
 /// Looks for a JobManager that has the file before it lets one forward the read: the links between them may be what has failed.
-async fn read(courier: &Courier, digest: FileDigest, range: Range<u64>, keepers: &[String]) -> Result<Vec<u8>, String> {
+pub(super) async fn read_remote(
+    courier: &Courier,
+    digest: FileDigest,
+    range: Range<u64>,
+    keepers: &[String],
+) -> Result<Vec<u8>, String> {
     let mut reasons = Vec::new();
     let mut is_missing = false;
     let mut attempts = VecDeque::from_iter(courier.silent_last(keepers).into_iter().map(|keeper| (keeper, false)));

@@ -1,4 +1,5 @@
 mod downgrade;
+mod indexes;
 mod packs;
 mod runs;
 
