@@ -48,6 +48,8 @@ pub(crate) enum Node {
     Aggregate {
         keys: Vec<usize>,
         calls: Vec<AggregateCall>,
+        /// With several grouping sets, the last key is the number of a set. These are the numbers of the sets without keys.
+        empty_sets: Vec<Expr>,
     },
     /// Appends `ROW_NUMBER()` or another ranking function.
     RowNumber {

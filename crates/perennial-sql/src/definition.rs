@@ -56,7 +56,8 @@ pub(crate) fn of(plan: &Plan) -> Vec<Option<Definition>> {
             let zone = table.option("server-time-zone").map_or(plan.settings.zone.name(), |option| &option.value);
             parts.insert(Definition::TIME_ZONE.to_owned(), zone.to_owned());
         }
-        // State of one runtime mode holds back rows that the other has emitted, or has dropped as late.
+        // State of one runtime mode holds back rows that the other has emitted, or has dropped as late. The leader also
+        // reads this part, and then refuses to drain the job.
         if plan.settings.is_batch && !plan.only_converts_rows() {
             parts.insert("batch mode".to_owned(), String::new());
         }

@@ -113,6 +113,10 @@ impl Graph<'_> {
 
     /// Builds a `Calc` together with the later ones that have the same input.
     fn add_calcs(&mut self, index: usize, calc: &Calc, rows: &DataStream<Row>, context: &Context<'_>) {
+        let spec = |index: usize, calc| calc::Spec {
+            calc,
+            defers_errors: self.demands.get(index).is_some_and(|demands| demands.defers_errors),
+        };
         let mut indexes = vec![index];
         let mut siblings = Vec::new();
         for (index, step) in self.plan.steps.iter().enumerate().skip(index + 1) {
@@ -121,10 +125,11 @@ impl Graph<'_> {
                 && !calc::is_identity(sibling, context.input_columns(0).len())
             {
                 indexes.push(index);
-                siblings.push(sibling);
+                siblings.push(spec(index, sibling));
             }
         }
-        for (index, output) in indexes.into_iter().zip(calc::build(rows, calc, &siblings, context)) {
+        let outputs = calc::build(rows, spec(index, calc), &siblings, context);
+        for (index, output) in indexes.into_iter().zip(outputs) {
             self.set_output(index, output);
         }
     }

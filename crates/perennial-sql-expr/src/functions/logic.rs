@@ -1,9 +1,9 @@
 //! Three-valued logic and conditional expressions.
 
-use super::signature::Parameter::{Any, Boolean};
+use super::signature::Parameter::{Any, Boolean, Integer};
 use super::{Call, Checked, Compiled, Function, Signature, compiled, rewritten};
 use crate::evaluator::Node;
-use crate::{DataType, Value};
+use crate::{DataType, EvalError, Value};
 
 pub(super) fn table() -> Vec<Function> {
     vec![
@@ -43,6 +43,14 @@ pub(super) fn table() -> Vec<Function> {
             coalesce,
         ),
         rewritten("IFNULL(a, b)", "Returns `a`, or `b` if `a` is null.", |s| s.takes(&[Any, Any])?.means("COALESCE")),
+        compiled(
+            "(SELECT x FROM …)",
+            "The value of the subquery's only row, or null if it has none. Several rows fail the job.",
+            |s| s.takes(&[Any, Integer])?.returns_first(),
+            single_value,
+        )
+        .named("SINGLE VALUE")
+        .fallible(),
     ]
 }
 
@@ -104,5 +112,16 @@ fn coalesce(call: Call) -> Compiled {
             .map(|node| node.owned(row))
             .find(|value| !matches!(value, Ok(Value::Null)))
             .unwrap_or(Ok(Value::Null))
+    }))
+}
+
+/// Takes the first value of a subquery, and the number of its rows.
+fn single_value(mut call: Call) -> Compiled {
+    let [value, rows] = call.take();
+    Ok(Node::function(move |row| match rows.owned(row)? {
+        Value::Int(2..) => Err(EvalError::Argument(
+            "a subquery that is used as a value has several rows; select an aggregate such as MAX(…), or use IN".into(),
+        )),
+        _ => value.owned(row),
     }))
 }

@@ -308,6 +308,6 @@ impl Binder<'_> {
 
     pub(super) fn group_by(self, input: Relation, keys: Vec<usize>, calls: Vec<AggregateCall>) -> Result<Relation> {
         let columns = keys.iter().filter_map(|key| input.columns.get(*key).cloned()).chain(results(&calls)).collect();
-        self.relation(Node::Aggregate { keys, calls }, vec![input], columns)
+        self.relation(Node::Aggregate { keys, calls, empty_sets: Vec::new() }, vec![input], columns)
     }
 }

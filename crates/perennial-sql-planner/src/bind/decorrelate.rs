@@ -45,7 +45,7 @@ impl Binder<'_> {
                 let values = exprs.iter().map(|expr| binder.substitute(expr, &input.values)).collect::<Result<_>>()?;
                 return Ok(Decorrelated { values, ..input });
             }
-            (Node::Aggregate { keys, calls }, [input]) if !keys.is_empty() => {
+            (Node::Aggregate { keys, calls, .. }, [input]) if !keys.is_empty() => {
                 return self.decorrelate(input)?.group(binder, keys, calls);
             }
             (Node::Sort { order, offset, limit: Some(limit) }, [input]) if !order.is_empty() => {

@@ -106,6 +106,12 @@ impl Stage<'_> {
         }
         let key_count = keys.len();
         self.relation = binder.group_by(build::take(&mut self.relation), keys, calls)?;
+        if let Node::Aggregate { empty_sets, .. } = &mut self.relation.node
+            && grouping.sets.len() > 1
+            && grouping.window.is_none()
+        {
+            empty_sets.extend(grouping.numbered_sets().filter(|(_, set)| set.is_empty()).map(|(number, _)| number));
+        }
         self.is_grouped = true;
         self.locate_results(grouping, key_count)
     }
@@ -137,15 +143,18 @@ impl Stage<'_> {
 }
 
 impl Grouping {
+    fn numbered_sets(&self) -> impl Iterator<Item = (Expr, &Set)> {
+        (1..).map(build::int).zip(&self.sets)
+    }
+
     /// Repeats each row for each set, with the set's number and with nulls for the keys that it omits. Updates `keys`.
     ///
     /// A union of one projection for each set would run the input, with its state, several times.
     fn expand(&self, binder: Binder, input: Relation, keys: &mut Vec<usize>) -> Result<Relation> {
         let values: Vec<_> =
             keys.iter().zip(&self.keys).map(|(column, key)| Expr::column(*column, key.ty.clone())).collect();
-        let numbered = || (1..).map(build::int).zip(&self.sets);
         let set_column = input.columns.len();
-        let collection = binder.call("ARRAY", numbered().map(|(number, _)| number).collect())?;
+        let collection = binder.call("ARRAY", self.numbered_sets().map(|(number, _)| number).collect())?;
         let added = vec![Field::new(self.describe(&values, &input.columns), DataType::Int)];
         let input = binder.append(input, Node::Unnest { collection, outer: false }, added)?;
         let mut columns = input.columns.clone();
@@ -156,7 +165,7 @@ impl Grouping {
             }
             binder.refuse(&[(matches!(bound.kind, ExprKind::Literal(_)), "a constant in a grouping set")])?;
             let mut operands = vec![Expr::column(set_column, DataType::Int)];
-            operands.extend(numbered().filter(|(_, set)| set.contains(&position)).map(|(number, _)| number));
+            operands.extend(self.numbered_sets().filter(|(_, set)| set.contains(&position)).map(|(number, _)| number));
             // A new column, since aggregates still read the original.
             *key = columns.len();
             columns.push(Field::new(

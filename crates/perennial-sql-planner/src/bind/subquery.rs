@@ -1,7 +1,7 @@
 //! Subqueries in expressions, as joins.
 
 use perennial_sql_expr::functions::is_deterministic;
-use perennial_sql_expr::{DataType, Expr};
+use perennial_sql_expr::{DataType, Expr, Field};
 use sqlparser::ast;
 
 use super::block::{Block, Clause, Deferred, OUTER};
@@ -36,11 +36,10 @@ impl Block<'_> {
                 .error("a subquery that is used as a value must have one column")
                 .hint("select only one column"));
         };
-        if !has_at_most_one_row(&relation) {
-            let error = self.binder.unsupported("a scalar subquery that may return several rows");
-            return Err(error.hint("select an aggregate such as MAX(…) without GROUP BY, or use IN or a join"));
-        }
+        let column = column.clone();
         let ty = column.ty.clone();
+        let relation =
+            if has_at_most_one_row(&relation) { relation } else { self.binder.single_value(relation, column)? };
         self.defer(Deferred::Subquery(Subquery { relation, test: Test::Scalar }), ty, self.binder.span)
     }
 
@@ -129,6 +128,25 @@ fn is_global_aggregate(relation: &Relation) -> bool {
 }
 
 impl Binder<'_> {
+    /// Aggregates a relation with one column to its only value. Evaluating that value fails if there are several rows.
+    fn single_value(self, relation: Relation, column: Field) -> Result<Relation> {
+        let call = |function, arguments, ty, identity| AggregateCall {
+            function,
+            arguments,
+            distinct: false,
+            filter: None,
+            ty,
+            identity,
+        };
+        let calls = vec![
+            call(AggregateFunction::FirstValue, vec![0], column.ty.clone(), format!("FIRST_VALUE({})", column.name)),
+            call(AggregateFunction::Count, Vec::new(), DataType::BigInt, "COUNT(*)".to_owned()),
+        ];
+        let aggregated = self.group_by(relation, Vec::new(), calls)?;
+        let value = self.call("SINGLE VALUE", build::references(&aggregated.columns))?;
+        self.project(aggregated, vec![value], vec![column])
+    }
+
     /// Compares two rows field by field.
     pub(super) fn comparisons(self, left: &[Expr], operator: &str, right: &[Expr]) -> Result<Vec<Expr>> {
         if left.len() != right.len() {
@@ -202,7 +220,7 @@ impl Stage<'_> {
                 let values = self.single_row(binder, input)?;
                 exprs.iter().map(|expr| binder.substitute(expr, &values)).collect()
             }
-            (Node::Aggregate { keys, calls }, [input]) if keys.is_empty() => {
+            (Node::Aggregate { keys, calls, .. }, [input]) if keys.is_empty() => {
                 self.aggregates(binder, binder.decorrelate(input)?, calls)
             }
             // Computed before the join, so that even a constant is null if there is no row.

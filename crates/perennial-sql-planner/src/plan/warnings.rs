@@ -44,7 +44,6 @@ impl Plan {
         warnings.extend(self.steps.iter().filter_map(|step| self.repeats_warning(step)));
         warnings.extend(self.steps.iter().filter_map(|step| self.pattern_warning(step)));
         warnings.extend(self.expiry_warning());
-        warnings.extend(self.division_warning().filter(|_| !self.settings.is_batch));
         warnings.extend(self.steps.iter().flat_map(precision_warnings));
         warnings
     }
@@ -81,7 +80,8 @@ impl Plan {
     }
 
     /// An outer join emits a row with nulls until its match arrives, so a count of matches may be 0 for a moment.
-    fn division_warning(&self) -> Option<String> {
+    /// Only a job whose input does not end fails on that.
+    pub fn division_warning(&self) -> Option<String> {
         let mut outer_joins: Vec<Option<&String>> = Vec::new();
         for step in &self.steps {
             let inherited = step.inputs.iter().find_map(|input| *outer_joins.get(*input)?);

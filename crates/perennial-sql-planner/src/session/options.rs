@@ -65,7 +65,7 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
     (
         RUNTIME_MODE,
         "streaming",
-        "`batch` reads the input that exists, and emits only the [final rows](sql.md#batch-mode)",
+        "`batch` reads the input that exists, and emits only the [final rows](sql-queries.md#batch-mode)",
     ),
 ];
 

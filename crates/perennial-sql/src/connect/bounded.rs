@@ -10,7 +10,8 @@ use super::{Scan, registry};
 /// The table with the options that end its input.
 pub(super) fn table(declared: &Table) -> Result<Table, SqlError> {
     let mut table = declared.clone();
-    if registry::source(&Scan::new(declared, &Zone::default()))?.is_bounded {
+    // A table that cannot be scanned may still serve a lookup join. The planner reports the error if it is scanned.
+    if registry::source(&Scan::new(declared, &Zone::default())).ok().is_none_or(|source| source.is_bounded) {
         return Ok(table);
     }
     let remedy = match declared.value("connector") {

@@ -49,7 +49,9 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
         warnings.extend(own);
     }
     warnings.extend(plan.steps.iter().filter_map(|step| tombstone_warning(plan, step)));
-    if plan.settings.is_batch && !super::is_bounded(plan) {
+    let is_unbounded = !super::is_bounded(plan);
+    warnings.extend(plan.division_warning().filter(|_| is_unbounded));
+    if plan.settings.is_batch && is_unbounded {
         warnings.push("the job reads an unbounded table, so it does not end although it runs in batch mode".to_owned());
     }
     warnings

@@ -6,6 +6,8 @@
 pub(crate) mod aggregate;
 pub(crate) mod final_rows;
 pub(crate) mod sort;
+#[cfg(test)]
+mod tests;
 
 /// The watermark that follows the last row.
 const END_OF_INPUT: i64 = i64::MAX;

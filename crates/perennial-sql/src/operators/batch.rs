@@ -4,12 +4,13 @@ pub(crate) mod consolidate;
 
 use perennial::DataStream;
 use perennial_sql_expr::Row;
+use perennial_sql_expr::functions::{can_fail, is_deterministic};
 use perennial_sql_planner::calls::AggregateFunction;
 use perennial_sql_planner::physical::{Deduplicate, Join, JoinStrategy, Operator, Plan, Step, TopN, WindowAggregate};
 use perennial_sql_planner::table::Changes;
 
 use super::Context;
-use crate::connect::{is_blackhole, is_upsert_table, shows_every_change};
+use crate::connect::{is_blackhole, is_bounded, is_upsert_table, shows_every_change};
 
 /// Smaller batches say little about their stream.
 const SAMPLE_ROWS_MIN: usize = 64;
@@ -32,12 +33,17 @@ pub(crate) struct Demands {
     needs_old_rows: bool,
     /// A result depends on the order in which the changes of different keys arrive.
     needs_order: bool,
+    /// A window or a temporal join uses them for results that a later change does not revise.
+    reaches_final_results: bool,
+    /// The step is a `Calc` whose errors wait for the end of the input, because their rows may be retracted.
+    pub(crate) defers_errors: bool,
 }
 
 impl Demands {
     /// For each step. A chaos test replaces sinks by ones that check every change.
     pub(crate) fn of(plan: &Plan, is_chaos_test: bool) -> Vec<Self> {
         let mut all = vec![Self::default(); plan.steps.len()];
+        let is_bounded = is_bounded(plan);
         for (index, step) in plan.steps.iter().enumerate().rev() {
             let mut own = all.get(index).copied().unwrap_or_default();
             let shows = match &step.operator {
@@ -48,10 +54,14 @@ impl Demands {
                 own = Self { is_shown: true, is_shown_directly: true, ..own };
             }
             own.is_logged |= matches!(&step.operator, Operator::Sink(table) if is_upsert_table(table));
+            let defers_errors = is_bounded && !own.reaches_final_results && can_fail_on_retracted_rows(step);
+            if let Some(stored) = all.get_mut(index) {
+                stored.defers_errors = defers_errors;
+            }
             let needs_old_rows = match &step.operator {
                 Operator::DropUpdateBefore => false,
                 Operator::Sink(table) => is_chaos_test || !is_blackhole(table),
-                Operator::Calc(calc) => own.needs_old_rows || calc.filter.is_some(),
+                Operator::Calc(calc) => own.needs_old_rows || calc.filter.is_some() || defers_errors,
                 _ => true,
             };
             let strategy = if let Operator::Join(join) = &step.operator { Some(&join.strategy) } else { None };
@@ -59,6 +69,9 @@ impl Demands {
                 let Some(input) = all.get_mut(*input) else { continue };
                 input.needs_old_rows |= needs_old_rows;
                 input.needs_order |= own.needs_order || depends_on_order(step);
+                input.reaches_final_results |= own.reaches_final_results
+                    || step.changes == Changes::InsertOnly
+                    || matches!(strategy, Some(JoinStrategy::Temporal(..)));
                 input.is_shown |= own.is_shown;
                 input.is_logged |= own.is_logged;
                 input.is_shown_directly |=
@@ -108,6 +121,13 @@ impl Demands {
 pub(super) fn origin<'a>(step: &'a Step, steps: &'a [Step]) -> &'a Step {
     let below_calc = |step: &&Step| step.inputs.first().filter(|_| matches!(step.operator, Operator::Calc(_))).copied();
     std::iter::successors(Some(step), |step| steps.get(below_calc(step)?)).last().unwrap_or(step)
+}
+
+/// Whether the step is a `Calc` that can fail, and then fails alike on a row and on its retraction.
+fn can_fail_on_retracted_rows(step: &Step) -> bool {
+    let Operator::Calc(calc) = &step.operator else { return false };
+    let failing = Vec::from_iter(calc.filter.iter().chain(&calc.projection).filter(|expr| can_fail(expr)));
+    step.changes == Changes::Retract && !failing.is_empty() && failing.into_iter().all(is_deterministic)
 }
 
 fn depends_on_order(step: &Step) -> bool {

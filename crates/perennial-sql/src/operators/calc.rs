@@ -1,12 +1,18 @@
 //! Filters and projections.
 
+mod deferred;
+
 use std::mem::take;
 
 use perennial::operator::{Operator, OperatorSetup};
-use perennial::{Collector, DataStream, OutputTag, ProcessFunction, UserError};
-use perennial_sql_expr::{EvalError, Evaluator, Expr, Row, Scope, Value, Zone};
+use perennial::{
+    Collector, DataStream, FunctionInitializationContext, FunctionSnapshotContext, OutputTag, ProcessFunction,
+    UserError,
+};
+use perennial_sql_expr::{EvalError, Evaluator, Expr, Row, RowKind, Scope, Value, Zone};
 use perennial_sql_planner::physical::Calc;
 
+use self::deferred::DeferredErrors;
 use super::Context;
 use super::paths::{Path, Reads, move_to, path};
 
@@ -15,19 +21,27 @@ pub(crate) fn is_identity(calc: &Calc, input_width: usize) -> bool {
     calc.filter.is_none() && calc.projection.iter().map(Expr::as_column).eq((0..input_width).map(Some))
 }
 
+/// A `Calc` step.
+#[derive(Clone, Copy)]
+pub(crate) struct Spec<'a> {
+    pub(crate) calc: &'a Calc,
+    /// An error fails the job only if its row remains at the end. Until then, a value is null and a condition false.
+    pub(crate) defers_errors: bool,
+}
+
 /// One operator for `calc` and for `siblings`, which read the same input: separate ones would each get a copy of every row.
 /// Returns their outputs, that of `calc` first.
 pub(crate) fn build(
     rows: &DataStream<Row>,
-    calc: &Calc,
-    siblings: &[&Calc],
+    calc: Spec<'_>,
+    siblings: &[Spec<'_>],
     context: &Context<'_>,
 ) -> Vec<DataStream<Row>> {
     let zone = &context.settings.zone;
     let tags: Vec<OutputTag<Row>> = (0..siblings.len()).map(|index| OutputTag::new(&index.to_string())).collect();
     let operator = Calcs {
         main: Program::new(calc, zone),
-        siblings: siblings.iter().map(|sibling| Program::new(sibling, zone)).zip(tags.iter().cloned()).collect(),
+        siblings: siblings.iter().map(|sibling| Program::new(*sibling, zone)).zip(tags.iter().cloned()).collect(),
         watermark: i64::MIN,
     };
     let name = if siblings.is_empty() {
@@ -35,7 +49,9 @@ pub(crate) fn build(
     } else {
         format!("{} and {} more", context.name, siblings.len())
     };
-    let main = rows.transform(OperatorSetup::new(&name).stateless(), operator).uid(&context.step.uid);
+    let has_state = siblings.iter().chain([&calc]).any(|spec| spec.defers_errors);
+    let setup = if has_state { OperatorSetup::new(&name) } else { OperatorSetup::new(&name).stateless() };
+    let main = rows.transform(setup, operator).uid(&context.step.uid);
     [main.clone()].into_iter().chain(tags.iter().map(|tag| main.get_side_output(tag))).collect()
 }
 
@@ -46,7 +62,25 @@ struct Calcs {
     watermark: i64,
 }
 
+impl Calcs {
+    /// Those of each program that defers errors, with the name of their state.
+    fn deferred_errors(&mut self) -> impl Iterator<Item = (String, &mut DeferredErrors)> {
+        let programs = [&mut self.main].into_iter().chain(self.siblings.iter_mut().map(|(program, _)| program));
+        let numbered = programs.enumerate();
+        numbered.filter_map(|(number, program)| Some((format!("errors-{number}"), program.deferred.as_mut()?)))
+    }
+}
+
 impl ProcessFunction<Row, Row> for Calcs {
+    fn initialize_state(&mut self, state: &FunctionInitializationContext) -> Result<(), UserError> {
+        self.deferred_errors().try_for_each(|(name, errors)| errors.restore(&name, state))
+    }
+
+    fn snapshot_state(&mut self, state: &mut FunctionSnapshotContext) -> Result<(), UserError> {
+        self.deferred_errors().for_each(|(name, errors)| errors.snapshot(&name, state));
+        Ok(())
+    }
+
     #[inline]
     fn process_element(&mut self, mut row: Row, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
         let watermark = self.watermark;
@@ -78,6 +112,10 @@ impl Operator<Row> for Calcs {
         self.watermark = watermark;
         Ok(watermark)
     }
+
+    fn finish(&mut self, _: &mut Collector<'_, Row>) -> Result<(), UserError> {
+        Ok(self.deferred_errors().try_for_each(|(_, errors)| errors.check())?)
+    }
 }
 
 #[derive(Clone)]
@@ -89,6 +127,15 @@ struct Program {
     is_prefix: bool,
     /// The allocation of the previous input row, for the next output row.
     spare: Vec<Value>,
+    deferred: Option<DeferredErrors>,
+}
+
+/// Returns the error of a change, unless it is deferred.
+fn defer(deferred: &mut Option<DeferredErrors>, error: EvalError, kind: RowKind) -> Result<(), EvalError> {
+    match deferred {
+        Some(errors) => errors.record(error, kind),
+        None => Err(error),
+    }
 }
 
 #[derive(Clone)]
@@ -99,7 +146,7 @@ struct Output {
 }
 
 impl Program {
-    fn new(calc: &Calc, zone: &Zone) -> Self {
+    fn new(Spec { calc, defers_errors }: Spec<'_>, zone: &Zone) -> Self {
         let scope = Scope::new(calc.filter.iter().chain(&calc.projection));
         let mut read_later = Reads::default();
         let mut outputs = Vec::new();
@@ -115,6 +162,7 @@ impl Program {
             outputs,
             is_prefix: calc.projection.iter().enumerate().all(|(index, expr)| expr.as_column() == Some(index)),
             spare: Vec::new(),
+            deferred: defers_errors.then(DeferredErrors::default),
         }
     }
 
@@ -123,13 +171,15 @@ impl Program {
     fn accepts(&mut self, row: &Row, watermark: i64) -> Result<bool, EvalError> {
         self.scope.next_row(watermark);
         let Some(filter) = &self.filter else { return Ok(true) };
-        self.scope.is_true(filter, &row.values)
+        let passes = self.scope.is_true(filter, &row.values);
+        passes.or_else(|error| defer(&mut self.deferred, error, row.kind).map(|()| false))
     }
 
-    fn project_copy(&self, row: &Row) -> Result<Row, EvalError> {
+    fn project_copy(&mut self, row: &Row) -> Result<Row, EvalError> {
         let mut values = Vec::with_capacity(self.outputs.len());
         for output in &self.outputs {
-            values.push(self.scope.eval(&output.evaluator, &row.values)?);
+            let value = self.scope.eval(&output.evaluator, &row.values);
+            values.push(value.or_else(|error| defer(&mut self.deferred, error, row.kind).map(|()| Value::Null))?);
         }
         Ok(Row::new(row.kind, values))
     }
@@ -148,7 +198,10 @@ impl Program {
         for (output, slot) in self.outputs.iter().zip(&mut values) {
             match &output.moved_from {
                 Some(path) => move_to(&mut row.values, path, slot),
-                None => slot.fill(self.scope.eval(&output.evaluator, &row.values)?),
+                None => match self.scope.eval(&output.evaluator, &row.values) {
+                    Ok(value) => slot.fill(value),
+                    Err(error) => defer(&mut self.deferred, error, row.kind)?,
+                },
             }
         }
         Value::clear_all(&mut row.values);
@@ -173,7 +226,8 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(1);
         for _ in 0..300 {
             let projection = (0..rng.u8(..5)).map(|_| rng.choice(&choices).unwrap().clone()).collect();
-            let mut program = Program::new(&Calc { filter: None, projection }, &Zone::default());
+            let spec = Spec { calc: &Calc { filter: None, projection }, defers_errors: false };
+            let mut program = Program::new(spec, &Zone::default());
             for nested in [Value::Null, Value::List(vec![Value::Int(2), Value::Int(4)])] {
                 let row = Row::insert(vec![Value::Int(1), nested]);
                 assert_eq!(program.project_copy(&row).unwrap(), program.project(row).unwrap());

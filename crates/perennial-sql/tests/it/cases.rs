@@ -3,8 +3,9 @@
 //! An empty line ends a case. Its first line has its kind, name and tags:
 //!
 //! - `expressions NAME from=TABLE`: each line has an expression, Flink's type and the values in the order of `id`.
-//! - `query NAME`: a script, `----`, whether it only `inserts` with its columns, then the final rows. It runs at parallelism 1, and at 3
-//!   with a tiny state budget unless it is `serial`. The answer of a `batch` query is from Flink's batch mode.
+//! - `query NAME`: a script, `----`, whether it only `inserts` with its columns, then the final rows. It runs at parallelism 1. Unless
+//!   it is `serial`, it also runs at 3 with a tiny state budget, and at 2 in batch mode unless its answer holds only
+//!   for `streaming`. The answer of a `batch` query is from Flink's batch mode.
 
 #![expect(clippy::indexing_slicing, reason = "a result with too few columns fails the test")]
 
@@ -129,6 +130,9 @@ fn results_equal_those_of_flink() {
             }
             check_query(head, "SET 'parallelism.default' = '1';", body);
             if tag(head, "serial").is_none() {
+                if tag(head, "streaming").is_none() {
+                    check_query(head, "SET 'parallelism.default' = '2'; SET 'execution.runtime-mode' = 'batch';", body);
+                }
                 check_query(
                     head,
                     "SET 'parallelism.default' = '3'; SET 'taskmanager.memory.managed.size' = '1kb';",

@@ -1,6 +1,6 @@
 //! Random queries over random changelogs, compared with PostgreSQL's results for the final tables.
 //!
-//! `PERENNIAL_SQL_SEEDS` sets the number of seeds, and `PERENNIAL_SQL_FIRST_SEED` the first one.
+//! Each seed runs in both runtime modes. `PERENNIAL_SQL_SEEDS` sets the number of seeds, and `PERENNIAL_SQL_FIRST_SEED` the first one.
 
 mod life;
 mod pattern;
@@ -13,7 +13,7 @@ use std::path::Path;
 
 use fastrand::Rng;
 use perennial_sql::run_script;
-use perennial_sql_expr::{Row, Value};
+use perennial_sql_expr::{Row, RowKind, Value};
 use perennial_test_servers::postgres::Server;
 
 use self::queries::Generator;
@@ -32,6 +32,8 @@ enum Failure {
     AbsentRow(String),
     #[error("expected {expected:?}\n but got {actual:?}")]
     Mismatch { expected: Table, actual: Table },
+    #[error("expected the inserts {expected:?}\n but got {actual:?}")]
+    NotInOrder { expected: String, actual: Vec<Row> },
 }
 
 fn seeds(default_count: u64) -> Range<u64> {
@@ -51,6 +53,16 @@ pub(crate) fn jdbc(server: &Server, table: &str) -> String {
 #[test]
 #[ignore = "needs PostgreSQL; tests/run runs it"]
 fn random_queries_end_with_the_same_table_as_in_postgres() {
+    compare_with_postgres(Mode::Streaming);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn in_batch_mode_random_queries_give_the_rows_of_postgres_in_order() {
+    compare_with_postgres(Mode::Batch);
+}
+
+fn compare_with_postgres(mode: Mode) {
     let seeds = seeds(100);
     let count = seeds.end - seeds.start;
     let server = Server::start();
@@ -60,7 +72,7 @@ fn random_queries_end_with_the_same_table_as_in_postgres() {
     let mut with_rows = 0;
     for seed in seeds {
         let dir = tempfile::tempdir().unwrap();
-        let case = Case::new(seed, dir.path(), &server);
+        let case = Case::new(seed, mode, dir.path(), &server);
         match case.check(&server) {
             Ok(table) => with_rows += u64::from(!table.is_empty()),
             Err(failure) => {
@@ -76,7 +88,14 @@ fn random_queries_end_with_the_same_table_as_in_postgres() {
     assert!(count < 100 || with_rows > count / 2, "too many results are empty to prove anything");
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Mode {
+    Streaming,
+    Batch,
+}
+
 struct Case {
+    mode: Mode,
     script: String,
     /// The same for PostgreSQL.
     reference: String,
@@ -84,7 +103,7 @@ struct Case {
 
 impl Case {
     /// One case in five writes to a table with a primary key. The others are a `SELECT`.
-    fn new(seed: u64, dir: &Path, server: &Server) -> Self {
+    fn new(seed: u64, mode: Mode, dir: &Path, server: &Server) -> Self {
         let mut rng = Rng::with_seed(seed);
         let tables = tables::write(&mut rng, dir);
         let mut script = format!("SET 'parallelism.default' = '{}';\n{}", rng.u32(1..=3), tables.perennial);
@@ -93,6 +112,9 @@ impl Case {
         }
         // A `SELECT` otherwise gets every change.
         script += &format!("SET 'table.exec.mini-batch.enabled' = '{}';\n", seed.is_multiple_of(2));
+        if mode == Mode::Batch {
+            script += crate::batch_mode::BATCH;
+        }
         let mut generator = Generator::new(rng.fork());
         let depth = rng.u32(1..=4);
         let query = if rng.u32(..5) == 0 {
@@ -101,17 +123,24 @@ impl Case {
                 jdbc(server, "results")
             );
             generator.keyed_query(depth.min(3))
+        } else if mode == Mode::Batch {
+            generator.sorted_query(depth)
         } else {
             generator.query(depth)
         };
+        let query = if mode == Mode::Batch { queries::with_empty_groups(&query) } else { query };
         let reference =
             format!("SET jit = off; DELETE FROM results; {}{}", tables.postgres, queries::for_postgres(&query));
-        Self { script: format!("{script}{query};"), reference }
+        Self { mode, script: format!("{script}{query};"), reference }
     }
 
     fn check(&self, server: &Server) -> Result<Table, Failure> {
-        let expected = parse(&server.sql(&self.reference));
+        let lines = server.sql(&self.reference);
+        let expected = parse(&lines);
         let actual = match run_script(&self.script)?.first() {
+            Some(result) if self.mode == Mode::Batch && !are_inserts_of(&result.rows, &lines) => {
+                return Err(Failure::NotInOrder { expected: lines, actual: result.rows.clone() });
+            }
             Some(result) => apply(&result.rows)?,
             None => parse(&server.sql("SELECT * FROM results")),
         };
@@ -125,16 +154,25 @@ fn parse(output: &str) -> Table {
     table
 }
 
-fn apply(changes: &[Row]) -> Result<Table, Failure> {
+/// As `psql` prints the row.
+fn line(row: &Row) -> String {
     let text = |value: &Value| match value {
         Value::Null => String::new(),
         Value::Int(number) => number.to_string(),
         Value::String(text) => text.to_string(),
         other => format!("{other:?}"),
     };
+    row.values.iter().map(text).collect::<Vec<_>>().join("|")
+}
+
+fn are_inserts_of(rows: &[Row], lines: &str) -> bool {
+    rows.iter().all(|row| row.kind == RowKind::Insert) && rows.iter().map(line).eq(lines.lines())
+}
+
+fn apply(changes: &[Row]) -> Result<Table, Failure> {
     let mut table = Table::new();
     for change in changes {
-        let line = change.values.iter().map(text).collect::<Vec<_>>().join("|");
+        let line = line(change);
         let count = table.entry(line.clone()).or_default();
         *count = count
             .checked_add_signed(if change.kind.is_retraction() { -1 } else { 1 })

@@ -2,9 +2,11 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails where it stands")]
 
+mod batch_mode;
 mod batches;
 mod cases;
 mod connectors;
+mod deferred_errors;
 mod differential;
 mod formats;
 mod functions;

@@ -265,3 +265,66 @@ fn a_savepoint_of_version_1_is_restored() {
     let error = perennial_types::error_chain(&resume(&script.replace("AVG(n * 2)", "AVG(n * 3)")).unwrap_err());
     assert!(error.contains("drops its aggregate AVG((n * 2))"), "{error}");
 }
+
+#[test]
+fn a_bounded_job_in_either_mode_follows_the_rule_for_changed_queries() {
+    let resume = |old: &str, new: &str| {
+        let [old, new] = [old, new].map(|text| {
+            let (mode, query) = text.split_once(": ").unwrap();
+            let script = format!(
+                "SET 'execution.runtime-mode' = '{mode}'; CREATE TABLE o (n BIGINT) WITH ('connector' = 'blackhole');
+                CREATE TABLE t (x INT, y INT) WITH ('connector' = 'datagen', 'number-of-rows' = '1000', 'rows-per-second' = '1');
+                INSERT INTO o {query}"
+            );
+            let env = StreamExecutionEnvironment::local();
+            env.enable_checkpointing(Duration::from_secs(3600));
+            perennial_sql::job::build(&env, &Args::new(vec![format!("--script={script}")])).unwrap();
+            env
+        });
+        let savepoint = TestJob::start(&old).unwrap().stop().unwrap();
+        TestJob::start_from(&savepoint, &new)
+            .and_then(TestJob::stop)
+            .map(drop)
+            .map_err(|it| perennial_types::error_chain(&it))
+    };
+    let mut failures = Vec::new();
+    for (old, new, refusal) in [
+        ("batch: SELECT x FROM t ORDER BY y", "batch: SELECT x AS a FROM (SELECT * FROM t) ORDER BY y", None),
+        ("batch: SELECT SUM(x) FROM t", "batch: SELECT SUM(v) FROM (SELECT x AS v FROM t)", None),
+        ("streaming: SELECT x FROM t", "batch: SELECT x FROM t", None),
+        (
+            "streaming: SELECT 1 / SUM(x) FROM t GROUP BY y UNION ALL SELECT x FROM t",
+            "streaming: SELECT x FROM t UNION ALL SELECT 1 / SUM(x) FROM t GROUP BY y",
+            None,
+        ),
+        ("batch: SELECT x FROM t ORDER BY x", "batch: SELECT x FROM t ORDER BY x DESC", Some("cannot be read")),
+        (
+            "batch: SELECT x FROM t ORDER BY x LIMIT 2",
+            "batch: SELECT x FROM t ORDER BY x LIMIT 3",
+            Some("cannot be read"),
+        ),
+        (
+            "batch: SELECT x FROM t ORDER BY x",
+            "batch: SELECT x FROM t WHERE y > 0 ORDER BY x",
+            Some("changes its input"),
+        ),
+        (
+            "batch: SELECT SUM(x) FROM t GROUP BY y",
+            "streaming: SELECT SUM(x) FROM t GROUP BY y",
+            Some("cannot be read"),
+        ),
+        ("streaming: SELECT DISTINCT x FROM t", "batch: SELECT DISTINCT x FROM t", Some("batch mode")),
+        (
+            "batch: SELECT b.y FROM t a LEFT JOIN t b ON a.x = b.x",
+            "batch: SELECT a.y FROM t a LEFT JOIN t b ON a.x = b.x",
+            Some("cannot be read"),
+        ),
+    ] {
+        match (resume(old, new), refusal) {
+            (Ok(()), None) => {}
+            (Err(error), Some(reason)) if error.contains(reason) => {}
+            (outcome, _) => failures.push(format!("{old} to {new}: {outcome:?}")),
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}

@@ -13,6 +13,7 @@ use perennial_sql_planner::{Action, Session};
 use perennial_types::layout::{StateLayout, TypeLayout};
 use perennial_types::{JobGraph, PlanRequest};
 
+use crate::batch_mode;
 use crate::queries::{CASES, VIEWS};
 
 /// The signature and the accumulators are the field names of structs with this name.
@@ -80,6 +81,11 @@ fn jobs() -> Vec<(String, String)> {
     for (case, number) in CASES.trim().lines().zip(1..) {
         let (query, _) = case.split_once(" ==> ").unwrap();
         jobs.push((format!("rewritten/{number}"), insert_script(VIEWS, query)));
+    }
+    for (case, number) in batch_mode::CASES.trim().lines().zip(1..) {
+        let (query, _) = case.split_once(" ==>").unwrap();
+        let definitions = [batch_mode::BATCH, batch_mode::TABLES].concat();
+        jobs.push((format!("batch/{number}"), insert_script(&definitions, query)));
     }
     jobs
 }

@@ -121,7 +121,7 @@ SELECT SUM(a) OVER w FROM t WINDOW w AS (^w) ==> no window `w`
 SELECT DISTINCT a FROM t ORDER BY ^b LIMIT 1 ==> only selected
 SELECT a FROM t ORDER BY ^2 LIMIT 1 ==> no column number 2
 SELECT a FROM t UNION ^SELECT a, c FROM u ==> 1 and 2 columns
-SELECT (^SELECT a FROM u) ==> several rows
+SELECT (^SELECT a, c FROM u) ==> must have one column
 SELECT (^SELECT MAX(c) FROM u WHERE c > b) FROM t ==> by an operator other than `=`
 SELECT a FROM t WHERE a IN (SELECT a FROM u WHERE c = b LIMIT ^1) ==> LIMIT after a condition
 SELECT a FROM t WHERE a IN (SELECT ^b FROM u) ==> outer query in SELECT

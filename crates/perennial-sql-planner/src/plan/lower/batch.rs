@@ -8,6 +8,9 @@ use crate::physical::Operator;
 use crate::plan::tree::Tree;
 use crate::table::Changes;
 
+/// For what only batch mode can do.
+pub(super) const BATCH_HINT: &str = "to read only the input that exists now, SET 'execution.runtime-mode' = 'batch'";
+
 /// Replaces the changes of a stream by the rows that they leave.
 pub(super) fn final_rows(stream: Stream) -> Stream {
     if !stream.tree.is_updating() {

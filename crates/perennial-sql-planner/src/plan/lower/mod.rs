@@ -48,8 +48,11 @@ pub(super) fn output(output: &Output, context: Context<'_>) -> Result<Tree, SqlE
     }
     let accepted = context.connectors.sink(table)?;
     if accepted == Changes::InsertOnly {
-        let hint = "write to `upsert-kafka`, `jdbc`, `iceberg` or Elasticsearch with a PRIMARY KEY, or use windows so that results are \
-                    final";
+        let hint = &format!(
+            "write to `upsert-kafka`, `jdbc`, `iceberg` or Elasticsearch with a PRIMARY KEY, or use windows so that results are \
+             final; {}",
+            batch::BATCH_HINT
+        );
         stream.require_inserts(&format!("the sink `{}`", table.name), output.span, hint)?;
     }
     let key = &table.primary_key;
@@ -122,7 +125,7 @@ fn operation(relation: &Relation, context: Context<'_>) -> Result<Stream, SqlErr
             }
             Ok(stream)
         }
-        Node::Aggregate { keys, calls } => aggregate::lower(relation, keys, calls, context),
+        Node::Aggregate { keys, calls, .. } => aggregate::lower(relation, keys, calls, context),
         Node::RowNumber { function, partition, order } => {
             Ok(rank::ranking(input()?, *function, partition, order, Vec::new(), relation))
         }

@@ -2,6 +2,7 @@
 
 use perennial_sql_expr::{DataType, Expr, SortField, Value};
 
+use super::batch::BATCH_HINT;
 use super::over;
 use super::stream::{Attribute, Stream};
 use crate::SqlError;
@@ -124,14 +125,20 @@ pub(super) fn sort(
             };
             Ok(top_n(input, top, relation))
         }
-        None if offset > 0 => Err(SqlError::unsupported(relation.span, "OFFSET without LIMIT").hint("add a LIMIT")),
+        None if offset > 0 => {
+            Err(SqlError::unsupported(relation.span, "OFFSET without LIMIT").hint(format!("add a LIMIT; {BATCH_HINT}")))
+        }
         None => sort_by_time(input, order, relation),
     }
 }
 
 fn sort_by_time(input: Stream, order: &[SortField], relation: &Relation) -> Result<Stream, SqlError> {
     let Some(first) = order.first() else { return Ok(input) };
-    input.require_inserts("ORDER BY without LIMIT", relation.span, "add a LIMIT, or remove ORDER BY")?;
+    input.require_inserts(
+        "ORDER BY without LIMIT",
+        relation.span,
+        &format!("add a LIMIT, or remove ORDER BY; {BATCH_HINT}"),
+    )?;
     match input.time(first.column).filter(|_| !first.descending) {
         Some(time @ Time::Event(_)) => {
             let operator = Operator::TemporalSort(order.to_vec());
@@ -139,6 +146,6 @@ fn sort_by_time(input: Stream, order: &[SortField], relation: &Relation) -> Resu
         }
         Some(Time::Processing) if order.len() == 1 => Ok(input),
         _ => Err(SqlError::new(relation.span, "a stream can be sorted only by an ascending time attribute")
-            .hint("add a LIMIT, or begin ORDER BY with a column that has a WATERMARK")),
+            .hint(format!("add a LIMIT, or begin ORDER BY with a column that has a WATERMARK; {BATCH_HINT}"))),
     }
 }

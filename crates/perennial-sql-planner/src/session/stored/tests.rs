@@ -56,6 +56,15 @@ fn shop() -> stored::Catalog {
 }
 
 #[test]
+fn a_materialized_table_ignores_the_runtime_mode_of_its_session() {
+    let batch = "SET 'execution.runtime-mode' = 'batch'";
+    let in_batch_mode =
+        |script: &str| run(&mut Session::new(), &mut stored::Catalog::default(), &format!("{batch}; {script}"));
+    assert_eq!(in_batch_mode(SHOP), run(&mut Session::new(), &mut stored::Catalog::default(), SHOP));
+    assert!(in_batch_mode(&format!("{SHOP}; SELECT * FROM revenue")).contains(batch));
+}
+
+#[test]
 fn another_session_uses_and_changes_the_stored_objects() {
     let alter = "ALTER MATERIALIZED TABLE revenue AS SELECT customer, 1 AS n FROM orders";
     for (script, expected) in [

@@ -63,7 +63,9 @@ pub(crate) fn build(plan: &Plan, source: &DataStream<Row>) -> Collected<Row> {
         };
         match &step.operator {
             Operator::Collect => rows,
-            Operator::Calc(spec) => calc::build(&rows, spec, &[], &context).remove(0),
+            Operator::Calc(calc) => {
+                calc::build(&rows, calc::Spec { calc, defers_errors: false }, &[], &context).remove(0)
+            }
             _ => crate::graph::operator(source.environment(), &[rows], &context).unwrap(),
         }
     });

@@ -12,7 +12,7 @@ use crate::operators::{Context, key_by, lineage};
 
 /// Whether the step has results, and must not revise them. `DISTINCT` need not wait.
 pub(crate) fn applies(spec: &Aggregate, context: &Context<'_>) -> bool {
-    context.step.changes == Changes::InsertOnly && !spec.calls.is_empty()
+    context.settings.is_batch && context.step.changes == Changes::InsertOnly && !spec.calls.is_empty()
 }
 
 pub(crate) fn build(rows: &DataStream<Row>, spec: &Aggregate, context: &Context<'_>) -> DataStream<Row> {

@@ -5,6 +5,7 @@ use perennial_kafka::producer::await_commits;
 use perennial_test_servers::kafka::broker;
 
 use super::{COUNTED, COUNTS, NUMBERS, assert_fails, assert_round_trip, await_rows, start, table};
+use crate::batch_mode::{BATCH, rows};
 
 /// The options of a table that reads what its topic has, and ends.
 fn with(connector: &str, topic: &str, format: &str) -> String {
@@ -152,4 +153,18 @@ fn a_changelog_keeps_the_order_of_its_key_fields_in_a_parallel_sink() {
         with("kafka", "ordered", "json")
     );
     assert_eq!(table(&envelopes), ["c|33", "c|33", "c|34"]);
+}
+
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn batch_mode_reads_a_topic_up_to_its_latest_offsets() {
+    write("batch", r#"('1', '{"id":1,"n":5}'), ('2', '{"id":2,"n":6}'), ('1', '{"id":1,"n":7}')"#);
+    for (connector, key, key_format, expected) in [
+        ("kafka", "", "", "1,5 2,6 1,7"),
+        ("upsert-kafka", "PRIMARY KEY NOT ENFORCED", ", 'key.format' = 'csv'", "2,6 1,7"),
+    ] {
+        let options = with(connector, "batch", "json").replace("'scan.bounded.mode' = 'latest-offset',", "");
+        let ddl = format!("{BATCH} CREATE TABLE t (id INT {key}, n INT) WITH ({options}{key_format});");
+        assert_eq!(rows(&format!("{ddl} SELECT * FROM t ORDER BY n")), expected);
+    }
 }

@@ -7,6 +7,7 @@ use perennial_test_servers::postgres::Server;
 
 use super::postgres::with as jdbc;
 use super::{COLUMNS, ROWS, assert_fails, await_rows, start, table};
+use crate::batch_mode::{BATCH, rows};
 
 pub(super) fn with(host: &str, table: &str) -> String {
     format!(
@@ -44,9 +45,17 @@ fn tables_are_captured() {
     let server = Server::start_logical();
     let host = server.directory().to_str().unwrap();
     server.sql("CREATE SCHEMA shop");
+    batch_mode_reads_a_snapshot_without_a_slot(&server, host);
     a_keyed_sink_follows_the_table_in_transactions(&server, host);
     a_key_is_never_rounded(&server, host);
     snapshot_and_log_give_equal_values_whatever_the_defaults(&server, host);
+}
+
+fn batch_mode_reads_a_snapshot_without_a_slot(server: &Server, host: &str) {
+    server.sql("CREATE TABLE shop.stock (n int PRIMARY KEY); INSERT INTO shop.stock VALUES (1), (2), (4)");
+    let options = with(host, "stock") + ", 'debezium.snapshot.mode' = 'initial'";
+    assert_eq!(rows(&format!("{BATCH} CREATE TABLE t (n INT) WITH ({options}); SELECT SUM(n) FROM t")), "7");
+    assert_eq!(server.sql("SELECT count(*) FROM pg_replication_slots"), "0");
 }
 
 fn a_key_is_never_rounded(server: &Server, host: &str) {

@@ -25,6 +25,11 @@ pub(super) fn for_postgres(query: &str) -> String {
     query.replace(PERCENTILE, "percentile_cont(0.25) WITHIN GROUP (ORDER BY 4 * ").replace(PERCENTAGE, "")
 }
 
+/// In batch mode an aggregate of no rows has a result, as in PostgreSQL.
+pub(super) fn with_empty_groups(query: &str) -> String {
+    query.replace(UNLESS_EMPTY, "").replace(" HAVING COUNT(*) > 0", "")
+}
+
 pub(super) struct Generator {
     rng: Rng,
     tables: usize,
@@ -68,6 +73,12 @@ impl Generator {
                 format!("SELECT {items} FROM {x} {operator} SELECT {items} FROM {}", self.input(depth, "y"))
             }
         }
+    }
+
+    /// A query that only batch mode accepts.
+    pub(super) fn sorted_query(&mut self, depth: u32) -> String {
+        let query = self.query(depth);
+        format!("SELECT a, b, s FROM ({query}) sorted ORDER BY {}{}", self.order(), self.pick(&["", "", " OFFSET 1"]))
     }
 
     /// A query in whose result `a` is unique and not null.
