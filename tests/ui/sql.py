@@ -70,6 +70,13 @@ def a_query(browser, server, pictures: Path):
     page.screenshot(path=pictures / "sql.png", full_page=True)
     click("Stop")
 
+    page.get_by_label("Batch mode").check()
+    editor.fill("SELECT n, COUNT(*) FROM (VALUES (1), (3), (2), (3)) AS t (n) GROUP BY n ORDER BY -n")
+    page.reload()
+    click("Run")
+    expect(cells).to_have_text(["3", "2", "2", "1", "1", "1"])
+    page.get_by_label("Batch mode").uncheck()
+
     markup = "<img src=x onerror=alert(1)>;"
     editor.fill(f"DROP MATERIALIZED TABLE cluster.default_database.example_revenue;\nSELECT '{markup}' AS `<b>`; SELECT nothing;")
     editor.press("Control+Enter")

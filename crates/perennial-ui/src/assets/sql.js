@@ -3,7 +3,7 @@
 
 addEventListener("DOMContentLoaded", () => {
   const $ = (id) => document.getElementById(id);
-  const editor = $("script"), words = $("sql").dataset;
+  const editor = $("script"), batch = $("batch"), words = $("sql").dataset;
   // Rows that are kept and shown, and characters of a cell.
   const ROWS = 1000, CELL = 10000;
   const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -64,8 +64,8 @@ addEventListener("DOMContentLoaded", () => {
     }, 0);
   };
 
-  // The latest rows of a changelog. An update keeps the place of its row.
-  const table = ({ results: { columns }, jobID, isQueryResult }) => {
+  // The latest rows of a changelog, or the first ones in batch mode. An update keeps the place of its row.
+  const table = ({ results: { columns }, jobID, isQueryResult }, isBatch) => {
     const body = element("tbody"), count = element("span", "muted");
     const heading = element("div", "row apart", count);
     if (jobID) heading.append(Object.assign(element("a", "", `${words.job} ${jobID.slice(0, 8)}`), { href: `ui/jobs/${jobID}` }));
@@ -84,9 +84,11 @@ addEventListener("DOMContentLoaded", () => {
         gap = adds ? -1 : rows.findLastIndex((row) => row.key === key);
         if (gap >= 0) rows.splice(gap, 1);
       }
-      rows = rows.slice(-ROWS);
+      // The script may have returned to streaming mode, and then its changes need the latest rows.
+      isBatch &&= changes.every(({ kind }) => kind === "INSERT");
+      rows = isBatch ? rows.slice(0, ROWS) : rows.slice(-ROWS);
       if (changes.length) body.replaceChildren(...[...rows].sort(compare).map((row) => row.node ??= element("tr", "", ...row.fields.map(cell))));
-      if (isQueryResult) count.textContent = `${words.rows}: ${total}` + (total > rows.length ? ` (${words.shown}: ${rows.length})` : "");
+      if (isQueryResult) count.textContent = `${words.rows}: ${total}` + (total > rows.length ? ` (${isBatch ? words.first : words.shown}: ${rows.length})` : "");
     };
   };
 
@@ -121,7 +123,7 @@ addEventListener("DOMContentLoaded", () => {
     while (path && run === current) {
       const page = await call("GET", path);
       if (run !== current) return;
-      if (page.resultKind === "SUCCESS_WITH_CONTENT") (add ??= table(page))(page.results.data);
+      if (page.resultKind === "SUCCESS_WITH_CONTENT") (add ??= table(page, run.isBatch))(page.results.data);
       path = page.nextResultUri?.replace(/^.*\/sessions/, "");
       // Backpressure keeps a fast query at a pace that the page can draw.
       if (page.isQueryResult) await sleep(100);
@@ -129,12 +131,13 @@ addEventListener("DOMContentLoaded", () => {
   };
   const start = async (script, explains) => {
     finish(words.running);
-    const run = current = {};
+    const run = current = { isBatch: batch.checked };
     $("stop").disabled = false;
     $("error").hidden = true;
     $("results").replaceChildren();
     try {
-      run.session = "/" + (await call("POST", "", {})).sessionHandle;
+      const properties = run.isBatch ? { "execution.runtime-mode": "batch" } : {};
+      run.session = "/" + (await call("POST", "", { properties })).sessionHandle;
       sessions.add(run.session);
       const bodies = explains ? [{ statement: script, executionConfig: { "sql-gateway.dry-run": "true" } }]
         : statements(script).map((statement) => ({ statement }));
@@ -158,11 +161,13 @@ addEventListener("DOMContentLoaded", () => {
   addEventListener("pagehide", () => finish(""));
 
   // The draft may contain passwords, so it is stored only as long as the tab is open.
-  const DRAFT = `sql-draft ${document.baseURI}`;
+  const DRAFT = `sql-draft ${document.baseURI}`, MODE = `sql-batch ${document.baseURI}`;
   try {
     editor.value = sessionStorage.getItem(DRAFT) ?? editor.value;
     editor.dispatchEvent(new Event("input"));
     editor.addEventListener("input", () => sessionStorage.setItem(DRAFT, editor.value));
+    batch.checked = sessionStorage.getItem(MODE) === "true";
+    batch.addEventListener("change", () => sessionStorage.setItem(MODE, batch.checked));
   } catch {
     // The browser forbids storage.
   }
@@ -171,7 +176,7 @@ addEventListener("DOMContentLoaded", () => {
   // Browsers record addresses, so a page whose draft seems to contain credentials stays where it is.
   const CREDENTIALS = /'[^'\s]*(password|secret|token|credential|auth|jaas|header|key|user-info)[^'\s]*'\s*=|:\/\/[^'\s]*[@?]/i, FRAGMENT_MAX = 60000;
   addEventListener("switch", (event) => {
-    event.detail.hash = "#" + new URLSearchParams([["draft", editor.value], ...[...sessions].map((session) => ["session", session])]);
+    event.detail.hash = "#" + new URLSearchParams([["draft", editor.value], ["batch", batch.checked], ...[...sessions].map((session) => ["session", session])]);
     if (CREDENTIALS.test(editor.value) || event.detail.hash.length > FRAGMENT_MAX) event.preventDefault();
   });
   const carried = new URLSearchParams(location.hash.slice(1));
@@ -179,6 +184,8 @@ addEventListener("DOMContentLoaded", () => {
     history.replaceState(null, "", location.pathname + location.search);
     editor.select();
     insert(editor, carried.get("draft"));
+    batch.checked = carried.get("batch") === "true";
+    batch.dispatchEvent(new Event("change"));
     for (const session of carried.getAll("session").filter((it) => /^\/[\w-]+$/.test(it))) {
       sessions.add(session);
       close({ session });

@@ -32,6 +32,7 @@ fn editor(context: &Context<'_>) -> Markup {
             data-lost=(text("The JobManager does not respond. The last statement may have taken effect.", "JobManager 沒有回應。最後一個陳述式可能已生效。"))
             data-switched=(text("The page has switched to another JobManager.", "頁面已切換至另一個 JobManager。"))
             data-rows=(text("Rows", "列數")) data-shown=(text("latest rows shown", "顯示最新")) data-job=(text("Job", "作業"))
+            data-first=(text("first rows shown", "顯示最前"))
         {
             div.card {
                 div.filters {
@@ -51,6 +52,9 @@ fn editor(context: &Context<'_>) -> Markup {
                     }
                     button #explain { (text("Explain", "顯示計畫")) }
                     button #stop disabled { (text("Stop", "停止")) }
+                    label.check title=(text("Read the input that exists, and show only the final rows", "只讀取現有的輸入，並只顯示最終結果")) {
+                        input #batch type="checkbox"; " " (text("Batch mode", "批次模式"))
+                    }
                     span #progress .muted role="status" {}
                 }
                 noscript { p.note.warn { (text("The editor needs JavaScript.", "編輯器需要 JavaScript。")) } }
