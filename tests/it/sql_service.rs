@@ -1,5 +1,6 @@
 //! SQL as a service of the cluster: the catalog, materialized tables, the gateway, and functions in Rust.
 
+mod batch_mode;
 mod catalog;
 mod client;
 mod frontends;

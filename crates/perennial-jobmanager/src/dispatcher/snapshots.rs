@@ -15,7 +15,8 @@ use perennial_rpc::dispatcher::{ErrorCode, RequestError};
 use perennial_state::{METADATA_FILE, MetadataError, Places, delete_checkpoint, read_metadata};
 use perennial_types::sql_result::SINK_UID;
 use perennial_types::{
-    CheckpointMetadata, Home, JobGraph, JobId, JobStatus, RequestId, SnapshotRequest, VertexId, local_path,
+    CheckpointMetadata, Home, JobGraph, JobId, JobStatus, RequestId, SnapshotKind, SnapshotRequest, VertexId,
+    local_path,
 };
 
 use super::Dispatcher;
@@ -68,6 +69,14 @@ impl Dispatcher {
             true => Some(self.savepoint_directory(job, directory).await?),
             false => None,
         };
+        let is_batch_job = || self.masters.get(job).is_some_and(|master| is_in_batch_mode(&master.details().graph));
+        if kind == (SnapshotKind::Suspend { drain: true }) && is_batch_job() {
+            let reason = format!(
+                "job {job} runs in batch mode, so draining would write the results of a part of its input as final; stop it \
+                 without draining"
+            );
+            return Err(RequestSnapshotError::InvalidDirectory { reason });
+        }
         let salt = RequestId::random().as_bytes().first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
         Ok(SnapshotRequest { request, kind, directory, salt })
     }
@@ -325,6 +334,13 @@ impl Dispatcher {
 /// The vertex that serves the rows of a `SELECT`.
 pub(crate) fn result_vertex(graph: &JobGraph) -> Option<VertexId> {
     Some(graph.vertices.iter().find(|vertex| vertex.operators.iter().any(|operator| operator.uid == SINK_UID))?.id)
+}
+
+/// Whether it is a SQL job that holds its results back until its input ends. The name of the part is a stored format.
+fn is_in_batch_mode(graph: &JobGraph) -> bool {
+    let mut operators = graph.vertices.iter().flat_map(|vertex| &vertex.operators);
+    operators
+        .any(|operator| operator.definition().is_some_and(|definition| definition.parts.contains_key("batch mode")))
 }
 
 fn savepoint_below(directory: &str, job: JobId) -> String {
