@@ -48,6 +48,8 @@ opensearch=(opensearch=3.5.0 openjdk=21)
 pyiceberg=(pyiceberg==0.12.0 pyiceberg-core==0.10.1 pyarrow==27.0.0)
 # From there too, because conda-forge lacks the Iceberg extension. DuckDB checks the signature of each extension that it loads.
 duckdb=({duckdb,duckdb-extension-avro,duckdb-extension-iceberg}"==1.5.5")
+# From there too. The adapter needs dbt 1.3, and that an older Python than Debian 12 has, which comes from conda-forge.
+dbt_adapter=dbt-flink-adapter==1.3.11 dbt_python=(python=3.10 pip)
 # Flink's command line. The version of Kafka is in deploy/kafka/pom.xml.
 export FLINK_VERSIONS='1.20.1 2.2.1'
 
@@ -92,6 +94,8 @@ install_tools() {
   install_iceberg_catalog || true
   install_python_environment pyiceberg "${pyiceberg[@]}" || true
   install_python_environment duckdb "${duckdb[@]}" || true
+  install_from_conda dbt pip "${dbt_python[@]}"
+  [[ ! -x $TOOLS/dbt/bin/pip ]] || "$TOOLS/dbt/bin/pip" install -q "$dbt_adapter" || true
 }
 
 install_iceberg_catalog() {

@@ -1,0 +1,1 @@
+SELECT customer FROM {{ ref('revenue') }} WHERE total > (SELECT AVG(total) FROM {{ ref('revenue') }})
