@@ -66,7 +66,7 @@ pub(crate) enum Node {
         /// The calls disagree on the position of nulls, so the order must be a time attribute, which has none.
         mixes_null_orders: bool,
     },
-    Match(MatchRecognize),
+    Match(Box<MatchRecognize>),
     /// `ORDER BY`, `LIMIT`, or both.
     Sort {
         order: Vec<SortField>,

@@ -61,7 +61,7 @@ impl Binder<'_> {
             projection.push(expr.remap(&|operand| partition.len() + operand));
         }
         columns.extend(results.iter().map(|result| result.field(&variables, &input.columns)));
-        let node = Node::Match(MatchRecognize { partition, order, variables, within, skip, results });
+        let node = Node::Match(Box::new(MatchRecognize { partition, order, variables, within, skip, results }));
         let matches = self.relation(node, vec![input], columns)?;
         Ok(Source::of(self.project(matches, projection, output)?))
     }
