@@ -4,7 +4,7 @@ config-version: 2
 profile: shop
 
 # Without this, an INSERT returns before its job has written the rows that the next step reads.
-on-run-start: "SET 'table.dml-sync' = 'true'"
+on-run-start: "{% do run_query(\"SET 'table.dml-sync' = 'true'\") %}"
 
 seeds:
   shop:
