@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tracing::info;
 
-use super::prefetch::{CHECK_INTERVAL, DIRECTORY, DiskSpace, RETENTION, WantedRuns, delete};
+use super::prefetch::{CHECK_INTERVAL, DIRECTORY, DiskSpace, RETENTION, RETRY_INTERVAL, WantedRuns, delete};
 use super::{Courier, relay};
 use crate::working_dir::is_memory_backed;
 
@@ -51,18 +51,23 @@ impl Courier {
     }
 }
 
+struct Entry {
+    last_wanted: Instant,
+    /// The earliest time for a download, if the index is missing.
+    due: Instant,
+}
+
 /// Owns the files of prefetched indexes.
 pub(crate) struct IndexPrefetcher {
     courier: Courier,
-    /// When each run was last wanted. Its index is downloaded only once, because the whole run follows in any case.
-    last_wanted: HashMap<FileDigest, Instant>,
+    entries: HashMap<FileDigest, Entry>,
     wanted: watch::Receiver<WantedRuns>,
 }
 
 impl IndexPrefetcher {
     /// `courier` is the one of the relay.
     pub(crate) fn new(courier: Courier, wanted: watch::Receiver<WantedRuns>) -> Self {
-        Self { courier, last_wanted: HashMap::new(), wanted }
+        Self { courier, entries: HashMap::new(), wanted }
     }
 
     /// Ends with the sender. On tmpfs it does nothing, because the files would take the tasks' memory.
@@ -76,18 +81,26 @@ impl IndexPrefetcher {
         }
     }
 
-    /// Downloads the indexes of new runs, and deletes those of expired ones.
+    /// Downloads the missing indexes, and deletes those of expired ones.
     pub(super) async fn step(&mut self, now: Instant, disk: DiskSpace) {
         let WantedRuns { runs, jobmanagers } = self.wanted.borrow_and_update().clone();
+        if disk.is_low() {
+            // The prefetcher of whole runs deletes the directory.
+            lock(&self.courier.prefetched_indexes).clear();
+            return;
+        }
         for run in runs.into_iter().filter(|run| run.bytes >= RUN_BYTES_MIN) {
-            if self.last_wanted.insert(run.digest, now).is_none()
-                && !disk.is_low()
-                && let Err(error) = self.download(run, &jobmanagers).await
-            {
+            let entry = self.entries.entry(run.digest).or_insert(Entry { last_wanted: now, due: now });
+            entry.last_wanted = now;
+            if now < entry.due || lock(&self.courier.prefetched_indexes).contains_key(&run.digest) {
+                continue;
+            }
+            entry.due = now + RETRY_INTERVAL;
+            if let Err(error) = self.download(run, &jobmanagers).await {
                 info!(digest = %run.digest, %error, "cannot prefetch the index of a state file");
             }
         }
-        let expired: Vec<_> = self.last_wanted.extract_if(|_, wanted| now >= *wanted + RETENTION).collect();
+        let expired: Vec<_> = self.entries.extract_if(|_, entry| now >= entry.last_wanted + RETENTION).collect();
         for (digest, _) in expired {
             lock(&self.courier.prefetched_indexes).remove(&digest);
             delete(self.courier.index_path(digest)).await;

@@ -29,7 +29,7 @@ const AGE_MS_MIN: u64 = 5000;
 pub(super) const RETENTION: Duration = Duration::from_secs(30);
 
 /// Time before a failed download is tried again.
-const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Time between two checks of the free space and the retention.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -80,6 +80,8 @@ async fn the_relay_answers_from_a_prefetched_index_until_a_task_fails() {
     assert!(!spare.reads_locally(INDEX_AT - 1..INDEX_AT + 1).await);
     spare.courier.forget_unverified_runs(JOB);
     assert!(!spare.reads_locally(INDEX_AT..INDEX_AT + 1).await);
+    assert_eq!([spare.step(1, true, 50).await.0, spare.step(31, true, 50).await.0], [0, 3]);
+    assert!(spare.reads_locally(INDEX_AT..INDEX_AT + 1).await);
 }
 
 #[tokio::test]
