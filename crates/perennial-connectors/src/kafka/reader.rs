@@ -144,7 +144,9 @@ impl<D, S> KafkaReader<D, S> {
         let ends = find(&mut cluster, &self.plan.settings.consumer, &ends)?;
         for (partition, next) in &positions {
             let restored = self.restored.iter().flatten().find(|split| split.is(partition));
-            let end = ends.get(partition).map(|end| end.offset).or(restored.and_then(|split| split.end));
+            // The source may have been bounded when the checkpoint was taken.
+            let restored_end = restored.and_then(|split| split.end).filter(|_| self.plan.bounded);
+            let end = ends.get(partition).map(|end| end.offset).or(restored_end);
             let lag = restored.map_or(0, |split| split.lag);
             self.readings.insert(partition.clone(), Reading { split: self.splits, next: *next, lag, end });
             self.splits += 1;
@@ -303,6 +305,10 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> K
         (0..errors).for_each(|_| out.count_error());
         if let Some(reading) = readings.get_mut(&partition) {
             reading.next = fetched.position();
+            // The records behind the end were skipped, and are still to be read by a job that continues from here.
+            if reading.next.offset > end {
+                reading.next = Position { topic_id: reading.next.topic_id, ..Position::new(end) };
+            }
             reading.lag = (fetched.high_watermark - reading.next.offset).max(0);
             if is_read {
                 out.from_split(reading.split);

@@ -72,6 +72,31 @@ fn a_topic_that_is_made_anew_is_read_from_its_beginning() {
     job.cancel().unwrap();
 }
 
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn a_source_that_is_no_longer_bounded_reads_the_records_behind_its_former_end() {
+    const TOPIC: &str = "unbounded-again";
+    write(broker(), TOPIC, 0, 0..300);
+    let number = |record: &ConsumerRecord<'_>, out: &mut Vec<u64>| {
+        out.push(u64::from_le_bytes(record.value.unwrap_or_default().try_into()?));
+        Ok(())
+    };
+    let source = KafkaSource::for_records(&broker().address, [TOPIC], number);
+    // The second partition never reaches its end, and keeps the job running.
+    let source = source.with_partition_stop(TOPIC, 0, 100).with_partition_stop(TOPIC, 1, 1);
+    let bounded = env(1);
+    bounded.enable_checkpointing(Duration::from_secs(3600));
+    let found = bounded.read_kafka(source).uid("numbers").collect();
+    let job = TestJob::start(&bounded).unwrap();
+    expect(&job, &found, 0..100);
+    let savepoint = job.stop().unwrap();
+
+    let (env, found) = numbers(broker(), TOPIC, None);
+    let job = TestJob::start_from(&savepoint, &env).unwrap();
+    expect(&job, &found, 100..300);
+    job.cancel().unwrap();
+}
+
 /// The broker comes back with a copy of its data that is older than what the job has read, and gets other records then.
 #[test]
 #[ignore = "needs Apache Kafka; tests/run runs it"]
