@@ -149,6 +149,7 @@ mod tests {
             .function("total", |map: BTreeMap<&str, Vec<f64>>| map.values().flatten().sum::<f64>())
             .function("earlier", |time: SystemTime| time - Duration::from_micros(1500))
             .function("to_number", |text: &str| text.parse::<i32>())
+            .function("sha224", |_: &str| "own".to_owned())
             .function("inverse", |n: i32| 100 / n)
             .function("ticket", || fastrand::i64(..))
             .volatile();
@@ -164,6 +165,7 @@ mod tests {
             ("CREATE TEMPORARY FUNCTION host AS 'domain' LANGUAGE RUST; SELECT host('a://b')", "=b"),
             ("SELECT CASE WHEN n <> 0 THEN inverse(n) END FROM (VALUES (0), (5)) AS t (n)", "=-|20"),
             ("SELECT n FROM (VALUES (0), (5)) AS t (n) WHERE n <> 0 AND inverse(n) > 1", "=5"),
+            ("SELECT sha224('a'), SUBSTRING(SHA2('a', 224), 1, 6)", "=own|abd375"),
             ("SELECT ticket() = ticket()", "=FALSE"),
             ("SELECT inverse(0)", "the function `INVERSE` panicked: attempt to divide by zero"),
             ("SELECT to_number('a')", "the function `TO_NUMBER` failed: invalid digit"),

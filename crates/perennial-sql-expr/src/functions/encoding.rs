@@ -118,11 +118,12 @@ fn string_or_integer(s: Signature, result: DataType) -> Checked {
 fn check_sha2(s: Signature) -> Checked {
     let mut s = s.takes(&[Any, Integer])?;
     match s.constant(1) {
-        Some(Value::Int(bits @ (224 | 256 | 384 | 512))) => {
+        Some(Value::Int(bits @ (256 | 384 | 512))) => {
             s.arguments.pop();
             s.means(&format!("SHA{bits}"))
         }
-        Some(Value::Int(_)) => Err(s.mismatch()),
+        // The name SHA224 may belong to a program's function.
+        Some(Value::Int(bits)) if bits != 224 => Err(s.mismatch()),
         _ => s.takes(&[Binary, Integer])?.returns(DataType::String),
     }
 }

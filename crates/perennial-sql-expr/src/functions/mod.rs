@@ -150,8 +150,9 @@ pub fn all() -> &'static [Function] {
     &TABLE
 }
 
+/// A program's function comes first, because it may be older than the built-in one of its name.
 fn find(name: &str) -> Option<&'static Function> {
-    all().iter().find(|function| function.name == name).or_else(|| user::find(name))
+    user::find(name).or_else(|| all().iter().find(|function| function.name == name))
 }
 
 /// Checks a call by upper-case name, and casts its arguments to the types that the function needs.

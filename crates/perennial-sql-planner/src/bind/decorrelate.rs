@@ -75,12 +75,7 @@ impl Decorrelated {
 
     /// Whether each condition that reads the subquery equates a value of it with one of the outer query.
     pub(super) fn has_only_equalities(&self) -> bool {
-        self.conditions.iter().filter(|condition| is_inner(condition)).all(|condition| match &condition.kind {
-            ExprKind::Call("=" | "IS NOT DISTINCT FROM", sides) => {
-                !sides.iter().all(is_inner) && !sides.iter().all(is_correlated)
-            }
-            _ => false,
-        })
+        self.conditions.iter().filter(|condition| is_inner(condition)).all(is_key_equality)
     }
 
     /// Aggregates `values`. The inner side of each condition becomes another key, so an outer row matches whole groups.
@@ -122,20 +117,26 @@ impl Decorrelated {
     }
 }
 
+/// Whether a condition is an equality of which one side reads only the subquery, and the other does not read it.
+fn is_key_equality(condition: &Expr) -> bool {
+    matches!(&condition.kind, ExprKind::Call("=" | "IS NOT DISTINCT FROM", sides)
+        if !sides.iter().all(is_inner) && sides.iter().any(|side| is_inner(side) && !is_correlated(side)))
+}
+
 /// The subquery's side of each condition that reads it. Fails unless all those are equalities with the outer query.
 fn inner_sides<'e>(binder: Binder, conditions: &'e mut [Expr]) -> Result<Vec<&'e mut Expr>> {
     let inner_side = |condition: &'e mut Expr| {
-        let is_equality = matches!(condition.kind, ExprKind::Call("=" | "IS NOT DISTINCT FROM", _));
+        let is_equality = is_key_equality(condition);
         let sides = match &mut condition.kind {
-            ExprKind::Call(_, sides) if is_equality && !sides.iter().all(is_inner) => sides.as_mut_slice(),
+            ExprKind::Call(_, sides) if is_equality => sides.as_mut_slice(),
             _ => &mut [],
         };
-        sides.iter_mut().find(|side| !is_correlated(side)).ok_or_else(|| {
+        sides.iter_mut().find(|side| is_inner(side)).ok_or_else(|| {
             let error = binder.unsupported(
                 "in this kind of subquery, comparing with a column of the outer query by an operator other than `=`",
             );
             error.hint(
-                "use a join, or a simple IN or EXISTS subquery that is combined with other conditions only by AND",
+                "give each query its own side of `=`; or use a join, or a simple IN or EXISTS subquery that is combined with other conditions only by AND",
             )
         })
     };

@@ -147,7 +147,10 @@ impl Block<'_> {
 pub fn is_reserved_function_name(name: &str) -> bool {
     const SYNTAX: &str =
         "CAST TRY_CAST GROUPING GROUPING_ID LAG TUMBLE HOP SESSION CUMULATE TABLE DESCRIPTOR UNNEST EXPLODE";
-    SYNTAX.split(' ').chain(functions::all().iter().map(|function| function.name)).any(|known| known == name)
+    // Programs of earlier releases could use these names, and keep their own functions.
+    const ADDED_LATER: [&str; 1] = ["SHA224"];
+    let built_in = functions::all().iter().map(|function| function.name).filter(|name| !ADDED_LATER.contains(name));
+    SYNTAX.split(' ').chain(built_in).any(|known| known == name)
         || aggregate::by_name(name).is_some()
         || Ranking::by_name(name).is_some()
         || window::auxiliary_function(name).is_some()

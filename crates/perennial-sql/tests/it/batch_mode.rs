@@ -23,6 +23,7 @@ SELECT c + 1, s FROM totals ==> 1,NULL
 SELECT 7 FROM totals ==> 7
 SELECT COUNT(*) FROM totals ==> 1
 SELECT n, (SELECT COUNT(*) FROM nothing) FROM t WHERE n = 3 ==> 3,0
+SELECT n, (SELECT COUNT(*) FROM t b WHERE b.n / 2 - a.n = 0) FROM t a WHERE n > 3 AND n < 7 ORDER BY n ==> 4,2 5,1 6,0
 SELECT n FROM t, totals WHERE n = c + 2 ==> 2
 SELECT COUNT(*) FROM t WHERE 0 IN (SELECT c FROM totals) ==> 10
 SELECT COUNT(*) FROM nothing HAVING COUNT(*) > 0 ==>
@@ -170,4 +171,15 @@ fn the_plan_shows_the_operators_and_its_script_has_the_mode() {
         assert!(explained.contains(part), "{explained}");
     }
     assert_eq!(planned(&job.script).plan.explain(), explained);
+}
+
+#[test]
+fn an_ambiguous_pattern_fails_instead_of_using_all_memory() {
+    let optional: String = (0..42).map(|number| format!("V{number}? ")).collect();
+    let script = format!(
+        "CREATE TABLE t (n INT, p AS PROCTIME()) WITH ('connector' = 'datagen', 'number-of-rows' = '4');
+        SELECT * FROM t MATCH_RECOGNIZE (ORDER BY p MEASURES Z.n AS n PATTERN ({optional} Z) DEFINE Z AS Z.n <> Z.n);"
+    );
+    let error = run_script(&script).unwrap_err().to_string();
+    assert!(error.contains("more than 10000 ways"), "{error}");
 }

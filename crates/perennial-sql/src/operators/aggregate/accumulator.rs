@@ -157,6 +157,10 @@ impl Call {
         let is_skipped = match self.spec.function {
             Function::Lag(..) | Function::Rank | Function::DenseRank => true,
             Function::ArrayAgg => false,
+            // Every result would scan past the entries without weight.
+            Function::Percentile(_) if arguments.clone().nth(1).and_then(Value::as_int).is_some_and(|it| it <= 0) => {
+                true
+            }
             _ => arguments.clone().any(Value::is_null),
         };
         if is_filtered || is_skipped {

@@ -9,10 +9,10 @@ use perennial_sql_expr::{DataType, Value, decimal};
 use super::multisets::Multisets;
 use super::numeric;
 
-/// How many numbers `count` occurrences of an entry stand for. A frequency that is not positive counts as zero.
+/// How many numbers `count` occurrences of an entry stand for.
 fn weight(entry: &Value, count: i64) -> i128 {
     let frequency = if let Value::List(pair) = entry { Value::at(pair, 1).as_int().unwrap_or_default() } else { 1 };
-    i128::from(frequency.max(0)) * i128::from(count)
+    i128::from(frequency) * i128::from(count)
 }
 
 fn number(entry: &Value, scale: u8) -> f64 {

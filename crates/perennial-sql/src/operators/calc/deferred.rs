@@ -39,8 +39,11 @@ impl DeferredErrors {
         self.0.keys().next().map_or(Ok(()), |message| Err(FinalRowError(message.clone())))
     }
 
+    /// Without errors there is no state, so a changed query may remove the operator.
     pub(super) fn snapshot(&self, name: &str, state: &mut FunctionSnapshotContext) {
-        state.list_state(name, self.0.clone());
+        if !self.0.is_empty() {
+            state.list_state(name, self.0.clone());
+        }
     }
 
     /// After rescaling, an error and its retraction may be in different subtasks. The job then fails, and no error is lost.

@@ -9,12 +9,22 @@
 
 use std::ops::ControlFlow::Continue;
 
-use perennial::Record;
+use perennial::{Record, SuppressRestarts, UserError};
 use perennial_sql_expr::{EvalError, Evaluator, Row, Value, Zone};
 use perennial_sql_planner::pattern::{MatchRecognize, Quantifier, Skip};
 
 use super::operands::{Operands, Rows, Run};
 use crate::operators::rows::RowMap;
+
+/// Several optional variables that accept the same rows multiply the branches of an attempt, until the executor runs out of memory.
+const BRANCHES_MAX: usize = 10_000;
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "MATCH_RECOGNIZE has found more than {BRANCHES_MAX} ways to assign the rows of one partial match to the variables; \
+     define conditions that exclude each other, or use fewer optional variables"
+)]
+struct TooManyBranches;
 
 /// The row count of each variable, up to the variable that has taken the last row.
 type Branch = Vec<u64>;
@@ -107,15 +117,18 @@ impl Matcher {
     }
 
     /// Offers the next row to all attempts. Before, the caller pops all matches, and expires the attempts that are due at `time`.
-    pub(super) fn push(&self, progress: &mut Progress, row: Row, time: i64) -> Result<(), EvalError> {
+    pub(super) fn push(&self, progress: &mut Progress, row: Row, time: i64) -> Result<(), UserError> {
         let number = progress.next_number();
         let Progress { rows, attempts, .. } = progress;
         rows.insert(number, row);
         attempts.insert(number, Attempt { time, branches: vec![Branch::new()], is_complete: false });
         let mut failed = Vec::new();
-        attempts.scan_mut::<(), EvalError>(.., |start, attempt| {
+        attempts.scan_mut::<(), UserError>(.., |start, attempt| {
             if !attempt.is_complete {
                 self.advance(attempt, Run { rows, start: *start, counts: &[], time })?;
+            }
+            if attempt.branches.len() > BRANCHES_MAX {
+                return Err(SuppressRestarts::new(TooManyBranches).into());
             }
             if attempt.branches.is_empty() {
                 failed.push(*start);
