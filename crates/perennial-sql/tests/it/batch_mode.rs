@@ -23,7 +23,6 @@ SELECT c + 1, s FROM totals ==> 1,NULL
 SELECT 7 FROM totals ==> 7
 SELECT COUNT(*) FROM totals ==> 1
 SELECT n, (SELECT COUNT(*) FROM nothing) FROM t WHERE n = 3 ==> 3,0
-SELECT n, (SELECT COUNT(*) FROM t b WHERE b.n / 2 - a.n = 0) FROM t a WHERE n > 3 AND n < 7 ORDER BY n ==> 4,2 5,1 6,0
 SELECT n FROM t, totals WHERE n = c + 2 ==> 2
 SELECT COUNT(*) FROM t WHERE 0 IN (SELECT c FROM totals) ==> 10
 SELECT COUNT(*) FROM nothing HAVING COUNT(*) > 0 ==>
@@ -51,7 +50,8 @@ SELECT COUNT(*) FROM nothing GROUP BY GROUPING SETS ((), (n), ()) ==> 0 0
 SELECT COUNT(*) FROM nothing GROUP BY n, ROLLUP (n + 1) ==>
 SELECT MOD(n, 2), COUNT(*) FROM t GROUP BY CUBE (MOD(n, 2)) ORDER BY 1 ==> NULL,10 0,5 1,5
 SELECT (SELECT DISTINCT n / 20 FROM t), (SELECT n FROM nothing), (SELECT NULLIF(n, 3) FROM t WHERE n = 3) ==> 0,NULL,NULL
-SELECT (SELECT b.n FROM t b WHERE GREATEST(b.n, 5) = a.n - 2) FROM t a WHERE a.n IN (1, 9) ORDER BY a.n ==> NULL 7";
+SELECT (SELECT b.n FROM t b WHERE GREATEST(b.n, 5) = a.n - 2) FROM t a WHERE a.n IN (1, 9) ORDER BY a.n ==> NULL 7
+SELECT n, (SELECT COUNT(*) FROM t b WHERE b.n / 2 - a.n = 0) FROM t a WHERE n > 3 AND n < 7 ORDER BY n ==> 4,2 5,1 6,0";
 
 /// The rows of a script's last query in their order. All have to be inserts.
 #[track_caller]
