@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use perennial_tests::wait_for;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::client::Session;
 use super::{cluster, refusal};
@@ -46,6 +46,6 @@ fn final_rows_are_written_once_after_a_failover_a_rescale_and_a_stop() -> Result
     cluster.run_cli(&["sql", "--wait", "-s", &savepoint, "--execute", &script(1_000_000)])?;
 
     let rows = Session::open(&cluster, "")?.run(&format!("{declarations}; SELECT * FROM counts ORDER BY k DESC"))?;
-    ensure!(rows == json!([[1, 10_000], [0, 10_000], [null, 20_000]]).to_string(), "{rows}");
+    ensure!(rows == "[[1,10000],[0,10000],[null,20000]]", "{rows}");
     Ok(())
 }
