@@ -69,26 +69,51 @@ fn header(bytes: u64) -> Vec<u8> {
     [MAGIC.as_slice(), &bytes.to_le_bytes()].concat()
 }
 
-/// Whether a file of so many bytes has the recorded length, and the recorded checksums in a range. Blocks.
-pub(super) fn matches(file: &Path, checksums: &Path, bytes: u64, range: Range<u64>) -> io::Result<bool> {
-    let checksums = File::open(checksums)?;
-    let mut found = [0; HEADER_BYTES];
-    checksums.read_exact_at(&mut found, 0)?;
-    if found != *header(bytes) {
-        return Ok(false);
-    }
-    let file = File::open(file)?;
-    let mut block = Vec::new();
-    for index in range.start / BLOCK_BYTES..range.end.min(bytes).div_ceil(BLOCK_BYTES) {
-        let mut expected = [0; 4];
-        checksums.read_exact_at(&mut expected, HEADER_BYTES as u64 + 4 * index)?;
-        block.resize(BLOCK_BYTES.min(bytes - index * BLOCK_BYTES) as usize, 0);
-        file.read_exact_at(&mut block, index * BLOCK_BYTES)?;
-        if crc32fast::hash(&block) != u32::from_le_bytes(expected) {
-            return Ok(false);
+/// Reads the blocks of a file, and compares them with their checksums. Every method blocks.
+pub(super) struct Verifier {
+    file: File,
+    checksums: File,
+    bytes: u64,
+    block: Vec<u8>,
+    /// The index of `block`, if it is intact.
+    verified: Option<u64>,
+}
+
+impl Verifier {
+    /// Fails unless the checksums are those of a file with so many bytes.
+    pub(super) fn open(file: &Path, checksums: &Path, bytes: u64) -> io::Result<Self> {
+        let (checksums, mut found) = (File::open(checksums)?, [0; HEADER_BYTES]);
+        checksums.read_exact_at(&mut found, 0)?;
+        if found != *header(bytes) {
+            return Err(io::ErrorKind::InvalidData.into());
         }
+        Ok(Self { file: File::open(file)?, checksums, bytes, block: Vec::new(), verified: None })
     }
-    Ok(true)
+
+    /// Passes the parts of a range to `each`, as far as the file has them. Fails at the first block that does not match.
+    pub(super) fn read(&mut self, range: Range<u64>, each: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+        let end = range.end.min(self.bytes);
+        for index in range.start / BLOCK_BYTES..end.div_ceil(BLOCK_BYTES) {
+            self.load(index)?;
+            let within = |at: u64| at.saturating_sub(index * BLOCK_BYTES).min(BLOCK_BYTES) as usize;
+            each(self.block.get(within(range.start)..within(end)).unwrap_or_default());
+        }
+        Ok(())
+    }
+
+    fn load(&mut self, index: u64) -> io::Result<()> {
+        if self.verified.take() != Some(index) {
+            let mut expected = [0; 4];
+            self.checksums.read_exact_at(&mut expected, HEADER_BYTES as u64 + 4 * index)?;
+            self.block.resize(BLOCK_BYTES.min(self.bytes - index * BLOCK_BYTES) as usize, 0);
+            self.file.read_exact_at(&mut self.block, index * BLOCK_BYTES)?;
+            if crc32fast::hash(&self.block) != u32::from_le_bytes(expected) {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
+        }
+        self.verified = Some(index);
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -106,7 +131,9 @@ mod tests {
                 content.chunks(chunk_bytes).for_each(|chunk| hasher.update(chunk));
                 std::fs::write(&checksums, hasher.finish().checksums).unwrap();
                 std::fs::write(&file, &content).unwrap();
-                let matches = |bytes, range| matches(&file, &checksums, bytes, range).unwrap();
+                let matches = |bytes, range| {
+                    Verifier::open(&file, &checksums, bytes).and_then(|mut it| it.read(range, &mut |_| ())).is_ok()
+                };
                 assert!(matches(bytes, 0..u64::MAX) && matches(bytes, bytes..bytes));
                 assert!(!matches(bytes - 1, 0..1), "a truncated file");
 

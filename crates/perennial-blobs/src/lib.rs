@@ -389,6 +389,10 @@ impl BlobGateway for BlobHandle {
         self.store.read(digest, range).await.ok_or(GetBlobError::NotFound { digest })
     }
 
+    async fn get_ranges(&self, digest: FileDigest, ranges: Vec<Range<u64>>) -> Result<BlobContent, GetBlobError> {
+        self.store.read_ranges(digest, ranges).await.ok_or(GetBlobError::NotFound { digest })
+    }
+
     async fn list(&self) -> Result<Vec<Blob>, Unavailable> {
         let store = Arc::clone(&self.store);
         let listed = self.store.disk().run(move || Ok(store.list())).await;

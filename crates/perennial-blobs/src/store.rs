@@ -20,6 +20,7 @@ use std::time::{Duration, SystemTime};
 use perennial_base::DiskGate;
 use perennial_rpc::artifact::ArtifactBytes;
 use perennial_rpc::blob::{Blob, BlobContent, PutBlobError};
+use perennial_rpc::blob_bytes;
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{ByteSize, FileDigest, sync_directory};
 use tokio::sync::Semaphore;
@@ -327,6 +328,17 @@ impl BlobStore {
             None => Box::pin(Checked::new(bytes, replica, Arc::clone(self))),
         };
         Some(BlobContent { size, bytes })
+    }
+
+    /// Concatenates ranges of a file. `None` if it is not here, is damaged, or has no checksums yet.
+    pub(crate) async fn read_ranges(
+        self: &Arc<Self>,
+        digest: FileDigest,
+        ranges: Vec<Range<u64>>,
+    ) -> Option<BlobContent> {
+        let replica = self.replica(digest).filter(|replica| self.is_usable(*replica))?;
+        let bytes = self.read_verified(replica, ranges).await?;
+        Some(BlobContent { size: replica.bytes, bytes: blob_bytes::chunks(bytes) })
     }
 
     pub(crate) fn counts(&self) -> StoreCounts {

@@ -48,6 +48,12 @@ pub trait BlobGateway: Send + Sync + 'static {
         self.get(digest, range).await
     }
 
+    /// Concatenates ranges of the asked member's own replica, if they fit into a [batch](crate::executor::relay::batch_bytes).
+    /// A member may refuse, or send no bytes. The ranges are then read one by one, which also finds other replicas.
+    async fn get_ranges(&self, digest: FileDigest, _ranges: Vec<Range<u64>>) -> Result<BlobContent, GetBlobError> {
+        Err(GetBlobError::NotFound { digest })
+    }
+
     /// What the asked member itself has.
     async fn list(&self) -> Result<Vec<Blob>, Unavailable>;
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use perennial_types::FileDigest;
 use tokio_stream::StreamExt;
 
-use crate::artifact::{CHUNK_BYTES_MAX, PutScope};
+use crate::artifact::{ArtifactBytes, CHUNK_BYTES_MAX, PutScope};
 use crate::blob::{Blob, BlobContent, BlobGateway};
 
 /// How long the store keeps what nothing in the log names yet. The entry that names it follows within seconds.
@@ -37,9 +37,13 @@ pub async fn collect(mut content: BlobContent, digest: FileDigest, wanted: Optio
 
 /// Has the store keep these bytes, whose digest this is.
 pub async fn store(to: &dyn BlobGateway, digest: FileDigest, bytes: Vec<u8>) -> io::Result<()> {
-    let (blob, bytes) = (Blob { digest, bytes: bytes.len() as u64 }, Bytes::from(bytes));
-    let chunks = (0..bytes.len()).step_by(CHUNK_BYTES_MAX);
-    let chunks: Vec<_> = chunks.map(|at| Ok(bytes.slice(at..bytes.len().min(at + CHUNK_BYTES_MAX)))).collect();
-    let chunks = Box::pin(tokio_stream::iter(chunks));
-    to.put(blob, KEEP, PutScope::Replicated, chunks).await.map_err(io::Error::other)
+    let blob = Blob { digest, bytes: bytes.len() as u64 };
+    to.put(blob, KEEP, PutScope::Replicated, chunks(bytes)).await.map_err(io::Error::other)
+}
+
+/// Splits bytes into chunks that each fit into a message.
+pub fn chunks(bytes: Vec<u8>) -> ArtifactBytes {
+    let bytes = Bytes::from(bytes);
+    let starts = (0..bytes.len()).step_by(CHUNK_BYTES_MAX);
+    Box::pin(tokio_stream::iter(starts.map(move |at| Ok(bytes.slice(at..bytes.len().min(at + CHUNK_BYTES_MAX))))))
 }

@@ -191,16 +191,10 @@ impl Run {
         self.groups.contains(rank.group()) && self.filter.may_have(rank)
     }
 
-    /// Reads the block at `extent` into `buffer` and returns the value of a key. An inner none says that the key is removed.
-    fn find<'b>(
-        &self,
-        extent: Range<u64>,
-        key: &[u8],
-        buffer: &'b mut Vec<u8>,
-    ) -> Result<Option<Option<&'b [u8]>>, StateFileError> {
-        self.file.read(extent.clone(), buffer).map_err(StateFileError::Read)?;
-        let cut_off = || self.damaged(extent.start, "a state entry is truncated");
-        let (mut rest, mut parts, mut lengths) = (self.checked(buffer, extent.start)?, Located::default(), None);
+    /// The value of a key in the block that was read at `offset`. An inner none says that the key is removed.
+    fn find<'b>(&self, block: &'b [u8], offset: u64, key: &[u8]) -> Result<Option<Option<&'b [u8]>>, StateFileError> {
+        let cut_off = || self.damaged(offset, "a state entry is truncated");
+        let (mut rest, mut parts, mut lengths) = (self.checked(block, offset)?, Located::default(), None);
         while !rest.is_empty() {
             // Most entries have the lengths of the entry before. Then the processor knows where the next entry is, and reads ahead.
             if lengths.is_none() || lengths != rest.first_chunk::<2>().copied() {

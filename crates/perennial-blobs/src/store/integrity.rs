@@ -19,12 +19,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use perennial_base::Sha256;
 use perennial_rpc::artifact::ArtifactBytes;
+use perennial_rpc::executor::relay::batch_bytes;
 use perennial_types::FileDigest;
 use perennial_types::planted::Bug;
 use tokio_stream::{Stream, StreamExt};
 use tracing::{info, warn};
 
-use super::super::checksums::{self, BLOCK_BYTES, Hashed, Hasher};
+use super::super::checksums::{BLOCK_BYTES, Hashed, Hasher, Verifier};
 use super::BlobStore;
 
 /// Directories below that of the store, and the extensions of their files. Released versions take any file whose name is a digest
@@ -104,9 +105,28 @@ impl BlobStore {
     }
 
     async fn matches(&self, replica: Replica, range: Range<u64>) -> bool {
+        let open = self.verifier(replica);
+        self.disk().run(move || open()?.read(range, &mut |_| ())).await.is_ok()
+    }
+
+    /// Concatenates ranges of a replica, if all match their checksums. The first that does not is [checked](Self::check).
+    pub(super) async fn read_verified(self: &Arc<Self>, replica: Replica, ranges: Vec<Range<u64>>) -> Option<Vec<u8>> {
+        let (open, length) = (self.verifier(replica), batch_bytes(&ranges)?);
+        let read = move || {
+            let (mut verifier, mut bytes) = (open()?, Vec::with_capacity(length as usize));
+            let mut append = |part: &[u8]| bytes.extend_from_slice(part);
+            let failed = ranges.into_iter().find(|range| verifier.read(range.clone(), &mut append).is_err());
+            Ok((bytes, failed))
+        };
+        let (bytes, failed) = self.disk().run(read).await.ok()?;
+        let Some(failed) = failed else { return Some(bytes) };
+        self.check(replica, failed).await;
+        None
+    }
+
+    fn verifier(&self, replica: Replica) -> impl FnOnce() -> io::Result<Verifier> + use<> {
         let (file, checksums) = (self.path(replica.digest), self.path_in(CHECKSUMS, replica.digest));
-        let compared = self.disk().run(move || checksums::matches(&file, &checksums, replica.bytes, range));
-        matches!(compared.await, Ok(true))
+        move || Verifier::open(&file, &checksums, replica.bytes)
     }
 
     /// Whether ranges of a replica can be verified without reading all of it.

@@ -130,6 +130,26 @@ fn flip(path: &Path, at: usize) {
 }
 
 #[tokio::test]
+async fn a_batch_of_ranges_is_read_unless_it_is_too_large_or_touches_a_damaged_block() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, content) = (open(dir.path(), None), Vec::from_iter((0..3_000_000u32).map(|at| (at / 7) as u8)));
+    let file = put(&store, &content).await;
+    let read = async |ranges: &[Range<u64>]| {
+        let content = store.read_ranges(file.digest, ranges.to_vec()).await?;
+        let bytes = ranges.iter().map(|range| range.end - range.start).sum();
+        Some(blob_bytes::collect(content, file.digest, Some(bytes)).await.unwrap())
+    };
+    let ranges = [5..9, 9..9, 20..65_536, 65_000..400_000, 7..8, 2_999_000..3_000_000];
+    let expected = ranges.clone().map(|range| &content[range.start as usize..range.end as usize]).concat();
+    assert!(read(&ranges).await == Some(expected));
+    assert!(read(&[0..1 << 20, 0..1]).await.is_none());
+    flip(&store.path(file.digest), 2_990_000);
+    assert!(read(&ranges[..5]).await.is_some());
+    assert!(read(&ranges).await.is_none());
+    assert_eq!(store.counts().quarantined, 1);
+}
+
+#[tokio::test]
 async fn a_large_file_is_verified_while_it_is_read() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), None);

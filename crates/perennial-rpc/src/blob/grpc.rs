@@ -183,11 +183,14 @@ impl pb::blobs_server::Blobs for BlobServer {
         request: Request<pb::GetBlobRequest>,
     ) -> Result<Response<Answers<pb::GetBlobResponse>>, Status> {
         use pb::get_blob_response::{Header, NotFound, Part};
-        let pb::GetBlobRequest { digest, range, from_here } = request.into_inner();
+        let pb::GetBlobRequest { digest, range, from_here, ranges } = request.into_inner();
         let digest = id(&digest, "get_blob.digest").map_err(malformed)?;
         let range = range.map(|range| range.start..range.end);
         let part = |part| pb::GetBlobResponse { part: Some(part) };
         let content = match from_here {
+            _ if !ranges.is_empty() => {
+                self.gateway.get_ranges(digest, ranges.into_iter().map(|range| range.start..range.end).collect()).await
+            }
             true => self.gateway.get_from_here(digest, range).await,
             false => self.gateway.get(digest, range).await,
         };
@@ -278,10 +281,13 @@ impl BlobClient {
         digest: FileDigest,
         range: Option<Range<u64>>,
         from_here: bool,
+        ranges: Vec<Range<u64>>,
     ) -> Result<BlobContent, GetBlobError> {
         use pb::get_blob_response::Part;
-        let range = range.map(|range| pb::get_blob_request::Range { start: range.start, end: range.end });
-        let request = pb::GetBlobRequest { digest: Bytes::copy_from_slice(digest.as_bytes()), range, from_here };
+        let encode = |Range { start, end }| pb::get_blob_request::Range { start, end };
+        let (range, ranges) = (range.map(encode), ranges.into_iter().map(encode).collect());
+        let request =
+            pb::GetBlobRequest { digest: Bytes::copy_from_slice(digest.as_bytes()), range, from_here, ranges };
         let mut parts = self.answer(self.client.get_blob(request)).await?.into_inner();
         let first = self.answer(parts.message()).await?;
         match first.and_then(|message| message.part) {
@@ -363,11 +369,15 @@ impl BlobGateway for BlobClient {
     }
 
     async fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {
-        self.read(digest, range, false).await
+        self.read(digest, range, false, Vec::new()).await
     }
 
     async fn get_from_here(&self, digest: FileDigest, range: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {
-        self.read(digest, range, true).await
+        self.read(digest, range, true, Vec::new()).await
+    }
+
+    async fn get_ranges(&self, digest: FileDigest, ranges: Vec<Range<u64>>) -> Result<BlobContent, GetBlobError> {
+        self.read(digest, Some(0..0), true, ranges).await
     }
 
     async fn list(&self) -> Result<Vec<Blob>, Unavailable> {

@@ -4,6 +4,9 @@
 //! question   SHA-256 of the file, u64 first byte, u64 end; little endian
 //! answer     one byte 0 and the bytes of the range, or one byte 1 and the reason as text
 //!
+//! batch      SHA-256 of the file, u64::MAX - 1, u64 number of ranges; then u64 first byte and u64 end of each
+//! answer     as for a question, with the ranges concatenated. A release without batches closes the connection
+//!
 //! upload     u64 length of the file, u64 its CRC-32, u64 lease in ms, u64 0, u64::MAX, u64 length of its path; then the path
 //! answer     one byte 0 and the file's SHA-256, or one byte 1 and the reason, or one byte 2 if too many uploads are in progress
 //! ```
@@ -19,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use perennial_types::FileDigest;
 
-/// The longest range of one question.
+/// The most bytes that one question or batch asks for.
 pub const RANGE_BYTES_MAX: u64 = 1 << 20;
 
 /// First byte of an answer that has the range.
@@ -33,6 +36,12 @@ pub const BUSY: u8 = 2;
 
 /// Stands for the first byte of a range in the request for an upload.
 const UPLOAD_MARK: u64 = u64::MAX;
+
+/// The same for a batch.
+const BATCH_MARK: u64 = u64::MAX - 1;
+
+/// The most ranges of one batch. A JobManager reads them in sequence, and has to meet the relay's deadline with a slow disk too.
+const BATCH_RANGES_MAX: u64 = 128;
 
 /// Linux's `PATH_MAX`.
 const PATH_BYTES_MAX: u64 = 4096;
@@ -104,6 +113,60 @@ pub fn ask(socket: &Path, digest: FileDigest, range: Range<u64>, patience: Durat
     let mut stream = send(socket, &question, patience)?;
     let kind = read_kind(&mut stream)?;
     read_answer(stream, kind, range.end.saturating_sub(range.start))
+}
+
+/// The file of a batch, and the length of the ranges that follow the question. `None` for any other question.
+pub fn decode_batch(question: &Question) -> Option<(FileDigest, usize)> {
+    let (digest, rest) = question.split_first_chunk()?;
+    let words: [[u8; 8]; 2] = rest.as_chunks().0.try_into().ok()?;
+    let [BATCH_MARK, count @ 1..=BATCH_RANGES_MAX] = words.map(u64::from_le_bytes) else { return None };
+    Some((FileDigest::from_bytes(*digest), count as usize * size_of::<Range<u64>>()))
+}
+
+/// The ranges of a batch, and their bytes. `None` if these are too many.
+pub fn decode_ranges(encoded: &[u8]) -> Option<(Vec<Range<u64>>, u64)> {
+    let pairs = encoded.as_chunks().0.as_chunks().0.iter();
+    let ranges: Vec<_> = pairs.map(|[start, end]| u64::from_le_bytes(*start)..u64::from_le_bytes(*end)).collect();
+    batch_bytes(&ranges).map(|bytes| (ranges, bytes))
+}
+
+/// The bytes of these ranges. `None` if they do not fit into one batch.
+pub fn batch_bytes(ranges: &[Range<u64>]) -> Option<u64> {
+    let bytes = ranges.iter().try_fold(0u64, |sum, range| sum.checked_add(range.end.checked_sub(range.start)?))?;
+    (bytes <= RANGE_BYTES_MAX && ranges.len() as u64 <= BATCH_RANGES_MAX).then_some(bytes)
+}
+
+/// Asks once for as many leading ranges as fit into a batch, and returns the bytes of each, or none after a refusal. Blocks.
+pub fn ask_batch(
+    socket: &Path,
+    digest: FileDigest,
+    ranges: &mut dyn Iterator<Item = Range<u64>>,
+    timeout: Duration,
+) -> io::Result<Vec<Vec<u8>>> {
+    let (mut words, mut lengths, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for Range { start, end } in ranges.take(BATCH_RANGES_MAX as usize) {
+        let length = end.saturating_sub(start);
+        if length > RANGE_BYTES_MAX - bytes {
+            break;
+        }
+        words.extend([start, end].map(u64::to_le_bytes));
+        lengths.push(length as usize);
+        bytes += length;
+    }
+    if lengths.is_empty() {
+        return Ok(Vec::new());
+    }
+    let head = [BATCH_MARK, lengths.len() as u64].map(u64::to_le_bytes);
+    let mut stream = send(socket, &[digest.as_bytes(), head.as_flattened(), words.as_flattened()].concat(), timeout)?;
+    let kind = read_kind(&mut stream)?;
+    if kind != GIVEN {
+        return Ok(Vec::new());
+    }
+    let read = |length| {
+        let mut range = vec![0; length];
+        stream.read_exact(&mut range).map(|()| range)
+    };
+    lengths.into_iter().map(read).collect()
 }
 
 fn send(socket: &Path, request: &[u8], read_timeout: Duration) -> io::Result<UnixStream> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use perennial_rpc::executor::relay::{RANGE_BYTES_MAX, Upload, ask};
+use perennial_rpc::executor::relay::{RANGE_BYTES_MAX, Upload, ask, ask_batch};
 use perennial_state::{ClusterFiles, Uploader};
 use perennial_types::FileDigest;
 
@@ -69,6 +69,10 @@ impl ClusterFiles for Relayed {
             bytes.append(&mut self.piece(digest, at..end.min(at + RANGE_BYTES_MAX))?);
             Ok(bytes)
         })
+    }
+
+    fn get_batch(&self, digest: FileDigest, ranges: &mut dyn Iterator<Item = Range<u64>>) -> Vec<Vec<u8>> {
+        ask_batch(&self.socket, digest, ranges, PATIENCE).unwrap_or_default()
     }
 
     fn metadata(&self, _location: &str) -> io::Result<Vec<u8>> {

@@ -10,12 +10,12 @@ use std::thread::Thread;
 use std::time::Duration;
 use std::{fmt, io};
 
-use perennial_types::{StateFile, error_chain, lock};
+use perennial_types::{FileDigest, Home, StateFile, error_chain, lock};
 
 use crate::background::thread;
 use crate::copy::{check_file, read_checked};
 use crate::spill_directory::SpillFile;
-use crate::{LocalDirectory, Places, Storage};
+use crate::{ClusterFiles, LocalDirectory, Places, Storage};
 
 /// A smaller run has arrived before its task begins.
 const ASIDE_BYTES_MIN: u64 = 256 << 10;
@@ -28,6 +28,7 @@ const HEAD_START: Duration = Duration::from_secs(2);
 pub(super) struct Arrival {
     /// Whether the file only got a second name, and is being checked.
     pub(super) is_linked: bool,
+    in_cluster: Option<(Arc<dyn ClusterFiles>, FileDigest)>,
     progress: Arc<Progress>,
     /// Unparked, it ends the head start.
     thread: Option<Thread>,
@@ -67,7 +68,9 @@ impl Arrival {
         let here = LocalDirectory::of_copies(place.directory.path());
         let file = StateFile { name: place.number.to_string(), ..file.clone() };
         let (is_small, is_linked) = (file.bytes < ASIDE_BYTES_MIN, here.adopt(&file.name, address, file.bytes)?);
-        let mut arrival = Self { is_linked, progress: Arc::default(), thread: None };
+        let digest = address.strip_prefix(Home::CLUSTER).and_then(|path| path.trim_start_matches('/').parse().ok());
+        let in_cluster = places.cluster().ok().cloned().zip(digest);
+        let mut arrival = Self { is_linked, in_cluster, progress: Arc::default(), thread: None };
         arrival.add_source(places, &file, address)?;
         let (address, progress, place) = (address.to_owned(), Arc::clone(&arrival.progress), Arc::clone(place));
         let bring = move || {
@@ -117,15 +120,16 @@ impl Arrival {
         self.progress.outcome.wait().clone().map_err(io::Error::other)
     }
 
-    /// Reads where the checkpoint has the file. None says that the bytes are here.
+    /// Reads where the checkpoint has the file. None says that the download has finished meanwhile.
     pub(super) fn get(&self, range: Range<u64>) -> io::Result<Option<Vec<u8>>> {
-        if !self.is_under_way()? || self.is_linked {
-            return Ok(None);
-        }
         match self.progress.get(range) {
             Err(_) if !self.is_under_way()? => Ok(None),
             read => read.map(Some),
         }
+    }
+
+    pub(super) fn get_batch(&self, ranges: &mut dyn Iterator<Item = Range<u64>>) -> Vec<Vec<u8>> {
+        self.in_cluster.as_ref().map(|(cluster, digest)| cluster.get_batch(*digest, ranges)).unwrap_or_default()
     }
 }
 

@@ -35,9 +35,9 @@ impl RunFile {
         self.arrival.as_ref().is_some_and(|arrival| arrival.is_under_way().unwrap_or_default())
     }
 
-    /// Whether each read is a request to the storage of a checkpoint.
-    pub(super) fn is_remote(&self) -> bool {
-        self.is_under_way() && self.arrival.as_ref().is_some_and(|arrival| !arrival.is_linked)
+    /// Its download, while each read is a request to the storage of a checkpoint.
+    pub(super) fn remote(&self) -> Option<&Arrival> {
+        self.arrival.as_ref().filter(|arrival| !arrival.is_linked && self.is_under_way())
     }
 
     /// Whether its download has failed.
@@ -57,14 +57,14 @@ impl RunFile {
 
     /// Returns false if the file is local.
     fn read_remote(&self, range: &Range<u64>, buffer: &mut Vec<u8>) -> io::Result<bool> {
-        let bytes = self.arrival.as_ref().map_or(Ok(None), |arrival| arrival.get(range.clone()))?;
-        Ok(bytes.map(|bytes| *buffer = bytes).is_some())
+        let Some(remote) = self.remote() else { return self.check_usable().map(|()| false) };
+        Ok(remote.get(range.clone())?.map(|bytes| *buffer = bytes).is_some())
     }
 
     /// Reads a range for somebody who goes through the whole file, and so waits for it. No file stays open, because a job may have
     /// hundreds of cursors.
     pub(super) fn read_in_order(&self, range: Range<u64>, buffer: &mut Vec<u8>) -> io::Result<()> {
-        self.wait_until_here()?;
+        self.wait_until_usable()?;
         self.read_from(&self.open()?, range, buffer)
     }
 
@@ -106,7 +106,6 @@ impl RunFile {
     }
 
     fn read_from(&self, file: &File, range: Range<u64>, buffer: &mut Vec<u8>) -> io::Result<()> {
-        self.check_usable()?;
         let bytes = range.end.saturating_sub(range.start) as usize;
         buffer.reserve_exact(bytes.saturating_sub(buffer.len()));
         buffer.resize(bytes, 0);

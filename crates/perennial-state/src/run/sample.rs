@@ -41,9 +41,10 @@ pub(crate) fn sample_live(runs: &[Arc<Run>]) -> Result<Vec<LiveEntry>, StateFile
 /// Whether a run has a value or a tombstone for the key.
 fn any_has(runs: &[Arc<Run>], rank: Rank, key: &[u8], buffer: &mut Vec<u8>) -> Result<bool, StateFileError> {
     for run in runs.iter().filter(|run| run.may_have(rank)) {
-        if let Some(block) = run.ranks.partition_point(|first| *first <= rank).checked_sub(1)
-            && run.find(run.extent(block..block + 1), key, buffer)?.is_some()
-        {
+        let Some(block) = run.ranks.partition_point(|first| *first <= rank).checked_sub(1) else { continue };
+        let extent = run.extent(block..block + 1);
+        run.file.read(extent.clone(), buffer).map_err(StateFileError::Read)?;
+        if run.find(buffer, extent.start, key)?.is_some() {
             return Ok(true);
         }
     }

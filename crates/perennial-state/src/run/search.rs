@@ -1,7 +1,7 @@
 //! Looks for many keys in the runs of a store at once.
 //!
-//! The keys go through each run in stages: filter, index, blocks. Within a stage the cache misses of different keys overlap, and slow
-//! reads are made side by side.
+//! The keys go through each run in stages: filter, index, blocks. Within a stage the cache misses of different keys overlap.
+//! Remote blocks are read in batches where the storage can, and other slow reads are made side by side.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -89,15 +89,27 @@ impl Search {
             return Ok(());
         }
         meter.disk_reads.fetch_add(probes.len() as u64, Ordering::Relaxed);
-        let mut slow_reads = if run.file.is_remote() { SLOW_READS_MIN } else { 0 };
-        let (mut rest, mut last) = (probes.as_slice(), Instant::now());
+        let mut search = |probe: &Probe, block: &[u8]| {
+            let Some(wanted) = wanted.get_mut(probe.wanted) else { return Ok(()) };
+            let found = run.find(block, probe.extent.start, wanted.key(keys))?;
+            found.map_or(Ok(()), |value| wanted.found(keys, value, each))
+        };
+        let mut rest = probes.as_slice();
+        while let Some(remote) = run.file.remote()
+            && let blocks = remote.get_batch(&mut rest.iter().map(|probe| probe.extent.clone()))
+            && !blocks.is_empty()
+        {
+            rest.iter().zip(&blocks).try_for_each(|(probe, block)| search(probe, block))?;
+            rest = rest.get(blocks.len()..).unwrap_or_default();
+        }
+        let mut slow_reads = if run.file.remote().is_some() { probes.len().max(SLOW_READS_MIN) } else { 0 };
+        let mut last = Instant::now();
         while let Some((probe, later)) = rest.split_first()
             && (later.is_empty() || slow_reads < SLOW_READS_MIN.max((probes.len() - rest.len()) / 8))
         {
-            let Some(wanted) = wanted.get_mut(probe.wanted) else { break };
-            let found = run.find(probe.extent.clone(), wanted.key(keys), block)?;
+            run.file.read(probe.extent.clone(), block).map_err(StateFileError::Read)?;
             slow_reads += usize::from(last.elapsed() > SLOW);
-            found.map_or(Ok(()), |value| wanted.found(keys, value, each))?;
+            search(probe, block)?;
             (rest, last) = (later, Instant::now());
         }
         let key_of = |probe: &Probe| wanted.get(probe.wanted).map_or(&[][..], |wanted| wanted.key(keys));
@@ -154,7 +166,8 @@ fn read_side_by_side<'k>(
     let read = |probes: &&[Probe]| {
         let (mut found, mut block) = (Found::new(), Vec::new());
         for probe in *probes {
-            let value = run.find(probe.extent.clone(), key_of(probe), &mut block)?;
+            run.file.read(probe.extent.clone(), &mut block).map_err(StateFileError::Read)?;
+            let value = run.find(&block, probe.extent.start, key_of(probe))?;
             found.extend(value.map(|value| (probe.wanted, value.map(<[u8]>::to_vec))));
         }
         Ok(found)

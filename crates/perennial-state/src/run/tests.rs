@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
@@ -181,6 +181,51 @@ fn keys_are_found_before_the_file_is_here_and_a_checkpoint_waits_for_it() {
         assert_eq!((stored.is_ok(), find_all().is_ok()), (arrives, arrives), "{stored:?}");
         assert_eq!(fs::read(next.path().join(&file.name)).ok(), arrives.then(|| bytes.clone()));
     }
+}
+
+/// A cluster that reads 100 blocks with one request until it has had so many batches. It counts its other requests.
+struct Batching(Slow, Arc<[AtomicUsize; 2]>);
+
+impl ClusterFiles for Batching {
+    fn metadata(&self, location: &str) -> io::Result<Vec<u8>> {
+        self.0.metadata(location)
+    }
+
+    fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
+        self.1[1].fetch_add(usize::from(range != Some(0..self.0.0.len() as u64)), Ordering::Relaxed);
+        self.0.get(digest, range)
+    }
+
+    fn get_batch(&self, _: FileDigest, ranges: &mut dyn Iterator<Item = Range<u64>>) -> Vec<Vec<u8>> {
+        let count =
+            self.1[0].fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).map_or(0, |_| 100);
+        ranges.take(count).map(|range| self.0.0[range.start as usize..range.end as usize].to_vec()).collect()
+    }
+
+    fn put(&self, bytes: Vec<u8>) -> io::Result<FileDigest> {
+        self.0.put(bytes)
+    }
+}
+
+#[test]
+fn remote_blocks_are_read_in_batches_and_singly_after_a_refusal() {
+    let (home, entries) = (StateHome::alone(0), sample(5000));
+    let written = write(&home, &entries);
+    let (bytes, file) = (fs::read(&written.file.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
+    let (gate, counts) = (Arc::new(OnceLock::new()), Arc::<[AtomicUsize; 2]>::default());
+    let cluster = Batching(Slow(bytes, Arc::clone(&gate), Arc::default()), Arc::clone(&counts));
+    let (places, address) =
+        (Places::default().with_cluster(cluster), format!("cluster:/{}", FileDigest::from_bytes([1; 32])));
+    let runs = [Arc::new(Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap())];
+    let single_reads = |batches| {
+        counts[0].store(batches, Ordering::Relaxed);
+        counts[1].store(0, Ordering::Relaxed);
+        find_all(&runs, &entries, &home.meter).unwrap();
+        counts[1].load(Ordering::Relaxed)
+    };
+    let unbatched = single_reads(0);
+    assert_eq!([single_reads(3), single_reads(usize::MAX)], [unbatched - 300, 0]);
+    gate.set(true).unwrap();
 }
 
 #[test]

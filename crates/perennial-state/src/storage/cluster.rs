@@ -22,6 +22,11 @@ pub trait ClusterFiles: Send + Sync {
     /// The bytes of a file, or those of a range of it.
     fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>>;
 
+    /// The bytes of as many leading ranges as one request can read, or of none. The caller uses [`get`](Self::get) for the others.
+    fn get_batch(&self, _digest: FileDigest, _ranges: &mut dyn Iterator<Item = Range<u64>>) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
     /// Has the cluster keep a file.
     fn put(&self, bytes: Vec<u8>) -> io::Result<FileDigest>;
 }

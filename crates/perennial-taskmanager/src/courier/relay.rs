@@ -14,7 +14,7 @@ use perennial_base::{Sha256, boxed, next_output, spawn_blocking};
 use perennial_rpc::artifact::ArtifactBytes;
 use perennial_rpc::blob::{Blob, BlobClient, BlobGateway, GetBlobError};
 use perennial_rpc::blob_bytes;
-use perennial_rpc::executor::relay::{BUSY, GIVEN, Question, REFUSED, Upload, decode};
+use perennial_rpc::executor::relay::{BUSY, GIVEN, Question, REFUSED, Upload, decode, decode_batch, decode_ranges};
 use perennial_types::frozen_text::IS_DAMAGED;
 use perennial_types::{Declined, FileDigest, MISSING_STATE_HINT};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -77,6 +77,15 @@ impl Drop for Relay {
 async fn answer(mut stream: UnixStream, courier: Courier, keepers: Vec<String>) -> Option<()> {
     let mut question: Question = [0; _];
     timeout(DEADLINE, stream.read_exact(&mut question)).await.ok()?.ok()?;
+    if let Some((digest, encoded_bytes)) = decode_batch(&question) {
+        let mut encoded = vec![0; encoded_bytes];
+        timeout(DEADLINE, stream.read_exact(&mut encoded)).await.ok()?.ok()?;
+        let (ranges, bytes) = decode_ranges(&encoded)?;
+        return match read_batch(&courier, digest, &ranges, bytes, &keepers).await {
+            Some(bytes) => reply(stream, GIVEN, &bytes).await,
+            None => reply(stream, REFUSED, &[]).await,
+        };
+    }
     let result = match Upload::decode(&question) {
         None => {
             let (digest, range) = decode(&question)?;
@@ -170,6 +179,28 @@ pub(super) async fn read_remote(
     }
     reasons.extend(is_missing.then(|| MISSING_STATE_HINT.to_owned()));
     Err(format!("cannot download the checkpoint file from any JobManager: {}", reasons.join("; ")))
+}
+
+/// Asks each JobManager that has not been silent. Errors are left to the executor's single reads, which follow a refusal.
+async fn read_batch(
+    courier: &Courier,
+    digest: FileDigest,
+    ranges: &[Range<u64>],
+    bytes: u64,
+    jobmanagers: &[String],
+) -> Option<Vec<u8>> {
+    for jobmanager in jobmanagers.iter().filter(|jobmanager| !courier.peers.is_silent(jobmanager)) {
+        let read = async {
+            let content = courier.peers.client(jobmanager).ok()?.get_ranges(digest, ranges.to_vec()).await.ok()?;
+            blob_bytes::collect(content, digest, Some(bytes)).await.ok()
+        };
+        match timeout(DEADLINE, read).await {
+            Ok(Some(read)) => return Some(read),
+            Ok(None) => {}
+            Err(_) => courier.peers.mark_silent(jobmanager),
+        }
+    }
+    None
 }
 
 async fn read_range(

@@ -1,3 +1,4 @@
+mod batched_reads;
 mod downgrade;
 mod indexes;
 mod packs;
@@ -39,6 +40,8 @@ struct Kept {
     is_slow: bool,
     /// A member dies during the next transfer.
     loses_member: bool,
+    /// As a release without batches, which sends no bytes for one.
+    ignores_batches: bool,
 }
 
 impl Store {
@@ -102,6 +105,15 @@ impl BlobGateway for Store {
         let asked = range.map_or(&bytes[..], |range| &bytes[range.start as usize..range.end as usize]);
         let chunks: Vec<_> = asked.chunks(CHUNK_BYTES_MAX).map(|chunk| Ok(chunk.to_vec().into())).collect();
         Ok(BlobContent { size: bytes.len() as u64, bytes: Box::pin(tokio_stream::iter(chunks)) })
+    }
+
+    async fn get_ranges(&self, digest: FileDigest, ranges: Vec<Range<u64>>) -> Result<BlobContent, GetBlobError> {
+        let mut kept = lock(&self.0);
+        kept.gets += 1;
+        let bytes = kept.files.get(&digest).ok_or(GetBlobError::NotFound { digest })?;
+        let ranges = ranges.into_iter().filter(|_| !kept.ignores_batches);
+        let asked = ranges.flat_map(|range| &bytes[range.start as usize..range.end as usize]).copied().collect();
+        Ok(BlobContent { size: bytes.len() as u64, bytes: perennial_rpc::blob_bytes::chunks(asked) })
     }
 
     async fn list(&self) -> Result<Vec<Blob>, Unavailable> {

@@ -1680,7 +1680,7 @@ pub mod put_blob_response {
         Send(Send),
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetBlobRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub digest: ::prost::bytes::Bytes,
@@ -1688,6 +1688,8 @@ pub struct GetBlobRequest {
     pub range: ::core::option::Option<get_blob_request::Range>,
     #[prost(bool, tag = "3")]
     pub from_here: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub ranges: ::prost::alloc::vec::Vec<get_blob_request::Range>,
 }
 /// Nested message and enum types in `GetBlobRequest`.
 pub mod get_blob_request {
