@@ -32,6 +32,7 @@ struct Current {
     is_timed: bool,
     /// Time that smaller slices would not save.
     overhead: Duration,
+    state_reads: Duration,
     /// An exchange or a sink thread takes no more batches.
     is_full: bool,
     is_unfinished: bool,
@@ -59,6 +60,8 @@ pub(crate) struct Took {
     pub(crate) total: Duration,
     /// The part that smaller slices would not save.
     pub(crate) overhead: Duration,
+    /// The part of the overhead that was spent reading state. Unlike the rest, it grows with the size of a large batch.
+    pub(crate) state_reads: Duration,
 }
 
 impl Took {
@@ -77,14 +80,15 @@ pub(crate) struct SliceEnd {
 
 impl Slice {
     pub(crate) fn begin(now: Instant, is_timed: bool) -> Self {
-        let (deadline, overhead) = (now + SLICE, Duration::ZERO);
-        CURRENT.set(Some(Current { deadline, is_timed, overhead, is_full: false, is_unfinished: false }));
+        let (deadline, overhead, state_reads) = (now + SLICE, Duration::ZERO, Duration::ZERO);
+        CURRENT.set(Some(Current { deadline, is_timed, overhead, state_reads, is_full: false, is_unfinished: false }));
         Self { started: now }
     }
 
     pub(crate) fn end(self) -> SliceEnd {
         let now = Instant::now();
-        let took = Took { total: now.saturating_duration_since(self.started), overhead: overhead() };
+        let state_reads = CURRENT.get().map_or(Duration::ZERO, |current| current.state_reads);
+        let took = Took { total: now.saturating_duration_since(self.started), overhead: overhead(), state_reads };
         SliceEnd { now, took, is_unfinished: is_unfinished() }
     }
 }
@@ -135,8 +139,9 @@ pub(crate) fn output_is_full() {
 pub(crate) fn as_overhead<R>(work: impl FnOnce() -> R) -> R {
     let started = start_timing();
     let result = work();
-    if let Some(started) = started {
-        add_overhead(started.elapsed());
+    if let Some(time) = started.map(|started| started.elapsed()) {
+        add_overhead(time);
+        update(|current| current.state_reads += time);
     }
     result
 }
@@ -211,6 +216,14 @@ mod tests {
         pace.measured(1, micros(1));
         assert_eq!(pace.records(), 16, "a short batch is no reason to shrink");
         assert_eq!(sizes(&mut pace, 100_000, 2), [1, 1]);
+    }
+
+    #[test]
+    fn a_slice_reports_its_state_reads_as_part_of_its_overhead() {
+        let (slice, time) = (Slice::begin(Instant::now(), true), Duration::from_millis(1));
+        as_overhead(|| std::thread::sleep(time));
+        let took = slice.end().took;
+        assert!(took.state_reads >= time && took.state_reads == took.overhead, "{took:?}");
     }
 
     #[test]

@@ -103,7 +103,8 @@ mod tests {
         let mut call = |_| {
             let records = if cost.slow_calls >= PROBE_EVERY { 1 } else { pace.records().min(4096) };
             let time = Duration::from_micros(fixed_us + each_us * records as u64);
-            pace.measured(records, Took { total: time, overhead: cost.overhead(records == 1, records, time) });
+            let overhead = cost.overhead(records == 1, records, time);
+            pace.measured(records, Took { total: time, overhead, ..Took::default() });
             records
         };
         let mut sizes: Vec<usize> = (0..300).map(&mut call).skip(200).collect();

@@ -101,7 +101,8 @@ fn deliver<T>(
     let Some(started) = started else { return next.push(batch) };
     let (records, overhead) = (batch.len(), super::overhead());
     next.push(batch)?;
-    let took = Took { total: started.elapsed(), overhead: super::overhead().saturating_sub(overhead) };
+    let overhead = super::overhead().saturating_sub(overhead);
+    let took = Took { total: started.elapsed(), overhead, ..Took::default() };
     pace.measured(records.saturating_sub(batch.len()), took);
     Ok(())
 }

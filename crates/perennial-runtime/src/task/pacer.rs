@@ -12,6 +12,10 @@ const QUICK_SLICE: Duration = Duration::from_millis(1);
 /// Timing ends after so many quick slices in a row.
 const TIMED_SLICES: u32 = 64;
 
+/// Reads of state shrink the window only above so many records for each channel. Smaller batches take no less time, because their reads
+/// overlap.
+const READ_BATCH_RECORDS: u64 = 32;
+
 /// The records of one input channel.
 #[derive(Debug, Clone, Copy)]
 struct Channel {
@@ -59,7 +63,8 @@ impl Pacer {
     pub(super) fn sliced(&mut self, took: Took) {
         self.timed_slices = if took.total > QUICK_SLICE { TIMED_SLICES } else { self.timed_slices.saturating_sub(1) };
         self.last_slice = took.total;
-        self.window.spent(took.cost());
+        let has_large_batches = self.window.per_channel() > READ_BATCH_RECORDS;
+        self.window.spent(took.cost() + if has_large_batches { took.state_reads } else { Duration::ZERO });
     }
 
     /// The task waits for a slow consumer. That time counts as its own work, so short queues propagate up to the sources.
@@ -110,6 +115,22 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn slow_state_reads_shorten_the_queues_but_leave_batches_whose_reads_overlap() {
+        // Channels, milliseconds for each 16 reads, and the records for each channel.
+        for (channels, each_ms, expected) in [(1, 16, 200..350), (2, 1, 1000..2100), (64, 30, 20..40)] {
+            let mut pacer = Pacer::new(channels);
+            for _ in 0..2000 {
+                let records = pacer.window.per_channel().min(64);
+                let time = Duration::from_millis(each_ms * records.div_ceil(16));
+                pacer.sliced(Took { total: time, overhead: time, state_reads: time });
+                pacer.processed(records as usize);
+            }
+            let records = pacer.window.per_channel();
+            assert!(expected.contains(&records), "{channels} channels: {records}");
+        }
+    }
 
     proptest! {
         /// Whatever batches come and however long they take.
