@@ -16,7 +16,7 @@ use crate::{Run, StateFileError, StateHome, StateMeter};
 /// Fewer runs are not worth a merge.
 const MERGED_MIN: usize = 4;
 
-/// The same for runs that nobody searches, while snapshots have [`BUSY_CHANGES_MIN`] changes or more. Merges would take much of a core.
+/// The same while restored runs arrive, and for unsearched runs while snapshots have [`BUSY_CHANGES_MIN`] changes. Merges would slow the task.
 const BUSY_MERGED_MIN: usize = 20;
 const BUSY_CHANGES_MIN: usize = 1 << 15;
 
@@ -218,7 +218,8 @@ impl Runs {
         // A merge that waits for a file would keep its copy going after the task has ended.
         let downloading = self.list.iter().rposition(|run| run.is_under_way()).map_or(0, |at| at + 1);
         let busy = merging.max(downloading);
-        let count_min = if !is_spilled && self.changes >= BUSY_CHANGES_MIN { BUSY_MERGED_MIN } else { MERGED_MIN };
+        let is_task_busy = downloading > 0 || (!is_spilled && self.changes >= BUSY_CHANGES_MIN);
+        let count_min = if is_task_busy { BUSY_MERGED_MIN } else { MERGED_MIN };
         if self.list.len() - busy < count_min || self.merges.len() == MERGES_MAX {
             return None;
         }
@@ -327,7 +328,33 @@ pub(crate) fn first_to_merge(sizes: &[u64], times: u64) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use perennial_types::{CheckpointId, KeyGroup};
+
     use super::*;
+    use crate::run::{Entry, Rank};
+    use crate::{LocalDirectory, Places};
+
+    #[test]
+    fn few_runs_are_not_merged_until_the_restored_ones_have_arrived() {
+        let (home, checkpoint) = (StateHome::alone(1 << 20), tempfile::tempdir().unwrap());
+        let write = |bytes| {
+            let mut writer = RunWriter::new(&home, 1, RunShape::for_restore(&home, 0)).unwrap();
+            writer.push(Entry { rank: Rank::of(KeyGroup(0), b"k"), key: b"k", value: Some(&vec![0; bytes]) }).unwrap();
+            writer.finish().unwrap()
+        };
+        let large = write(1 << 20);
+        let file = large.as_file("a", CheckpointId(1), false);
+        large.store(&file, &LocalDirectory::new(checkpoint.path())).unwrap();
+        let (address, turn) = (file.location(checkpoint.path().to_str().unwrap()), home.directory.turn(false));
+        let mut runs = Runs::default();
+        runs.push(Run::restore(&Places::default(), &file, &address, &home.directory, home.groups).unwrap());
+        (0..MERGED_MIN).for_each(|_| runs.push(write(1)));
+        assert_eq!(runs.next_merge(&home, Usage::Loading), None);
+        drop(turn);
+        // A cursor waits for its file.
+        runs.merged().next().unwrap();
+        assert_eq!(runs.next_merge(&home, Usage::Loading), Some(1));
+    }
 
     #[test]
     fn runs_stay_few_and_entries_are_written_a_few_times() {
