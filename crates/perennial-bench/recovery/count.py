@@ -16,6 +16,13 @@ cases, each of which kills a busy TaskManager with its executors, and moves its 
   savepoint   right after a savepoint
   jobmanager  together with a JobManager
 
+events, of which only the pause is measured, each --rounds times after the cluster has settled:
+  killed      as in `steady`
+  silent      the busy TaskManager and its executors are stopped by a signal
+  drained     `tm drain`
+  upgraded    `deploy` of a new version
+  rescaled    `deploy` with three subtasks and with two, in turn
+
 phases, from the timestamps of the REST API; usage is interpolated between samples:
   detection   until the first task is SCHEDULED again; includes cancelling
   scheduling  until the first task is DEPLOYING; includes starting the spare's executor
@@ -41,6 +48,7 @@ what JobManagers and TaskManagers do for background downloads and repairs. Hashe
 import argparse
 import contextlib
 import itertools
+import signal
 import tempfile
 import time
 from collections import deque
@@ -51,13 +59,14 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any, TypeVar, get_args
 
-from run import Cluster, running_job, subtasks
+from run import FILES_PER_SECOND, Cluster, running_job, subtasks
 from usage import Account, Metric, Sampler, Usage
 from workloads import SCRIPTS, PanesLoad, SqlLoad
 
 T = TypeVar("T")
 
 CASES = "bulk", "steady", "twice", "savepoint", "jobmanager"
+EVENTS = "killed", "silent", "drained", "upgraded", "rescaled"
 PHASES = "detection", "scheduling", "deploying", "restoring", "checkpoint"
 FOREGROUND = "JobManagers", "TaskManagers", "survivor's executor", "spare's executor"
 BACKGROUND = "survivor's state threads", "spare's state threads"
@@ -133,6 +142,9 @@ class Benchmark:
         """A commit renames a file, which sets its ctime."""
         return sorted(part.st_ctime for part in self.load.parts.values() if part.st_mtime > written_after)
 
+    def state_bytes(self) -> int:
+        return int(self.cluster.get(f"{running_job(self.cluster.get)}/checkpoints")["latest"]["completed"]["state_size"])
+
     def settle(self, seconds: int) -> None:
         """Replaces the lost TaskManagers, and waits at most so long until downloads and compactions have died down."""
         for name in TASKMANAGERS:
@@ -140,11 +152,18 @@ class Benchmark:
                 self.cluster.start(name)
         self.load.run_until(lambda: self.cluster.get("/overview")["taskmanagers"] == len(TASKMANAGERS))
         self.load.run_for(self.arguments.seconds)
+        self.wait_for_background_work(seconds)
+        self.load.run_for(self.arguments.seconds)
+
+    def wait_for_background_work(self, seconds: int) -> None:
+        """Each second's input is one file. The source's state has all file names, and must not grow with the size of the keyed state."""
         loads: deque[float] = deque(maxlen=SETTLED_SECONDS)
         for _ in range(seconds):
             sampler, start = Sampler(self.cluster, without=[]), time.time()
             with sampler.running(0.1):
-                self.load.run_for(1)
+                self.load.write(self.load.keys_per_file, batches=FILES_PER_SECOND)
+                time.sleep(1)
+            self.load.read()
             usage = sampler.between(start, start + 1)
             cpu = sum(usage[Account(name, "state"), "cpu"] for name in TASKMANAGERS)
             sent = sum(amount for (_, metric), amount in usage.items() if metric == "sent")
@@ -170,7 +189,7 @@ class Benchmark:
         cluster, load = self.cluster, self.load
         job, victims = running_job(cluster.get), [cluster.busy_taskmanager(), *also_lost]
         survivors = {task["taskmanager-id"] for task in subtasks(cluster.get)} - set(victims)
-        state_bytes = cluster.get(f"{job}/checkpoints")["latest"]["completed"]["state_size"]
+        state_bytes = self.state_bytes()
         sampler = Sampler(cluster, without=victims)
         with sampler.running(self.arguments.sample / 1000):
             fault = time.time()
@@ -198,6 +217,26 @@ class Benchmark:
             self.load.catch_up()
         recovery.pause = max(later - earlier for earlier, later in itertools.pairwise(self.commits()) if later > recovery.boundaries[0])
         return recovery
+
+    def longest_pause(self, event: str, number: int) -> float:
+        """Measures one round of an event, and replaces the TaskManager that it has taken out of service."""
+        cluster = self.cluster
+        self.settle(self.settle_seconds)
+        busy = cluster.busy_taskmanager()
+        actions: dict[str, Callable[[], object]] = {
+            "killed": lambda: cluster.kill(busy),
+            "silent": lambda: cluster.send(busy, signal.SIGSTOP),
+            "drained": lambda: cluster.command("tm", "drain", busy),
+            "upgraded": lambda: cluster.deploy(2, version=2 + number),
+            "rescaled": lambda: cluster.deploy(3 - number % 2, version=1),
+        }
+        with ThreadPoolExecutor(1) as background:
+            pause = self.load.longest_pause(background.submit(actions[event]), self.arguments.seconds)
+        if event in ("silent", "drained"):
+            self.under_load(lambda: cluster.kill(busy))
+        # Otherwise all rounds together would fill the disk.
+        self.under_load(cluster.delete_lost_files)
+        return pause
 
 
 def cluster_options(arguments: argparse.Namespace, megabytes: int) -> list[str]:
@@ -236,6 +275,9 @@ def measure(arguments: argparse.Namespace, megabytes: int) -> dict[str, list[flo
                 recovery = benchmark.run_case(case, is_repeated)
                 recovery.report(f"{megabytes} MB, {case}")
                 summaries[case] = recovery.summary()
+        for event in (event for event in EVENTS if event in arguments.events):
+            pauses = [benchmark.longest_pause(event, number) for number in range(arguments.rounds)]
+            print_row(f"{event} at {benchmark.state_bytes() / 1e6:.0f} MB: pauses in s", sorted(pauses))
         load.verify()
     return summaries
 
@@ -245,7 +287,9 @@ def main() -> None:
     parser.add_argument("binary", type=lambda path: Path(path).resolve(), help="a release build of perennial")
     parser.add_argument("--megabytes", type=int, nargs="+", default=[30, 3000], help="the sizes of the bulk load")
     parser.add_argument("--workload", choices=[*SCRIPTS, "panes"], default="keyed")
-    parser.add_argument("--cases", nargs="+", choices=CASES, default=CASES)
+    parser.add_argument("--cases", nargs="*", choices=CASES, default=CASES)
+    parser.add_argument("--events", nargs="+", choices=EVENTS, default=[], help="only for the SQL workloads")
+    parser.add_argument("--rounds", type=int, default=5, help="how often each event is measured")
     parser.add_argument("--spilled", nargs="?", const="32mb", metavar="SIZE", help="limit a slot's memory for state, by default to 32mb")
     parser.add_argument("--external", action="store_true", help="write incremental checkpoints, and savepoints, to a directory")
     parser.add_argument("--jobmanager", choices=["follower", "leader"], default="follower", help="the JobManager that is lost")
@@ -258,6 +302,8 @@ def main() -> None:
     arguments = parser.parse_args()
     if min(*arguments.megabytes, arguments.rate, arguments.sample) <= 0:
         parser.error("--megabytes, --rate and --sample must be positive")
+    if arguments.events and arguments.workload == "panes":
+        parser.error("--events needs a SQL workload")
     results = {megabytes: measure(arguments, megabytes) for megabytes in sorted(set(arguments.megabytes))}
     smallest, largest = results[min(results)], results[max(results)]
     print("\nThe output was exact. Usage is that of the foreground; `all` adds the state threads.")

@@ -6,6 +6,7 @@ import contextlib
 import itertools
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -93,6 +94,10 @@ class Cluster(LocalCluster):
             lost = f"lost-{name}-{self.pids[name]}"
             self.wait(name)
             Path(name).rename(lost)
+
+    def delete_lost_files(self) -> None:
+        for lost in self.directory.glob("lost-*"):
+            shutil.rmtree(lost)
 
     def jobmanager(self, role: str) -> str:
         rows = [line.split() for line in self.command("member", "list").splitlines()]
