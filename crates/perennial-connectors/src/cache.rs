@@ -77,6 +77,12 @@ where
         }
         Ok(())
     }
+
+    fn try_complete(&mut self, record: T, results: &mut Vec<U>) -> Result<Option<T>, UserError> {
+        let Some(rows) = self.join.cached(&(self.join.key)(&record)) else { return Ok(Some(record)) };
+        results.append(&mut (self.join.join)(record, &rows)?);
+        Ok(None)
+    }
 }
 
 /// The newest answers, by key.

@@ -87,6 +87,8 @@ pub struct AsyncWait<T, U, F> {
     is_ending: bool,
     drains_on_stop: bool,
     is_backfill: bool,
+    /// Only a record in the queue can be retried.
+    may_bypass_queue: bool,
     results: Vec<U>,
     /// Results that the rest of the chain takes within a slice.
     portion: usize,
@@ -126,6 +128,7 @@ where
             is_ending,
             drains_on_stop,
             is_backfill: context.task().is_backfill(),
+            may_bypass_queue: settings.retries == 0,
             results,
             portion,
             next,
@@ -182,6 +185,34 @@ where
         Ok(())
     }
 
+    /// Emits the results of leading records that need no call, while nothing is queued before them and the slice lasts.
+    fn complete_at_once(&mut self, records: &mut impl Iterator<Item = T>) -> Result<(), TaskError> {
+        while self.queue.is_empty()
+            && let Some(record) = records.next()
+        {
+            let missed = self.function.try_complete(record, &mut self.results);
+            if let Some(record) = missed.map_err(|error| TaskError::user(&self.of.name, error))? {
+                self.queue.push(record);
+            } else if self.results.len() >= self.portion {
+                self.push_results()?;
+                if pacing::should_yield() {
+                    break;
+                }
+            }
+        }
+        self.push_results()
+    }
+
+    fn push_results(&mut self) -> Result<(), TaskError> {
+        let count = self.results.len();
+        if count > 0 {
+            self.next.push(&mut self.results)?;
+            let fit = if pacing::is_unfinished() { count / 2 } else { self.portion.max(count.saturating_mul(2)) };
+            self.portion = fit.max(1);
+        }
+        Ok(())
+    }
+
     /// Emits what can go on. Returns whether the slice has ended first. The other results then stay in the queue, where they do not delay a
     /// snapshot.
     fn emit(&mut self) -> Result<bool, TaskError> {
@@ -189,11 +220,7 @@ where
             let most = if pacing::is_active() { self.portion } else { usize::MAX };
             let time = self.queue.emit(&mut self.results, most);
             let count = self.results.len();
-            if count > 0 {
-                self.next.push(&mut self.results)?;
-                let fit = if pacing::is_unfinished() { count / 2 } else { self.portion.max(count.saturating_mul(2)) };
-                self.portion = fit.max(1);
-            }
+            self.push_results()?;
             match time {
                 Some(EventTime::Watermark(time)) => self.next.control(&mut ChainEvent::Watermark(time))?,
                 Some(EventTime::Idle) => self.next.control(&mut ChainEvent::Idle)?,
@@ -214,7 +241,11 @@ where
     F: AsyncFunction<T, U>,
 {
     fn push(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
-        batch.drain(..).for_each(|record| self.queue.push(record));
+        let mut records = batch.drain(..);
+        if self.may_bypass_queue {
+            self.complete_at_once(&mut records)?;
+        }
+        records.for_each(|record| self.queue.push(record));
         self.proceed()
     }
 

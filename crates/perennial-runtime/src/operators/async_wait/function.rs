@@ -18,6 +18,13 @@ pub trait AsyncFunction<T, U>: Send {
     /// Begins to ask about a record, and hands `result` to whoever will have the answer.
     fn async_invoke(&mut self, record: T, result: ResultFuture<U>) -> Result<(), UserError>;
 
+    /// Appends the results of a record if they are known without a call, as from a cache. Otherwise returns the record.
+    #[doc(hidden)]
+    fn try_complete(&mut self, record: T, results: &mut Vec<U>) -> Result<Option<T>, UserError> {
+        let _ = results;
+        Ok(Some(record))
+    }
+
     /// The results of a record for which no answer came in time. Without this, the task fails.
     fn timeout(&mut self, record: &T) -> Result<Vec<U>, UserError> {
         let _ = record;

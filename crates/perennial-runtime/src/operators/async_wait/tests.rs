@@ -37,6 +37,9 @@ impl Output<u64> for Notes {
 #[derive(Clone, Default)]
 struct Asked(Arc<Mutex<Vec<Request>>>);
 
+/// From here on, a record is its own result without a call.
+const CACHED_MIN: u64 = 1_000_000;
+
 type Request = (u64, ResultFuture<u64>);
 
 impl Asked {
@@ -56,6 +59,11 @@ impl AsyncFunction<u64, u64> for Asked {
     fn async_invoke(&mut self, record: u64, result: ResultFuture<u64>) -> Result<(), UserError> {
         self.0.lock().unwrap().push((record, result));
         Ok(())
+    }
+
+    fn try_complete(&mut self, record: u64, results: &mut Vec<u64>) -> Result<Option<u64>, UserError> {
+        results.extend((record >= CACHED_MIN).then_some(record));
+        Ok((record < CACHED_MIN).then_some(record))
     }
 }
 
@@ -105,6 +113,16 @@ fn ordered_results_wait_for_those_before_them() {
     bench.at(2).unwrap();
     assert_eq!((bench.notes.take(), bench.asked.records()), (vec!["10".into(), "20".into(), "21".into()], vec![3, 4]));
     assert_eq!(bench.unfinished(), [3, 4]);
+}
+
+#[test]
+fn cached_results_skip_the_queue_only_while_it_is_empty() {
+    let mut bench = Bench::new(AsyncSettings::new(SECOND), ResultOrder::Ordered);
+    bench.operator.push(&mut vec![1_000_001, 1_000_002, 1, 1_000_003]).unwrap();
+    assert_eq!(bench.notes.take(), ["1000001", "1000002"]);
+    bench.operator.push(&mut vec![1_000_004]).unwrap();
+    assert!(bench.notes.take().is_empty());
+    assert_eq!(bench.unfinished(), [1, 1_000_003, 1_000_004]);
 }
 
 #[test]

@@ -123,7 +123,7 @@ impl Database {
                     explain_zero_dates(error, values, "zeroDateTimeBehavior=CONVERT_TO_NULL in the URL")
                 })
             },
-            move |row, found| Ok(matcher.join(&row, found)?),
+            move |row, found| Ok(matcher.join(row, found)?),
         );
         rows.ordered_wait(async_settings(), function)
     }

@@ -164,7 +164,7 @@ impl Database {
         let function = lookup.try_join(
             move |row: &Row| keys.iter().map(|key| values::write(row.get(key.left), &key.column.ty, &zone)).collect(),
             move |json| self.read(json),
-            move |row, found| Ok(matcher.join(&row, found)?),
+            move |row, found| Ok(matcher.join(row, found)?),
         );
         rows.ordered_wait(async_settings(), function)
     }
@@ -201,7 +201,7 @@ pub(super) struct Matcher {
 }
 
 impl Matcher {
-    pub(super) fn join(&self, left: &Row, found: &[Vec<Value>]) -> Result<Vec<Row>, SuppressRestarts> {
+    pub(super) fn join(&self, mut left: Row, found: &[Vec<Value>]) -> Result<Vec<Row>, SuppressRestarts> {
         if found.len() > ROWS_MAX {
             return Err(SuppressRestarts::new(QueryError::TooManyRows));
         }
@@ -213,10 +213,14 @@ impl Matcher {
             matched.extend(matches.map_err(SuppressRestarts::new)?.then_some(right));
         }
         if self.is_updating {
-            return Ok(vec![results::with_matches(left.clone(), matched.into_iter().cloned())]);
+            return Ok(vec![results::with_matches(left, matched.into_iter().cloned())]);
         }
         if matched.is_empty() {
             matched.extend(&self.padding);
+        }
+        if let [right] = matched.as_slice() {
+            left.values.extend_from_slice(right);
+            return Ok(vec![Row::insert(left.values)]);
         }
         Ok(matched.into_iter().map(|right| Row::insert([left.values.as_slice(), right].concat())).collect())
     }
