@@ -4,6 +4,11 @@ CREATE TABLE orders (id BIGINT, customer BIGINT, product INT, region STRING, sta
 WITH ('connector' = 'filesystem', 'path' = 'orders.json', 'format' = 'json');
 CREATE TABLE customers (id BIGINT, name STRING, segment STRING)
 WITH ('connector' = 'filesystem', 'path' = 'customers.json', 'format' = 'json');
+CREATE TABLE visits (visitor STRING, country STRING, page STRING, referrer STRING, bytes BIGINT, millis INT, ts TIMESTAMP(3),
+  WATERMARK FOR ts AS ts - INTERVAL '2' SECOND)
+WITH ('connector' = 'filesystem', 'path' = 'visits.json', 'format' = 'json');
+CREATE TABLE visitors (visitor STRING, tariff STRING)
+WITH ('connector' = 'filesystem', 'path' = 'visitors.json', 'format' = 'json');
 
 -- etl: BIGINT BIGINT STRING DECIMAL(21,2) STRING TIMESTAMP(3)
 SELECT id, customer, UPPER(region), amount * quantity, page, ts FROM orders WHERE status <> 'cancelled';
@@ -36,3 +41,20 @@ SELECT segment, SUM(amount) FROM orders JOIN customers c ON customer = c.id GROU
 SELECT window_start, product, COUNT(*), SUM(amount) FROM TABLE(TUMBLE(TABLE orders, DESCRIPTOR(ts), INTERVAL '1' MINUTE))
 GROUP BY window_start, window_end, product;
 SELECT date_trunc('minute', ts), product, COUNT(*), SUM(amount) FROM orders GROUP BY ALL;
+
+-- string-groups: STRING BIGINT BIGINT INT
+SELECT visitor, COUNT(*), SUM(bytes), MAX(millis) FROM visits GROUP BY visitor;
+
+-- string-distinct: STRING BIGINT
+SELECT country, COUNT(DISTINCT visitor) FROM visits GROUP BY country;
+
+-- string-top-ten: STRING BIGINT
+SELECT visitor, SUM(bytes) AS total FROM visits GROUP BY visitor ORDER BY total DESC, visitor LIMIT 10;
+
+-- string-join: STRING BIGINT BIGINT
+SELECT tariff, COUNT(*), SUM(bytes) FROM visits v JOIN visitors w ON v.visitor = w.visitor GROUP BY tariff;
+
+-- string-window: TIMESTAMP(3) STRING BIGINT BIGINT
+SELECT window_start, visitor, COUNT(*), SUM(bytes) FROM TABLE(TUMBLE(TABLE visits, DESCRIPTOR(ts), INTERVAL '10' MINUTE))
+GROUP BY window_start, window_end, visitor;
+SELECT time_bucket(INTERVAL 10 MINUTE, ts), visitor, COUNT(*), SUM(bytes) FROM visits GROUP BY ALL;
