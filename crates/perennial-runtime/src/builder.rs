@@ -225,6 +225,7 @@ impl TaskBuilder {
             .ending_with(Arc::clone(&self.ended))
             .with_paused_splits(Arc::clone(&self.paused_splits))
             .with_leases(self.leases.clone())
+            .with_state_memory(self.memory.as_ref().map_or(u64::MAX, |(budget, _)| budget.limit()))
     }
 
     /// Has the end of a chain run on a thread of its own, where `build` makes it with the clock of that thread.

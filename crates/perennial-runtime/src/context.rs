@@ -24,6 +24,7 @@ pub struct RuntimeContext {
     origin: Option<JobOrigin>,
     paused_splits: Arc<PausedSplits>,
     leases: Option<Arc<Leases>>,
+    state_memory_bytes: u64,
 }
 
 impl RuntimeContext {
@@ -38,6 +39,7 @@ impl RuntimeContext {
             origin: None,
             paused_splits: Arc::default(),
             leases: None,
+            state_memory_bytes: u64::MAX,
         }
     }
 
@@ -59,6 +61,16 @@ impl RuntimeContext {
     /// With the leases of its executor, if it runs in a cluster.
     pub(crate) fn with_leases(self, leases: Option<Arc<Leases>>) -> Self {
         Self { leases, ..self }
+    }
+
+    pub(crate) fn with_state_memory(self, state_memory_bytes: u64) -> Self {
+        Self { state_memory_bytes, ..self }
+    }
+
+    /// The memory for the keyed state of its slot, by which built-in operators size their buffers. Not a stable API.
+    #[doc(hidden)]
+    pub fn state_memory_bytes(&self) -> u64 {
+        self.state_memory_bytes
     }
 
     /// A lease for a built-in sink that retries or buffers writes. Not a stable API.

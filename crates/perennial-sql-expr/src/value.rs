@@ -183,7 +183,7 @@ impl Value {
             (Self::Float(a), Self::Float(b)) => canonical(*a).total_cmp(&canonical(*b)),
             (Self::Bool(a), Self::Bool(b)) => a.cmp(b),
             (Self::Decimal(a), Self::Decimal(b)) => a.cmp(b),
-            (Self::String(a), Self::String(b)) => a.cmp(b),
+            (Self::String(a), Self::String(b)) => a.as_bytes().cmp(b.as_bytes()),
             (Self::Bytes(a), Self::Bytes(b)) => a.cmp(b),
             (Self::Timestamp(a), Self::Timestamp(b)) => a.cmp(b),
             (Self::List(a), Self::List(b)) => a.cmp(b),

@@ -63,6 +63,7 @@ impl Graph<'_> {
             name: plan.describe(index),
             definition: self.definitions.get(index).and_then(Option::as_ref),
             may_group_input: demands.may_group_input(step),
+            may_delay_results: demands.may_delay_results(step),
             omits_old_rows: demands.omits_old_rows(step, &plan.steps),
         };
         let mut inputs: Vec<_> = step.inputs.iter().filter_map(|input| self.streams.get(input)).cloned().collect();

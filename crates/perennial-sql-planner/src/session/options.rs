@@ -54,7 +54,7 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
         MINI_BATCH,
         "false",
         "Merges the changes of each key within a batch before they go to `print`, `debezium-json` or the SQL shell. \
-         Other sinks do so by default. Adds no latency",
+         Other sinks do so by default. Adds no latency, except up to 1 s for each `GROUP BY` of a bounded job",
     ),
     (DML_SYNC, "false", "Waits for the job of each `INSERT` to finish"),
     (

@@ -4,6 +4,7 @@ mod accumulator;
 pub(crate) mod combine;
 mod dyadic;
 mod exact;
+mod flush_limit;
 mod group;
 mod layout;
 #[cfg(test)]
@@ -13,19 +14,33 @@ mod numeric;
 mod percentile;
 #[cfg(test)]
 mod tests;
+mod update_buffer;
 
-use perennial::{DataStream, KeyState, Record, UserError};
-use perennial_sql_expr::{Row, RowKind};
+use std::time::{Duration, Instant};
+
+use perennial::operator::Operator;
+use perennial::{
+    CheckpointId, Collector, DataStream, KeyContext, KeyState, KeyedProcessFunction, Record, RuntimeContext, UserError,
+};
+use perennial_sql_expr::{Row, RowKey, RowKind, Value};
 use perennial_sql_planner::calls::AggregateFunction;
 use perennial_sql_planner::physical::Aggregate;
 use perennial_sql_planner::table::Changes;
 
 pub(super) use self::accumulator::Needs;
+use self::flush_limit::FlushLimit;
 pub(super) use self::group::{Aggregator, Group};
 pub(super) use self::layout::setup;
 pub(super) use self::multisets::Multisets;
-use super::keyed::{Call, Keyed, RowFunction};
-use super::{Context, key_by, lineage};
+use self::update_buffer::UpdateBuffer;
+use super::{Context, StateKey, key_by, lineage};
+
+/// The longest time for which an update is buffered.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Buffered updates are outside the state's budget, so they get only this part of it, and at most [`BUFFER_BYTES_MAX`].
+const BUFFER_PART: u64 = 64;
+const BUFFER_BYTES_MAX: u64 = if cfg!(test) { 3000 } else { 32 << 20 };
 
 pub(crate) fn build(rows: &DataStream<Row>, spec: &Aggregate, context: &Context) -> DataStream<Row> {
     let calls = lineage::calls(context, &spec.calls);
@@ -37,7 +52,13 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &Aggregate, context: &Context)
     let counts_rows = calls
         .iter()
         .any(|call| call.function == AggregateFunction::Count && call.arguments.is_empty() && call.filter.is_none());
+    let buffers_updates =
+        context.may_delay_results && !context.refreshes_state() && context.step.changes != Changes::InsertOnly;
     let function = GroupBy {
+        buffer: buffers_updates.then(|| UpdateBuffer::new(aggregator.width())),
+        buffer_bytes_max: 0,
+        flush_limit: FlushLimit::new(),
+        results: Vec::new(),
         omits_old_rows: context.omits_old_rows,
         counts_rows,
         aggregator,
@@ -45,7 +66,8 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &Aggregate, context: &Context)
         repeats_results: context.refreshes_state() && context.step.changes != Changes::InsertOnly,
     };
     let setup = setup(context, &spec.keys, &calls, needs, "aggregates");
-    context.identify(&key_by(rows, &spec.keys, context.ttl()).transform(setup, Keyed::new(function)))
+    let setup = if buffers_updates { setup.with_tick_interval(FLUSH_INTERVAL) } else { setup };
+    context.identify(&key_by(rows, &spec.keys, context.ttl()).transform(setup, function))
 }
 
 #[derive(Clone, Default, Record)]
@@ -54,6 +76,7 @@ struct GroupState {
     sets: Multisets,
 }
 
+#[derive(Clone)]
 struct GroupBy {
     aggregator: Aggregator,
     omits_old_rows: bool,
@@ -62,35 +85,33 @@ struct GroupBy {
     key_count: usize,
     /// Emits unchanged results too, so that they do not expire downstream while their group is active.
     repeats_results: bool,
+    /// Without it, each change is emitted at once.
+    buffer: Option<UpdateBuffer>,
+    buffer_bytes_max: usize,
+    flush_limit: FlushLimit,
+    /// Empty between calls.
+    results: Vec<Value>,
 }
 
-impl RowFunction<GroupState> for GroupBy {
-    fn on_row(&self, row: Row, state: &mut KeyState<'_, GroupState>, call: Call<'_, '_>) -> Result<(), UserError> {
-        let is_new = state.group.rows() == 0;
-        if is_new && self.aggregator.net_rows(&row) <= 0 {
-            return Ok(());
-        }
-        let aggregator = &self.aggregator;
-        let GroupState { group, sets } = &mut **state;
-        aggregator.remove_unused([&*group], sets);
-        if is_new {
-            *group = aggregator.group();
-        }
+impl GroupBy {
+    /// Applies a change to a group, and emits the change of its result.
+    fn apply(&self, key: &RowKey, row: Row, state: &mut GroupState, out: &mut Vec<Row>) -> Result<(), UserError> {
+        let (aggregator, GroupState { group, sets }) = (&self.aggregator, state);
+        let is_new = group.rows() == 0;
         let ignores_old_result = is_new || (self.omits_old_rows && self.counts_rows);
         if ignores_old_result {
             aggregator.apply(group, &row, sets);
         }
         let mut current = Vec::with_capacity(self.key_count + aggregator.width());
-        call.key.key().0.append_values(&mut current)?;
+        key.append_values(&mut current)?;
         aggregator.append_results(group, sets, &mut current);
         if ignores_old_result {
-            call.out.push(Row::new(if is_new { RowKind::Insert } else { RowKind::UpdateAfter }, current));
+            out.push(Row::new(if is_new { RowKind::Insert } else { RowKind::UpdateAfter }, current));
             return Ok(());
         }
         aggregator.apply(group, &row, sets);
         if group.rows() == 0 {
-            call.out.push(Row::new(RowKind::Delete, current));
-            state.clear();
+            out.push(Row::new(RowKind::Delete, current));
             return Ok(());
         }
         let mut updated = row.values;
@@ -100,14 +121,99 @@ impl RowFunction<GroupState> for GroupBy {
         aggregator.append_results(group, sets, &mut updated);
         if self.repeats_results || updated.get(self.key_count..) != current.get(self.key_count..) {
             if !self.omits_old_rows {
-                call.out.push(Row::new(RowKind::UpdateBefore, current));
+                out.push(Row::new(RowKind::UpdateBefore, current));
             }
-            call.out.push(Row::new(RowKind::UpdateAfter, updated));
+            out.push(Row::new(RowKind::UpdateAfter, updated));
+        }
+        Ok(())
+    }
+
+    /// The same, but the change of the result goes to the buffer. Returns whether that is full.
+    fn apply_buffered(&mut self, key: &RowKey, mut row: Row, GroupState { group, sets }: &mut GroupState) -> bool {
+        let Self { aggregator, buffer: Some(buffer), results, .. } = self else { return false };
+        if !buffer.contains(group.ticket) {
+            let is_new = group.rows() == 0;
+            if !is_new {
+                aggregator.append_results(group, sets, results);
+            }
+            group.ticket = buffer.insert(key, (!is_new).then_some(results));
+        }
+        aggregator.apply(group, &row, sets);
+        Value::clear_all(&mut row.values);
+        if group.rows() == 0 {
+            buffer.delete(group.ticket);
+        } else {
+            aggregator.append_results(group, sets, results);
+            buffer.update(group.ticket, results);
+        }
+        self.flush_limit.count_row(Instant::now);
+        buffer.len() >= self.flush_limit.entries_max() || buffer.bytes() > self.buffer_bytes_max
+    }
+
+    fn flush(&mut self, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+        let Some(buffer) = self.buffer.as_mut().filter(|buffer| buffer.len() > 0) else { return Ok(()) };
+        self.flush_limit.flushed(buffer.len(), Instant::now());
+        Ok(buffer.flush(self.omits_old_rows, out.records())?)
+    }
+}
+
+impl KeyedProcessFunction<StateKey, Row, GroupState, Row> for GroupBy {
+    fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
+        self.buffer_bytes_max = (context.state_memory_bytes() / BUFFER_PART).min(BUFFER_BYTES_MAX) as usize;
+        Ok(())
+    }
+
+    fn process_element(
+        &mut self,
+        context: &mut KeyContext<'_, StateKey>,
+        row: Row,
+        state: &mut KeyState<'_, GroupState>,
+        out: &mut Collector<'_, Row>,
+    ) -> Result<(), UserError> {
+        let is_new = state.group.rows() == 0;
+        if is_new && self.aggregator.net_rows(&row) <= 0 {
+            return Ok(());
+        }
+        let GroupState { group, sets } = &mut **state;
+        self.aggregator.remove_unused([&*group], sets);
+        if is_new {
+            *group = self.aggregator.group();
+        }
+        let StateKey(key) = context.key();
+        if self.buffer.is_none() {
+            self.apply(key, row, state, out.records())?;
+        } else if self.apply_buffered(key, row, state) {
+            self.flush(out)?;
+        }
+        if state.group.rows() == 0 {
+            state.clear();
         }
         Ok(())
     }
 
     fn state_prefetcher(&self) -> Option<fn(&GroupState)> {
         Some(|state| state.group.prefetch())
+    }
+}
+
+impl Operator<Row> for GroupBy {
+    fn on_watermark(&mut self, watermark: i64, out: &mut Collector<'_, Row>) -> Result<i64, UserError> {
+        // Later operators finish their work at the last watermark.
+        if watermark == i64::MAX {
+            self.flush(out)?;
+        }
+        Ok(watermark)
+    }
+
+    fn on_tick(&mut self, _: i64, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+        self.flush(out)
+    }
+
+    fn prepare_snapshot(&mut self, _: CheckpointId, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+        self.flush(out)
+    }
+
+    fn finish(&mut self, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+        self.flush(out)
     }
 }

@@ -1,4 +1,4 @@
-//! Where the changes of one batch may be merged. Nothing waits for a batch, and no merged change is in a checkpoint.
+//! Where changes may be merged. Only in a bounded job does a result wait for that, and no merged change is in a checkpoint.
 
 pub(crate) mod consolidate;
 
@@ -35,6 +35,8 @@ pub(crate) struct Demands {
     needs_order: bool,
     /// A window or a temporal join uses them for results that a later change does not revise.
     reaches_final_results: bool,
+    /// The job ends by itself, so its users wait for final results.
+    is_bounded: bool,
     /// The step is a `Calc` whose errors wait for the end of the input, because their rows may be retracted.
     pub(crate) defers_errors: bool,
 }
@@ -42,8 +44,8 @@ pub(crate) struct Demands {
 impl Demands {
     /// For each step. A chaos test replaces sinks by ones that check every change.
     pub(crate) fn of(plan: &Plan, is_chaos_test: bool) -> Vec<Self> {
-        let mut all = vec![Self::default(); plan.steps.len()];
         let is_bounded = is_bounded(plan);
+        let mut all = vec![Self { is_bounded, ..Self::default() }; plan.steps.len()];
         for (index, step) in plan.steps.iter().enumerate().rev() {
             let mut own = all.get(index).copied().unwrap_or_default();
             let shows = match &step.operator {
@@ -92,6 +94,11 @@ impl Demands {
     /// Whether each batch of the step's input may be grouped by key before the shuffle.
     pub(crate) fn may_group_input(self, step: &Step) -> bool {
         self.may_skip_results(step) && !self.needs_order
+    }
+
+    /// Whether the step may hold its results for a short time, to merge the changes of several batches.
+    pub(crate) fn may_delay_results(self, step: &Step) -> bool {
+        self.is_bounded && self.may_group_input(step) && !self.is_shown && !self.reaches_final_results
     }
 
     /// Whether the step emits no `-U`, because nobody would read it. Such a step never deletes a row either.
@@ -235,6 +242,24 @@ mod tests {
             let (step, demands) =
                 plan.steps.iter().zip(Demands::of(&plan, false)).find(|(step, _)| identity(step).is_some()).unwrap();
             assert_eq!(demands.may_skip_results(step), is_consolidated, "{script}");
+        }
+    }
+
+    #[test]
+    fn results_are_delayed_only_in_bounded_jobs_where_their_order_is_free() {
+        let bounded = TABLES.replace("'datagen'", "'datagen', 'number-of-rows' = '9'");
+        for (tables, script, is_delayed) in [
+            (bounded.as_str(), "INSERT INTO topic SELECT * FROM sums", true),
+            (TABLES, "INSERT INTO topic SELECT * FROM sums", false),
+            (&bounded, "INSERT INTO shown SELECT * FROM sums", false),
+            (&bounded, "INSERT INTO shown SELECT t.k, sums.v FROM t JOIN sums ON t.k = sums.k", false),
+            (&bounded, "INSERT INTO hole SELECT v, LAST_VALUE(k) FROM sums GROUP BY v", false),
+            (&bounded, "INSERT INTO hole SELECT * FROM sums ORDER BY v, k LIMIT 3", true),
+        ] {
+            let plan = only_insert(&mut Session::new(), "test.sql", &format!("{tables}{script}")).unwrap().plan;
+            let (step, demands) =
+                plan.steps.iter().zip(Demands::of(&plan, false)).find(|(step, _)| identity(step).is_some()).unwrap();
+            assert_eq!(demands.may_delay_results(step), is_delayed, "{script}");
         }
     }
 }

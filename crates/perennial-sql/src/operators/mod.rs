@@ -52,6 +52,8 @@ pub(crate) struct Context<'a> {
     pub(crate) definition: Option<&'a Definition>,
     /// See [`batch::Demands::may_group_input`].
     pub(crate) may_group_input: bool,
+    /// See [`batch::Demands::may_delay_results`].
+    pub(crate) may_delay_results: bool,
     /// See [`batch::Demands::omits_old_rows`].
     pub(crate) omits_old_rows: bool,
 }

@@ -3,7 +3,7 @@
 mod bytes;
 
 use std::cell::RefCell;
-use std::ops::{ControlFlow, RangeBounds, RangeInclusive};
+use std::ops::{Bound, ControlFlow, RangeBounds, RangeInclusive};
 
 use perennial::operator::prefetch_slice;
 use perennial::{DecodeError, MapState, Record};
@@ -104,6 +104,12 @@ impl<K: Ord + Record, V: Record> RowMap<K, V> {
         self.few.binary_search_by(|(other, _)| other.cmp(key)).ok()
     }
 
+    /// The position of the first entry of a small map that is not before the range.
+    fn start_of(&self, range: &impl RangeBounds<K>) -> usize {
+        let from_start: (Bound<&K>, Bound<&K>) = (range.start_bound(), Bound::Unbounded);
+        self.few.partition_point(|(key, _)| !RangeBounds::<K>::contains(&from_start, key))
+    }
+
     pub(super) fn get(&self, key: &K) -> Option<&V> {
         match self.position(key) {
             Some(at) => self.few.get(at).map(|(_, value)| value),
@@ -178,7 +184,7 @@ impl<K: Ord + Record, V: Record> RowMap<K, V> {
         if !self.many.is_empty() {
             return self.many.scan(range, |key, value| break_on_error(each(key, value))).transpose();
         }
-        let mut entries = self.few.iter().filter(|(key, _)| range.contains(key));
+        let mut entries = self.few.iter().skip(self.start_of(&range)).take_while(|(key, _)| range.contains(key));
         entries.try_for_each(|(key, value)| break_on_error(each(key, value))).break_value().transpose()
     }
 
@@ -191,7 +197,8 @@ impl<K: Ord + Record, V: Record> RowMap<K, V> {
         if !self.many.is_empty() {
             return self.many.scan_mut(range, |key, value| break_on_error(each(key, value))).transpose();
         }
-        let mut entries = self.few.iter_mut().filter(|(key, _)| range.contains(key));
+        let start = self.start_of(&range);
+        let mut entries = self.few.iter_mut().skip(start).take_while(|(key, _)| range.contains(key));
         entries.try_for_each(|(key, value)| break_on_error(each(key, value))).break_value().transpose()
     }
 }

@@ -119,6 +119,7 @@ impl Setup {
             name,
             definition: None,
             may_group_input: false,
+            may_delay_results: false,
             omits_old_rows: false,
         };
         let input = |index| {

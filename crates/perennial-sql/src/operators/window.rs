@@ -233,7 +233,9 @@ impl KeyedProcessFunction<StateKey, Row, Panes, Row> for WindowOperator {
             self.register_timer(end, ctx);
         } else {
             panes.clear();
-            ctx.delete_event_time_timer(END_OF_INPUT);
+            if self.uses_processing_time() {
+                ctx.delete_event_time_timer(END_OF_INPUT);
+            }
         }
         Ok(())
     }

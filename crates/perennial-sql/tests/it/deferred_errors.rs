@@ -59,7 +59,9 @@ fn a_subquery_with_several_rows_fails_the_query_in_both_modes() {
 
 #[test]
 fn a_sink_that_ignores_old_rows_still_cancels_their_errors() {
-    let script = "SET 'restart-strategy.type' = 'none'; CREATE TABLE hole (n BIGINT) WITH ('connector' = 'blackhole');
+    // With a TTL, the aggregate does not buffer its updates, so the failing ones are emitted.
+    let script = "SET 'restart-strategy.type' = 'none'; SET 'table.exec.state.ttl' = '1 h';
+        CREATE TABLE hole (n BIGINT) WITH ('connector' = 'blackhole');
         CREATE TABLE t (n INT) WITH ('connector' = 'datagen', 'number-of-rows' = '3', 'rows-per-second' = '20');
         INSERT INTO hole SELECT 1 / ((COUNT(*) - 1) * (COUNT(*) - 2)) FROM t; SELECT 'done';";
     assert_eq!(table(script), ["done"]);

@@ -9,12 +9,15 @@ use perennial_types::heap::allocation;
 use super::accumulator::{Accumulator, Call, Needs, PARTIAL_WIDTH};
 use super::layout::GROUP;
 use super::multisets::Multisets;
+use super::update_buffer::Ticket;
 
 /// The accumulators of a group. It is stored as a [`DynamicRecord`], so a restore matches them with those of a changed query.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Group {
     rows: i64,
-    accumulators: Vec<Accumulator>,
+    accumulators: Box<[Accumulator]>,
+    /// Not stored.
+    pub(super) ticket: Ticket,
 }
 
 impl Group {
@@ -49,12 +52,11 @@ impl Record for Group {
     fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
         let length = u32::decode(input)? as usize;
         let mut fields = input.split_off(..length).ok_or(DecodeError::Invalid("group of accumulators"))?;
-        let mut group = Self { rows: i64::decode(&mut fields)?, accumulators: Vec::new() };
+        let (rows, mut accumulators) = (i64::decode(&mut fields)?, Vec::new());
         while !fields.is_empty() {
-            group.accumulators.push(Accumulator::decode(&mut fields)?);
+            accumulators.push(Accumulator::decode(&mut fields)?);
         }
-        group.accumulators.shrink_to_fit();
-        Ok(group)
+        Ok(Self { rows, accumulators: accumulators.into(), ticket: Ticket::default() })
     }
 
     fn shape(types: &mut Types) -> Shape {
@@ -63,7 +65,7 @@ impl Record for Group {
 
     fn heap_bytes(&self) -> usize {
         let own: usize = self.accumulators.iter().map(Accumulator::heap_bytes).sum();
-        allocation(self.accumulators.capacity() * size_of::<Accumulator>()) + own
+        allocation(size_of_val(&*self.accumulators)) + own
     }
 }
 
@@ -95,7 +97,7 @@ impl Aggregator {
 
     /// A group without rows.
     pub(crate) fn group(&self) -> Group {
-        Group { rows: 0, accumulators: self.calls.iter().map(Call::accumulator).collect() }
+        Group { accumulators: self.calls.iter().map(Call::accumulator).collect(), ..Group::default() }
     }
 
     fn each<'a>(&'a self, group: &'a mut Group) -> impl Iterator<Item = (&'a Call, &'a mut Accumulator)> {

@@ -47,9 +47,10 @@ pub(crate) fn plan(script: &str) -> Plan {
     panic!("no query in {script}")
 }
 
-/// Builds a plan without branches, with `source` in place of its table.
+/// Builds a plan without branches, with `source` in place of its table. With mini-batches, it merges changes as a bounded job does.
 pub(crate) fn build(plan: &Plan, source: &DataStream<Row>) -> Collected<Row> {
     let Plan { steps, settings, .. } = plan;
+    let merges_changes = settings.skips_shown_changes;
     let rows = steps.iter().zip(&steps[1..]).fold(source.clone(), |rows, (input, step)| {
         let context = Context {
             step,
@@ -58,7 +59,8 @@ pub(crate) fn build(plan: &Plan, source: &DataStream<Row>) -> Collected<Row> {
             settings,
             name: step.uid.clone(),
             definition: None,
-            may_group_input: false,
+            may_group_input: merges_changes,
+            may_delay_results: merges_changes,
             omits_old_rows: false,
         };
         match &step.operator {
@@ -94,6 +96,12 @@ impl Query {
         if rng.u8(..60) == 0 {
             *self = self.change_to(&self.script.clone()).unwrap();
         }
+    }
+
+    /// Takes a savepoint, and returns what was emitted before its barrier.
+    pub(crate) fn snapshot(&mut self) -> Vec<Row> {
+        self.harness.snapshot().unwrap();
+        self.output.take()
     }
 
     pub(crate) fn send(&mut self, row: Row) -> Vec<Row> {

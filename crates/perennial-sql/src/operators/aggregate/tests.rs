@@ -1,10 +1,11 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
+use perennial::testing::Harness;
 use perennial_sql_expr::{DataType, Row, Value};
 use perennial_sql_planner::calls::{AggregateCall, AggregateFunction};
 
-use super::model::{Aggregates, Ordered, Query, retraction, show};
+use super::model::{Aggregates, Ordered, Query, build, plan, retraction, show};
 use super::{Aggregator, Multisets, Needs};
 use crate::operators::test_driver::{KEY, Table, apply, random_row, row, sorted};
 
@@ -30,6 +31,67 @@ fn groups_equal_the_naive_result_after_each_change() {
             assert_eq!(sorted(output.clone()), expected, "seed {seed}");
             query.sometimes_restore(rng);
         }
+    }
+}
+
+const MERGING: &str = "SET 'table.exec.mini-batch.enabled' = 'true';";
+
+#[test]
+fn buffered_updates_are_emitted_as_one_at_a_tick_a_barrier_and_the_end() {
+    let mut query = Query::start(&format!("{MERGING} SELECT k, SUM(n) FROM updates GROUP BY k"));
+    let send = |query: &mut Query, changes: &[Row]| {
+        assert_eq!(show(changes.iter().flat_map(|change| query.send(change.clone())).collect()), "");
+    };
+    send(&mut query, &[row(1, 1, 0), row(2, 5, 0), row(1, 2, 0), row(3, 1, 0), retraction(row(3, 1, 0))]);
+    assert_eq!(show(query.set_clock(1000)), "+I[1, 3] +I[2, 5]");
+    send(&mut query, &[row(1, 4, 0), row(2, 0, 0), row(1, 4, 0)]);
+    assert_eq!(show(query.snapshot()), "-U[1, 3] +U[1, 11]");
+    send(&mut query, &[retraction(row(2, 0, 0)), retraction(row(2, 5, 0)), row(2, 6, 0)]);
+    assert_eq!(show(query.watermark(5)), "");
+    assert_eq!(show(query.watermark(i64::MAX)), "-D[2, 5] +I[2, 6]");
+}
+
+#[test]
+fn merged_changes_give_the_same_table_at_each_barrier() {
+    let calls = "COUNT(*), SUM(n), MAX(n), COUNT(DISTINCT n), COUNT(DISTINCT n) FILTER (WHERE n > 1)";
+    for (seed, table) in (0..6).zip(["inserts", "updates"].into_iter().cycle()) {
+        let (rng, select) = (&mut Rng::with_seed(seed), format!("SELECT k, {calls} FROM {table} GROUP BY k"));
+        let script = format!("{MERGING} {select}");
+        let (mut plain, mut merging) = (Query::start(&select), Query::start(&script));
+        let (mut input, mut expected, mut output) = (Table::new(), Table::new(), Table::new());
+        for _ in 0..300 {
+            let old = rng.choice(&input).filter(|_| table == "updates" && rng.f64() < 0.45);
+            let new = row(rng.i64(0..12), rng.i64(0..5), 0);
+            let change = old.map_or(new, |old| retraction(Row::insert(old.clone())));
+            apply(&mut input, [change.clone()]);
+            apply(&mut expected, plain.send(change.clone()));
+            apply(&mut output, merging.send(change));
+            if rng.u8(..30) == 0 {
+                apply(&mut output, merging.snapshot());
+                assert_eq!(sorted(output.clone()), sorted(expected.clone()), "seed {seed}");
+                if rng.bool() {
+                    merging = merging.change_to(&script).unwrap();
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_distinct_argument_is_left_out_of_a_later_batch_only_while_its_group_has_it() {
+    let select = "SELECT k, COUNT(DISTINCT n) FROM inserts GROUP BY k";
+    for (option, expected) in [("", "-U[1, 2] +U[1, 3]"), ("SET 'table.exec.state.ttl' = '1 s';", "+I[1, 2]")] {
+        let plan = plan(&format!("{MERGING} {option} {select}"));
+        let (mut harness, output) =
+            Harness::<Vec<Row>>::new(|batches| build(&plan, &batches.flat_map(|batch, out| out.extend(batch))))
+                .unwrap();
+        let mut changes = |time, numbers: [i64; 3]| {
+            harness.process_element(numbers.map(|number| row(1, number, 0)).into(), 0).unwrap();
+            harness.set_processing_time(time).unwrap();
+            show(output.take())
+        };
+        changes(10_000, [1, 1, 2]);
+        assert_eq!(changes(20_000, [2, 3, 2]), expected, "{option}");
     }
 }
 
