@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use perennial_diagnosis::Symptoms;
 use perennial_meta::{JobHead, PlacedExecution, ReadError, StateReader};
@@ -25,6 +26,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::Dispatcher;
 use crate::error::{unreadable, unwritten};
 use crate::job_master::masters::{JobMasterHandle, JobView};
+
+/// The time in which a JobMaster shows the end that the log has of its job. A large job's view lags by up to a second.
+const END_SHOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Dispatcher {
     /// Answers what only the leader knows.
@@ -84,8 +88,12 @@ impl Dispatcher {
     /// One job.
     async fn job(&self, job: JobId) -> Result<Option<JobDetails>, Unavailable> {
         self.meta.read_barrier().await.map_err(unwritten)?;
-        if let Some(handle) = self.masters.get(job) {
-            let head = self.meta.state().job_head(job).map_err(unreadable)?;
+        let head = self.meta.state().job_head(job).map_err(unreadable)?;
+        // Followers and the archive store what they get of an ended job, so it must not be from before the end.
+        let has_ended = head.as_ref().is_some_and(|head| head.status.is_globally_terminal());
+        if let Some(handle) = self.masters.get(job)
+            && (!has_ended || shows_end(handle.view.clone()).await)
+        {
             let details = handle.details();
             let summary = up_to_date(details.summary.clone(), head.as_ref());
             let entered = head.map_or_else(BTreeMap::new, |head| head.status_times.into_iter().collect());
@@ -230,6 +238,12 @@ impl Dispatcher {
             None => recorded_summary(head),
         }
     }
+}
+
+/// Waits until a JobMaster shows that its job has ended. Returns false if it has panicked, or takes too long.
+async fn shows_end(mut view: watch::Receiver<Arc<JobView>>) -> bool {
+    let shown = view.wait_for(|view| view.summary.status.is_globally_terminal());
+    matches!(tokio::time::timeout(END_SHOWN_TIMEOUT, shown).await, Ok(Ok(_)))
 }
 
 /// A cancellation is acknowledged when it is in the log, and the JobMaster hears of it afterwards. Reads in between have to show it.
