@@ -219,7 +219,7 @@ class Benchmark:
         return recovery
 
     def longest_pause(self, event: str, number: int) -> float:
-        """Measures one round of an event, and replaces the TaskManager that it has taken out of service."""
+        """Measures one round of an event. The next `settle` replaces a TaskManager that the event has taken out of service."""
         cluster = self.cluster
         self.settle(self.settle_seconds)
         busy = cluster.busy_taskmanager()

@@ -486,7 +486,8 @@ pub(crate) fn to_taskmanager() -> impl Strategy<Value = ToTaskManager> {
         any::<([u8; 32], u64)>().prop_map(|(digest, size)| {
             let programs = vec![super::Program { artifact: ArtifactDigest::from_bytes(digest), size }];
             let digest = perennial_types::FileDigest::from_bytes(digest);
-            let runs = vec![super::StoredRun { digest, bytes: size, checkpoint_ms: !size }];
+            let runs =
+                vec![super::StoredRun { digest, bytes: size, checkpoint_ms: !size, is_index_only: size % 2 == 0 }];
             ToTaskManager::Prefetch { programs, runs }
         }),
         Just(ToTaskManager::PauseTransfers),

@@ -40,6 +40,8 @@ pub struct StoredRun {
     pub bytes: u64,
     /// The time of the newest checkpoint that names it, in milliseconds of the Unix epoch.
     pub checkpoint_ms: u64,
+    /// Whether only its index and filter are prefetched.
+    pub is_index_only: bool,
 }
 
 impl From<Pulse> for pb::Pulse {
@@ -86,15 +88,17 @@ impl TryFrom<pb::Program> for Program {
 }
 
 impl From<StoredRun> for pb::StoredRun {
-    fn from(StoredRun { digest, bytes, checkpoint_ms }: StoredRun) -> Self {
-        Self { digest: raw(digest.as_bytes()), bytes, checkpoint_ms }
+    fn from(StoredRun { digest, bytes, checkpoint_ms, is_index_only }: StoredRun) -> Self {
+        Self { digest: raw(digest.as_bytes()), bytes, checkpoint_ms, is_index_only }
     }
 }
 
 impl TryFrom<pb::StoredRun> for StoredRun {
     type Error = WireError;
 
-    fn try_from(run: pb::StoredRun) -> Result<Self, WireError> {
-        Ok(Self { digest: id(&run.digest, "run.digest")?, bytes: run.bytes, checkpoint_ms: run.checkpoint_ms })
+    fn try_from(
+        pb::StoredRun { digest, bytes, checkpoint_ms, is_index_only }: pb::StoredRun,
+    ) -> Result<Self, WireError> {
+        Ok(Self { digest: id(&digest, "run.digest")?, bytes, checkpoint_ms, is_index_only })
     }
 }

@@ -81,18 +81,17 @@ impl IndexPrefetcher {
         }
     }
 
-    /// Downloads the missing indexes, and deletes those of expired ones.
+    /// Downloads the missing indexes, and deletes those of expired runs, or all if disk space is low.
     pub(super) async fn step(&mut self, now: Instant, disk: DiskSpace) {
         let WantedRuns { runs, jobmanagers } = self.wanted.borrow_and_update().clone();
-        if disk.is_low() {
-            // The prefetcher of whole runs deletes the directory.
-            lock(&self.courier.prefetched_indexes).clear();
-            return;
-        }
+        let runs = if disk.is_low() { Vec::new() } else { runs };
         for run in runs.into_iter().filter(|run| run.bytes >= RUN_BYTES_MIN) {
+            // The prefetcher of whole runs may have deleted the directory.
+            let is_stored = lock(&self.courier.prefetched_indexes).contains_key(&run.digest)
+                && self.courier.index_path(run.digest).exists();
             let entry = self.entries.entry(run.digest).or_insert(Entry { last_wanted: now, due: now });
             entry.last_wanted = now;
-            if now < entry.due || lock(&self.courier.prefetched_indexes).contains_key(&run.digest) {
+            if now < entry.due || is_stored {
                 continue;
             }
             entry.due = now + RETRY_INTERVAL;
@@ -100,14 +99,20 @@ impl IndexPrefetcher {
                 info!(digest = %run.digest, %error, "cannot prefetch the index of a state file");
             }
         }
-        let expired: Vec<_> = self.entries.extract_if(|_, entry| now >= entry.last_wanted + RETENTION).collect();
-        for (digest, _) in expired {
+        let expired = self.entries.extract_if(|_, entry| now >= entry.last_wanted + RETENTION);
+        let mut unwanted = Vec::from_iter(expired.map(|(digest, _)| digest));
+        if disk.is_low() {
+            // Their entries stay, so that downloads and deletions do not alternate faster than retries.
+            unwanted.extend(lock(&self.courier.prefetched_indexes).keys());
+        }
+        for digest in unwanted {
             lock(&self.courier.prefetched_indexes).remove(&digest);
             delete(self.courier.index_path(digest)).await;
         }
     }
 
     async fn download(&self, StoredRun { digest, bytes, .. }: StoredRun, jobmanagers: &[String]) -> io::Result<()> {
+        lock(&self.courier.prefetched_indexes).remove(&digest);
         let footer_at = bytes - Run::FOOTER_BYTES;
         let footer = self.read(digest, footer_at..bytes, jobmanagers).await?;
         let index_at = Run::index_offset(&footer, footer_at).ok_or(io::ErrorKind::InvalidData)?;

@@ -47,6 +47,12 @@ pub(crate) struct WantedRuns {
     pub(crate) jobmanagers: Vec<String>,
 }
 
+impl WantedRuns {
+    fn whole(&self) -> impl Iterator<Item = StoredRun> {
+        self.runs.iter().copied().filter(|run| !run.is_index_only)
+    }
+}
+
 #[derive(Clone, Copy, Default)]
 pub(super) struct DiskSpace {
     pub(super) free_bytes: u64,
@@ -123,8 +129,8 @@ impl RunPrefetcher {
 
     /// Deletes what has to go, and downloads the next run. Returns whether a download succeeded.
     pub(super) async fn step(&mut self, now: Instant, measure: MeasureDisk<'_>) -> bool {
-        let WantedRuns { runs, jobmanagers } = self.wanted.borrow_and_update().clone();
-        let disk = measure();
+        let wanted = self.wanted.borrow_and_update().clone();
+        let (runs, disk) = (Vec::from_iter(wanted.whole()), measure());
         if disk.is_low() {
             if !std::mem::take(&mut self.entries).is_empty() {
                 info!(free_bytes = disk.free_bytes, "disk space is low, deleting prefetched state files");
@@ -138,7 +144,7 @@ impl RunPrefetcher {
         let Some(run) = runs.into_iter().find(|run| self.is_due(run, now) && disk.fits(run.bytes)) else {
             return false;
         };
-        let is_stored = self.download(run, &jobmanagers, measure).await;
+        let is_stored = self.download(run, &wanted.jobmanagers, measure).await;
         if let Some(entry) = self.entries.get_mut(&run.digest) {
             entry.due = (!is_stored).then(|| Instant::now() + RETRY_INTERVAL);
         }
@@ -174,7 +180,7 @@ impl RunPrefetcher {
         let StoredRun { digest, bytes, .. } = run;
         let path = self.dir.join(digest.to_string());
         let mut wanted = self.wanted.clone();
-        let unwanted = async { _ = wanted.wait_for(|wanted| wanted.runs.iter().all(|run| run.digest != digest)).await };
+        let unwanted = async { _ = wanted.wait_for(|wanted| wanted.whole().all(|run| run.digest != digest)).await };
         let low_space = async {
             while !measure().is_low() {
                 sleep(CHECK_INTERVAL).await;

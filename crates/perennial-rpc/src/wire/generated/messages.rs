@@ -637,6 +637,8 @@ pub struct StoredRun {
     pub bytes: u64,
     #[prost(uint64, tag = "3")]
     pub checkpoint_ms: u64,
+    #[prost(bool, tag = "4")]
+    pub is_index_only: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Program {

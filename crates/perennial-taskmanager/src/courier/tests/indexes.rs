@@ -40,7 +40,7 @@ impl Spare {
 
     /// Returns the number of requests and of prefetched files.
     async fn step(&mut self, seconds: u64, is_wanted: bool, free_percent: u64) -> (usize, usize) {
-        let run = StoredRun { digest: DIGEST, bytes: self.content.len() as u64, checkpoint_ms: 0 };
+        let run = StoredRun { digest: DIGEST, bytes: self.content.len() as u64, checkpoint_ms: 0, is_index_only: true };
         self.wanted.send_modify(|wanted| wanted.runs = Vec::from_iter(is_wanted.then_some(run)));
         let disk = DiskSpace { free_bytes: free_percent << 30, total_bytes: 100 << 30 };
         self.prefetcher.step(Instant::now() + Duration::from_secs(seconds), disk).await;
@@ -66,6 +66,10 @@ async fn an_index_is_downloaded_at_once_and_deleted_when_its_run_has_expired() {
         (61, false, 50, (0, 1), "kept for a deployment"),
         (91, false, 50, (0, 0), "expired"),
         (92, true, 19, (0, 0), "too little space"),
+        (93, true, 50, (3, 1), "enough space again"),
+        (94, true, 19, (0, 0), "deleted to free space"),
+        (95, true, 50, (0, 0), "not downloaded again at once"),
+        (124, true, 50, (3, 1), "but later"),
     ] {
         assert_eq!(spare.step(seconds, is_wanted, free_percent).await, expected, "{why}");
     }
@@ -90,4 +94,5 @@ async fn the_relay_asks_a_jobmanager_if_a_prefetched_index_was_deleted() {
     spare.step(0, true, 50).await;
     remove(&spare.directory.path().join(DIRECTORY));
     assert!(!spare.reads_locally(INDEX_AT..INDEX_AT + 16).await);
+    assert_eq!(spare.step(31, true, 50).await, (3, 1));
 }

@@ -22,6 +22,7 @@ struct Spare {
     courier: Courier,
     wanted: watch::Sender<WantedRuns>,
     prefetcher: RunPrefetcher,
+    is_index_only: bool,
 }
 
 impl Spare {
@@ -31,7 +32,7 @@ impl Spare {
         let wanted = watch::Sender::new(WantedRuns { runs: Vec::new(), jobmanagers: vec![store.serve().await] });
         let courier = Courier::new(directory.path().to_owned());
         let prefetcher = RunPrefetcher::new(&courier, wanted.subscribe());
-        Self { courier, directory, store, wanted, prefetcher }
+        Self { courier, directory, store, wanted, prefetcher, is_index_only: false }
     }
 
     async fn with_run() -> Self {
@@ -53,7 +54,12 @@ impl Spare {
         free_percent: &(dyn Fn() -> u64 + Sync),
     ) -> (usize, usize) {
         let (digest, bytes) = (digest_of_bytes(&content(2)), file(2).bytes);
-        let run = checkpoint_ms.map(|checkpoint_ms| StoredRun { digest, bytes, checkpoint_ms });
+        let run = checkpoint_ms.map(|checkpoint_ms| StoredRun {
+            digest,
+            bytes,
+            checkpoint_ms,
+            is_index_only: self.is_index_only,
+        });
         self.wanted.send_modify(|wanted| wanted.runs = Vec::from_iter(run));
         let disk = || DiskSpace { free_bytes: free_percent() << 30, total_bytes: 100 << 30 };
         self.prefetcher.step(Instant::now() + Duration::from_secs(seconds), &disk).await;
@@ -102,6 +108,17 @@ async fn only_lasting_runs_are_prefetched_and_only_while_there_is_space() {
         (99, None, 50, (0, 0), "expired"),
     ] {
         assert_eq!(spare.step(seconds, checkpoint_ms, free_percent).await, expected, "{why}");
+    }
+}
+
+#[tokio::test]
+async fn a_run_of_which_only_the_index_is_wanted_is_not_downloaded() {
+    let mut spare = Spare::new().await;
+    for (seconds, is_index_only, expected) in
+        [(0, true, (0, 0)), (6, true, (0, 0)), (7, false, (0, 0)), (12, false, (1, 1))]
+    {
+        spare.is_index_only = is_index_only;
+        assert_eq!(spare.step(seconds, Some(seconds * 1000), 50).await, expected, "after {seconds} s");
     }
 }
 
