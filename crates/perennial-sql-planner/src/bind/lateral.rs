@@ -1,5 +1,6 @@
 //! `LATERAL` subqueries, as joins.
 
+use perennial_sql_expr::functions::is_deterministic;
 use perennial_sql_expr::{DataType, Expr};
 use sqlparser::ast::{self, JoinConstraint};
 
@@ -42,6 +43,7 @@ impl Binder<'_> {
         let own = build::references(&left.relation.columns);
         let columns = [left.relation.columns.as_slice(), &right.relation.columns].concat();
         let (scope, on) = self.constrain(left.scope, right.scope.shifted(own.len()), kind, constraint)?;
+        let written_calls = varying_calls(&on) + varying_calls_in(&left.relation) + varying_calls_in(&right.relation);
         let on = |values: &[Expr]| self.substitute(&on, &[&own, values].concat());
 
         let (mut relation, subquery) = (left.relation, right.relation);
@@ -73,7 +75,14 @@ impl Binder<'_> {
         };
         let padded = values.into_iter().map(|value| self.null_unless(&is_matched, value));
         let exprs = own.iter().cloned().map(Ok).chain(padded).collect::<Result<_>>()?;
-        Ok(Source { relation: self.project(relation, exprs, columns)?, scope })
+        let relation = self.project(relation, exprs, columns)?;
+        // The join copies expressions to where they are used, and copies of a call such as `RAND()` would differ.
+        if varying_calls_in(&relation) > written_calls {
+            let error =
+                self.unsupported("a LATERAL join that uses the value of a non-deterministic function more than once");
+            return Err(error.hint("compute that value in a subquery without LATERAL, or after the join"));
+        }
+        Ok(Source { relation, scope })
     }
 
     /// Evaluates a subquery that [has a single row](is_single_row), and joins its aggregates to `left`.
@@ -121,6 +130,16 @@ fn is_single_row(subquery: &Relation) -> bool {
         Node::Project(_) | Node::Filter(_) => subquery.inputs.iter().all(is_single_row),
         _ => false,
     }
+}
+
+/// Counts the innermost calls that are not deterministic.
+fn varying_calls(expr: &Expr) -> usize {
+    if is_deterministic(expr) { 0 } else { expr.operands().iter().map(varying_calls).sum::<usize>().max(1) }
+}
+
+fn varying_calls_in(relation: &Relation) -> usize {
+    let own = build::expressions(&relation.node).into_iter().map(varying_calls);
+    own.chain(relation.inputs.iter().map(varying_calls_in)).sum()
 }
 
 fn has_aggregate(subquery: &Relation) -> bool {

@@ -36,7 +36,8 @@ SELECT DISTINCT k, n FROM l LEFT JOIN LATERAL (SELECT COUNT(w) AS n FROM r WHERE
 SELECT v, c FROM l LEFT JOIN LATERAL (SELECT COALESCE(v, w) AS c FROM r WHERE r.k = l.k AND w > 1) ON TRUE ==> -,- -,5 1,- 2,- 2,2 3,-
 SELECT w, v FROM r, LATERAL (SELECT v FROM l WHERE l.k = r.k ORDER BY v DESC LIMIT 1) ==> -,2 1,2 1,2 5,2
 SELECT b FROM r, LATERAL (SELECT w * 2 AS a WHERE k > 1), LATERAL (SELECT a + k AS b) ==> - 10 12
-SELECT k, (SELECT v FROM l WHERE l.k = r.k ORDER BY v LIMIT 1 OFFSET 1) FROM r ==> 1,2 1,2 2,2 2,2 4,-";
+SELECT k, (SELECT v FROM l WHERE l.k = r.k ORDER BY v LIMIT 1 OFFSET 1) FROM r ==> 1,2 1,2 2,2 2,2 4,-
+SELECT COUNT(*) FROM r, LATERAL (SELECT RAND() + 0 * k AS x) WHERE x < 1 AND k = 2 ==> 2";
 
 /// The ratio of campaign 2 is infinite until its second row.
 #[test]

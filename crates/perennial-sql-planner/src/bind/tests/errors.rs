@@ -40,6 +40,9 @@ SELECT * FROM t, LATERAL (^SELECT DISTINCT c + b FROM u) ==> outer query in the 
 SELECT * FROM t, LATERAL (SELECT c FROM u ORDER BY ^c + b LIMIT 1) ==> outer query in the input of ORDER BY
 SELECT * FROM t, LATERAL (SELECT c FROM u WHERE c > b ORDER BY ^c LIMIT 1) ==> other than `=`
 SELECT * FROM t, LATERAL (SELECT c FROM u WHERE c IN (SELECT ^c FROM t)) ==> outer query in SELECT
+SELECT * FROM t JOIN LATERAL (^SELECT RAND() + b AS x) ON x < 0.5 ==> non-deterministic function more than once
+SELECT * FROM t LEFT JOIN LATERAL (^SELECT b AS x, b + 1 AS y) ON RAND() < 0.5 ==> non-deterministic function more than once
+SELECT * FROM t JOIN LATERAL (^SELECT RAND() AS x FROM u WHERE c = b) ON x < 0.5 ==> non-deterministic function more than once
 SELECT * FROM t ^MATCH_RECOGNIZE (MEASURES a x PATTERN (A) DEFINE A AS TRUE) ==> needs ORDER BY
 SELECT * FROM t ^MATCH_RECOGNIZE (ORDER BY ts PATTERN (A) DEFINE A AS TRUE) ==> needs MEASURES
 SELECT * FROM t ^MATCH_RECOGNIZE (ORDER BY a MEASURES a x PATTERN (A) DEFINE A AS TRUE) ==> needs a time attribute
