@@ -43,6 +43,7 @@ pub(crate) fn build(
         main: Program::new(calc, zone),
         siblings: siblings.iter().map(|sibling| Program::new(*sibling, zone)).zip(tags.iter().cloned()).collect(),
         watermark: i64::MIN,
+        errors: DeferredErrors::default(),
     };
     let name = if siblings.is_empty() {
         context.name.clone()
@@ -60,46 +61,39 @@ struct Calcs {
     main: Program,
     siblings: Vec<(Program, OutputTag<Row>)>,
     watermark: i64,
-}
-
-impl Calcs {
-    /// Those of each program that defers errors, with the name of their state.
-    fn deferred_errors(&mut self) -> impl Iterator<Item = (String, &mut DeferredErrors)> {
-        let programs = [&mut self.main].into_iter().chain(self.siblings.iter_mut().map(|(program, _)| program));
-        let numbered = programs.enumerate();
-        numbered.filter_map(|(number, program)| Some((format!("errors-{number}"), program.deferred.as_mut()?)))
-    }
+    /// Those of all programs, so that their state does not depend on the order of the siblings.
+    errors: DeferredErrors,
 }
 
 impl ProcessFunction<Row, Row> for Calcs {
     fn initialize_state(&mut self, state: &FunctionInitializationContext) -> Result<(), UserError> {
-        self.deferred_errors().try_for_each(|(name, errors)| errors.restore(&name, state))
+        self.errors.restore(state)
     }
 
     fn snapshot_state(&mut self, state: &mut FunctionSnapshotContext) -> Result<(), UserError> {
-        self.deferred_errors().for_each(|(name, errors)| errors.snapshot(&name, state));
+        self.errors.snapshot(state);
         Ok(())
     }
 
     #[inline]
     fn process_element(&mut self, mut row: Row, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
-        let watermark = self.watermark;
+        let (watermark, errors) = (self.watermark, &mut self.errors);
         // The last program that accepts the row may consume it.
         let mut last = None;
         for (program, tag) in &mut self.siblings {
-            if program.accepts(&row, watermark)?
+            if program.accepts(&row, watermark, errors)?
                 && let Some((earlier, tag)) = last.replace((program, &*tag))
             {
-                out.output(tag, earlier.project_copy(&row)?);
+                out.output(tag, earlier.project_copy(&row, errors)?);
             }
         }
-        if self.main.accepts(&row, watermark)? {
+        if self.main.accepts(&row, watermark, errors)? {
             if let Some((earlier, tag)) = last {
-                out.output(tag, earlier.project_copy(&row)?);
+                out.output(tag, earlier.project_copy(&row, errors)?);
             }
-            out.collect(self.main.project(row)?);
+            out.collect(self.main.project(row, errors)?);
         } else if let Some((program, tag)) = last {
-            out.output(tag, program.project(row)?);
+            out.output(tag, program.project(row, errors)?);
         } else {
             Value::clear_all(&mut row.values);
         }
@@ -114,7 +108,7 @@ impl Operator<Row> for Calcs {
     }
 
     fn finish(&mut self, _: &mut Collector<'_, Row>) -> Result<(), UserError> {
-        Ok(self.deferred_errors().try_for_each(|(_, errors)| errors.check())?)
+        Ok(self.errors.check()?)
     }
 }
 
@@ -127,15 +121,12 @@ struct Program {
     is_prefix: bool,
     /// The allocation of the previous input row, for the next output row.
     spare: Vec<Value>,
-    deferred: Option<DeferredErrors>,
+    defers_errors: bool,
 }
 
 /// Returns the error of a change, unless it is deferred.
-fn defer(deferred: &mut Option<DeferredErrors>, error: EvalError, kind: RowKind) -> Result<(), EvalError> {
-    match deferred {
-        Some(errors) => errors.record(error, kind),
-        None => Err(error),
-    }
+fn defer(defers_errors: bool, errors: &mut DeferredErrors, error: EvalError, kind: RowKind) -> Result<(), EvalError> {
+    if defers_errors { errors.record(error, kind) } else { Err(error) }
 }
 
 #[derive(Clone)]
@@ -162,30 +153,31 @@ impl Program {
             outputs,
             is_prefix: calc.projection.iter().enumerate().all(|(index, expr)| expr.as_column() == Some(index)),
             spare: Vec::new(),
-            deferred: defers_errors.then(DeferredErrors::default),
+            defers_errors,
         }
     }
 
     /// Begins a row, so it precedes each projection.
     #[inline(always)]
-    fn accepts(&mut self, row: &Row, watermark: i64) -> Result<bool, EvalError> {
+    fn accepts(&mut self, row: &Row, watermark: i64, errors: &mut DeferredErrors) -> Result<bool, EvalError> {
         self.scope.next_row(watermark);
         let Some(filter) = &self.filter else { return Ok(true) };
         let passes = self.scope.is_true(filter, &row.values);
-        passes.or_else(|error| defer(&mut self.deferred, error, row.kind).map(|()| false))
+        passes.or_else(|error| defer(self.defers_errors, errors, error, row.kind).map(|()| false))
     }
 
-    fn project_copy(&mut self, row: &Row) -> Result<Row, EvalError> {
+    fn project_copy(&mut self, row: &Row, errors: &mut DeferredErrors) -> Result<Row, EvalError> {
         let mut values = Vec::with_capacity(self.outputs.len());
         for output in &self.outputs {
             let value = self.scope.eval(&output.evaluator, &row.values);
-            values.push(value.or_else(|error| defer(&mut self.deferred, error, row.kind).map(|()| Value::Null))?);
+            values
+                .push(value.or_else(|error| defer(self.defers_errors, errors, error, row.kind).map(|()| Value::Null))?);
         }
         Ok(Row::new(row.kind, values))
     }
 
     #[inline(always)]
-    fn project(&mut self, mut row: Row) -> Result<Row, EvalError> {
+    fn project(&mut self, mut row: Row, errors: &mut DeferredErrors) -> Result<Row, EvalError> {
         let width = self.outputs.len();
         // Rows wait in exchanges, and sparse ones would push each other out of the caches.
         let fits = |values: &Vec<Value>| (width..=width + 2).contains(&values.capacity());
@@ -200,7 +192,7 @@ impl Program {
                 Some(path) => move_to(&mut row.values, path, slot),
                 None => match self.scope.eval(&output.evaluator, &row.values) {
                     Ok(value) => slot.fill(value),
-                    Err(error) => defer(&mut self.deferred, error, row.kind)?,
+                    Err(error) => defer(self.defers_errors, errors, error, row.kind)?,
                 },
             }
         }
@@ -230,7 +222,8 @@ mod tests {
             let mut program = Program::new(spec, &Zone::default());
             for nested in [Value::Null, Value::List(vec![Value::Int(2), Value::Int(4)])] {
                 let row = Row::insert(vec![Value::Int(1), nested]);
-                assert_eq!(program.project_copy(&row).unwrap(), program.project(row).unwrap());
+                let errors = &mut DeferredErrors::default();
+                assert_eq!(program.project_copy(&row, errors).unwrap(), program.project(row, errors).unwrap());
             }
         }
     }

@@ -67,11 +67,11 @@ fn a_sink_that_ignores_old_rows_still_cancels_their_errors() {
     assert_eq!(table(script), ["done"]);
 }
 
-/// Writes a quotient that fails until this many of the 1,000 rows are read.
-fn job(directory: &Path, rows_per_second: u32, needed_rows: u32) -> StreamExecutionEnvironment {
+/// Runs `statements` over a table `t` of 1,000 rows.
+fn job(directory: &Path, rows_per_second: u32, statements: &str) -> StreamExecutionEnvironment {
     let script = format!(
         "{} CREATE TABLE t (n INT) WITH ('connector' = 'datagen', 'number-of-rows' = '1000', 'rows-per-second' = '{rows_per_second}');
-        INSERT INTO quotients SELECT 5 / (COUNT(*) / {needed_rows}) FROM t;",
+        {statements}",
         sink(directory)
     );
     let env = StreamExecutionEnvironment::local();
@@ -88,25 +88,48 @@ fn sink(directory: &Path) -> String {
     )
 }
 
+fn quotients(directory: &Path) -> Vec<String> {
+    table(&format!("{} SELECT * FROM quotients;", sink(directory)))
+}
+
+/// Stops `before` while its quotient fails, and lets `after` read the rest.
+fn resume_with_an_error(directory: &Path, before: &str, after: &str) -> Result<(), String> {
+    let slow = TestJob::start(&job(directory, 5, before)).unwrap();
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while quotients(directory) != ["NULL"] {
+        assert!(Instant::now() < deadline, "{:?}", quotients(directory));
+        slow.checkpoint().unwrap();
+    }
+    let savepoint = slow.stop().unwrap();
+    let ended = TestJob::start_from(&savepoint, &job(directory, 1_000_000, after)).and_then(TestJob::wait);
+    ended.map(drop).map_err(|error| error_chain(&error))
+}
+
 #[test]
 fn a_savepoint_keeps_an_error_until_its_row_is_retracted() {
     for needed_rows in [1000, 1001] {
         let directory = tempfile::tempdir().unwrap();
-        let written = || table(&format!("{} SELECT * FROM quotients;", sink(directory.path())));
-        let slow = TestJob::start(&job(directory.path(), 5, needed_rows)).unwrap();
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while written() != ["NULL"] {
-            assert!(Instant::now() < deadline, "{:?}", written());
-            slow.checkpoint().unwrap();
-        }
-        let savepoint = slow.stop().unwrap();
-        let ended =
-            TestJob::start_from(&savepoint, &job(directory.path(), 1_000_000, needed_rows)).and_then(TestJob::wait);
+        let insert = format!("INSERT INTO quotients SELECT 5 / (COUNT(*) / {needed_rows}) FROM t;");
+        let ended = resume_with_an_error(directory.path(), &insert, &insert);
         if needed_rows == 1000 {
             ended.unwrap();
-            assert_eq!(written(), ["5"]);
+            assert_eq!(quotients(directory.path()), ["5"]);
         } else {
-            assert!(error_chain(&ended.unwrap_err()).contains("division by zero"));
+            assert!(ended.unwrap_err().contains("division by zero"));
         }
     }
+}
+
+#[test]
+fn a_savepoint_keeps_an_error_when_the_branches_of_a_union_change_places() {
+    let insert = |second: &str, third: &str| {
+        format!(
+            "CREATE VIEW counts AS SELECT COUNT(*) AS c FROM t;
+            INSERT INTO quotients SELECT c FROM counts WHERE c < 0 UNION ALL {second} UNION ALL {third};"
+        )
+    };
+    let (failing, other) = ("SELECT 5 / (c / 1000) FROM counts", "SELECT c FROM counts WHERE c > 1000");
+    let directory = tempfile::tempdir().unwrap();
+    resume_with_an_error(directory.path(), &insert(failing, other), &insert(other, failing)).unwrap();
+    assert_eq!(quotients(directory.path()), ["5"]);
 }

@@ -11,6 +11,9 @@ use perennial_sql_expr::{EvalError, RowKind};
 /// A message may quote a value. An error with yet another message fails the job at once.
 const MESSAGES_MAX: usize = if cfg!(test) { 3 } else { 10_000 };
 
+/// Checkpoints contain this name.
+const STATE_NAME: &str = "errors-0";
+
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct FinalRowError(String);
@@ -39,16 +42,15 @@ impl DeferredErrors {
         self.0.keys().next().map_or(Ok(()), |message| Err(FinalRowError(message.clone())))
     }
 
-    /// Without errors there is no state, so a changed query may remove the operator.
-    pub(super) fn snapshot(&self, name: &str, state: &mut FunctionSnapshotContext) {
+    pub(super) fn snapshot(&self, state: &mut FunctionSnapshotContext) {
         if !self.0.is_empty() {
-            state.list_state(name, self.0.clone());
+            state.list_state(STATE_NAME, self.0.clone());
         }
     }
 
     /// After rescaling, an error and its retraction may be in different subtasks. The job then fails, and no error is lost.
-    pub(super) fn restore(&mut self, name: &str, state: &FunctionInitializationContext) -> Result<(), UserError> {
-        for (message, count) in state.list_state::<(String, u64)>(name)? {
+    pub(super) fn restore(&mut self, state: &FunctionInitializationContext) -> Result<(), UserError> {
+        for (message, count) in state.list_state::<(String, u64)>(STATE_NAME)? {
             *self.0.entry(message).or_default() += count;
         }
         Ok(())
