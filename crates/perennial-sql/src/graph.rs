@@ -99,7 +99,10 @@ impl Graph<'_> {
             (Operator::Calc(calc), [rows]) => self.add_calcs(index, calc, rows, &context),
             _ => {
                 let mut rows = operator(self.env, &inputs, &context)?;
-                if let Some(identity) = batch::identity(step).filter(|_| demands.may_skip_results(step)) {
+                let is_buffered =
+                    matches!(step.operator, Operator::Aggregate(_)) && aggregate::buffers_updates(&context);
+                if let Some(identity) = batch::identity(step).filter(|_| demands.may_skip_results(step) && !is_buffered)
+                {
                     let identity = match identity {
                         Identity::Key(key) if context.omits_old_rows => Identity::UpsertKey(key),
                         identity => identity,

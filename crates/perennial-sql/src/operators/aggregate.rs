@@ -16,7 +16,7 @@ mod percentile;
 mod tests;
 mod update_buffer;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use perennial::operator::Operator;
 use perennial::{
@@ -28,7 +28,6 @@ use perennial_sql_planner::physical::Aggregate;
 use perennial_sql_planner::table::Changes;
 
 pub(super) use self::accumulator::Needs;
-use self::flush_limit::FlushLimit;
 pub(super) use self::group::{Aggregator, Group};
 pub(super) use self::layout::setup;
 pub(super) use self::multisets::Multisets;
@@ -38,9 +37,10 @@ use super::{Context, StateKey, key_by, lineage};
 /// The longest time for which an update is buffered.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Buffered updates are outside the state's budget, so they get only this part of it, and at most [`BUFFER_BYTES_MAX`].
-const BUFFER_PART: u64 = 64;
-const BUFFER_BYTES_MAX: u64 = if cfg!(test) { 3000 } else { 32 << 20 };
+/// Whether the aggregate merges the updates of a group across batches.
+pub(crate) fn buffers_updates(context: &Context) -> bool {
+    context.may_delay_results && !context.refreshes_state() && context.step.changes != Changes::InsertOnly
+}
 
 pub(crate) fn build(rows: &DataStream<Row>, spec: &Aggregate, context: &Context) -> DataStream<Row> {
     let calls = lineage::calls(context, &spec.calls);
@@ -52,13 +52,9 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &Aggregate, context: &Context)
     let counts_rows = calls
         .iter()
         .any(|call| call.function == AggregateFunction::Count && call.arguments.is_empty() && call.filter.is_none());
-    let buffers_updates =
-        context.may_delay_results && !context.refreshes_state() && context.step.changes != Changes::InsertOnly;
+    let buffers_updates = buffers_updates(context);
     let function = GroupBy {
         buffer: buffers_updates.then(|| UpdateBuffer::new(aggregator.width())),
-        buffer_bytes_max: 0,
-        flush_limit: FlushLimit::new(),
-        results: Vec::new(),
         omits_old_rows: context.omits_old_rows,
         counts_rows,
         aggregator,
@@ -87,10 +83,6 @@ struct GroupBy {
     repeats_results: bool,
     /// Without it, each change is emitted at once.
     buffer: Option<UpdateBuffer>,
-    buffer_bytes_max: usize,
-    flush_limit: FlushLimit,
-    /// Empty between calls.
-    results: Vec<Value>,
 }
 
 impl GroupBy {
@@ -128,38 +120,37 @@ impl GroupBy {
         Ok(())
     }
 
-    /// The same, but the change of the result goes to the buffer. Returns whether that is full.
-    fn apply_buffered(&mut self, key: &RowKey, mut row: Row, GroupState { group, sets }: &mut GroupState) -> bool {
-        let Self { aggregator, buffer: Some(buffer), results, .. } = self else { return false };
-        if !buffer.contains(group.ticket) {
-            let is_new = group.rows() == 0;
-            if !is_new {
-                aggregator.append_results(group, sets, results);
-            }
-            group.ticket = buffer.insert(key, (!is_new).then_some(results));
-        }
-        aggregator.apply(group, &row, sets);
-        Value::clear_all(&mut row.values);
-        if group.rows() == 0 {
-            buffer.delete(group.ticket);
-        } else {
-            aggregator.append_results(group, sets, results);
-            buffer.update(group.ticket, results);
-        }
-        self.flush_limit.count_row(Instant::now);
-        buffer.len() >= self.flush_limit.entries_max() || buffer.bytes() > self.buffer_bytes_max
-    }
-
     fn flush(&mut self, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
-        let Some(buffer) = self.buffer.as_mut().filter(|buffer| buffer.len() > 0) else { return Ok(()) };
-        self.flush_limit.flushed(buffer.len(), Instant::now());
+        let Some(buffer) = &mut self.buffer else { return Ok(()) };
         Ok(buffer.flush(self.omits_old_rows, out.records())?)
+    }
+}
+
+/// Applies a change to a group, and buffers the change of its result.
+fn apply_buffered(
+    aggregator: &Aggregator,
+    key: &RowKey,
+    mut row: Row,
+    state: &mut GroupState,
+    buffer: &mut UpdateBuffer,
+) {
+    let GroupState { group, sets } = state;
+    if !buffer.contains(group.ticket) {
+        let old = (group.rows() != 0).then_some(|results: &mut _| aggregator.append_results(group, sets, results));
+        group.ticket = buffer.insert(key, old);
+    }
+    aggregator.apply(group, &row, sets);
+    Value::clear_all(&mut row.values);
+    if group.rows() == 0 {
+        buffer.delete(group.ticket);
+    } else {
+        buffer.update(group.ticket, |results| aggregator.append_results(group, sets, results));
     }
 }
 
 impl KeyedProcessFunction<StateKey, Row, GroupState, Row> for GroupBy {
     fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
-        self.buffer_bytes_max = (context.state_memory_bytes() / BUFFER_PART).min(BUFFER_BYTES_MAX) as usize;
+        self.buffer.iter_mut().for_each(|buffer| buffer.set_state_budget(context.state_memory_bytes()));
         Ok(())
     }
 
@@ -180,10 +171,13 @@ impl KeyedProcessFunction<StateKey, Row, GroupState, Row> for GroupBy {
             *group = self.aggregator.group();
         }
         let StateKey(key) = context.key();
-        if self.buffer.is_none() {
+        if let Some(buffer) = &mut self.buffer {
+            apply_buffered(&self.aggregator, key, row, state, buffer);
+            if buffer.is_full() {
+                self.flush(out)?;
+            }
+        } else {
             self.apply(key, row, state, out.records())?;
-        } else if self.apply_buffered(key, row, state) {
-            self.flush(out)?;
         }
         if state.group.rows() == 0 {
             state.clear();

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-/// The time in which later operators should take a full buffer.
-const TARGET: Duration = Duration::from_millis(500);
+/// The time in which later operators should take a full buffer. A buffer with fewer entries than there are groups merges almost nothing,
+/// and a top-N takes about a second for 250,000.
+const TARGET: Duration = Duration::from_secs(2);
 
 const ENTRIES_MIN: usize = 256;
 
@@ -61,7 +62,7 @@ mod tests {
     fn the_limit_follows_the_speed_of_later_operators() {
         let (mut limit, mut now) = (FlushLimit::new(), Instant::now());
         // Microseconds for each entry, and the limit that results.
-        for (each_us, expected) in [(100, 4990..5010), (5, 99_900..100_100), (1000, 490..510), (50_000, 256..257)] {
+        for (each_us, expected) in [(400, 4990..5010), (20, 99_900..100_100), (4000, 490..510), (200_000, 256..257)] {
             let mut entries = 0;
             for _ in 0..400_000 {
                 limit.count_row(|| now);
