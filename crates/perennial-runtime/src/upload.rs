@@ -10,21 +10,21 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use perennial_state::{KeyedState, Places, SnapshotCount};
 use perennial_types::{
     CLUSTER_MARK, CheckpointId, Declined, ExecutionAttemptId, JobId, MaxParallelism, OperatorSnapshot, TaskSnapshot,
-    VertexId,
+    VertexId, lock,
 };
 
 use crate::TaskContext;
 use crate::snapshot::{SnapshotPart, SnapshotWriter};
 
-/// More subtasks share the threads, which bounds the memory for write buffers.
-const THREADS_MAX: usize = 8;
+/// More subtasks with state share the threads, which bounds the memory for write buffers.
+const THREADS_MAX: usize = 32;
 
 /// Snapshots that may wait for one thread: one of every task of a large executor. A checkpoint that finds no place here is
 /// declined, the next one may find it.
@@ -70,8 +70,9 @@ pub(crate) struct Uploaded {
 pub(crate) struct Uploads {
     start: Box<dyn Fn() -> io::Result<UploadThread>>,
     threads: BTreeMap<usize, UploadThread>,
-    /// The thread of each subtask, assigned round-robin.
+    /// The thread of each subtask, assigned round-robin. A subtask without state writes nothing, and shares the previous one's.
     assigned: BTreeMap<(VertexId, u32), usize>,
+    subtasks_with_state: usize,
 }
 
 struct UploadThread {
@@ -103,7 +104,7 @@ impl Uploads {
             let thread = thread.spawn(move || run(&places, &work, &known, &events))?;
             Ok(UploadThread { waiting, given_up, thread })
         };
-        Self { start: Box::new(start), threads: BTreeMap::new(), assigned: BTreeMap::new() }
+        Self { start: Box::new(start), threads: BTreeMap::new(), assigned: BTreeMap::new(), subtasks_with_state: 0 }
     }
 
     /// Waits until what waits is written.
@@ -119,8 +120,10 @@ impl Uploads {
     pub(crate) fn submit(&mut self, taken: Taken, directory: String) -> Result<(), Uploaded> {
         let (attempt, checkpoint) = (taken.of.attempt, taken.writer.checkpoint());
         let declined = |reason| Uploaded { attempt, checkpoint, result: Err(Declined::Failed(reason)) };
-        let next = self.assigned.len() % THREADS_MAX;
-        let index = *self.assigned.entry((attempt.vertex, attempt.subtask)).or_insert(next);
+        let index = *self.assigned.entry((attempt.vertex, attempt.subtask)).or_insert_with(|| {
+            self.subtasks_with_state += usize::from(!taken.writer.parts.is_empty());
+            self.subtasks_with_state % THREADS_MAX
+        });
         let thread = match self.threads.entry(index) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => match (self.start)() {
@@ -152,10 +155,9 @@ impl Uploads {
 
 impl UploadThread {
     fn give_up(&self, checkpoint: CheckpointId, savepoint: Option<Arc<String>>) {
-        let Self { waiting, given_up, .. } = self;
-        given_up.lock().unwrap_or_else(PoisonError::into_inner).insert(checkpoint);
-        if waiting.try_send(Work::End(checkpoint, savepoint)).is_err() {
-            given_up.lock().unwrap_or_else(PoisonError::into_inner).remove(&checkpoint);
+        lock(&self.given_up).insert(checkpoint);
+        if self.waiting.try_send(Work::End(checkpoint, savepoint)).is_err() {
+            lock(&self.given_up).remove(&checkpoint);
             tracing::warn!(
                 "checkpoint {checkpoint} was aborted, but its files are still written, because the upload queue is \
                  full and their upload cannot be cancelled"
@@ -170,16 +172,14 @@ fn run<E: From<Uploaded>>(
     given_up: &Mutex<BTreeSet<CheckpointId>>,
     events: &Sender<E>,
 ) {
-    let given_up = || given_up.lock().unwrap_or_else(PoisonError::into_inner);
     let (mut shared, mut refuses) = (None, false);
     while let Ok(work) = waiting.recv() {
         let (taken, directory) = match work {
             Work::Write(taken, directory) => (taken, directory),
             Work::End(checkpoint, savepoint) => {
-                given_up().remove(&checkpoint);
+                lock(given_up).remove(&checkpoint);
                 let Some(directory) = savepoint.and_then(Arc::into_inner) else { continue };
-                let removed = places.open(&directory).and_then(|storage| storage.delete_all(""));
-                if let Err(error) = removed {
+                if let Err(error) = places.open(&directory).and_then(|storage| storage.delete_all("")) {
                     tracing::warn!(
                         "savepoint {checkpoint} was aborted and could not be deleted: {}",
                         perennial_types::error_chain(&error)
@@ -189,7 +189,7 @@ fn run<E: From<Uploaded>>(
             }
         };
         let (attempt, checkpoint) = (taken.of.attempt, taken.writer.checkpoint());
-        let is_given_up = given_up().contains(&checkpoint) && (refuses || taken.writer.kind().is_savepoint());
+        let is_given_up = lock(given_up).contains(&checkpoint) && (refuses || taken.writer.kind().is_savepoint());
         // Code of sinks runs here, which may panic; that is a snapshot less, not a thread.
         let result = crate::panics::catch(|| {
             if is_given_up {
@@ -321,6 +321,27 @@ mod tests {
         assert_eq!(next(), 3);
         resume.send(()).unwrap();
         assert_eq!([next(), next()], [1, 2]);
+    }
+
+    #[test]
+    fn an_unchained_job_waits_for_a_slow_storage_only_once() {
+        const WITH_STATE: u32 = 24;
+        let directory = tempfile::tempdir().unwrap();
+        let (events, uploaded) = channel::<Uploaded>();
+        let mut uploads = Uploads::new(events, Places::default());
+        let all_writing = Arc::new(std::sync::Barrier::new(WITH_STATE as usize));
+        for subtask in 0..2 * WITH_STATE {
+            let all_writing = Arc::clone(&all_writing);
+            let mut snapshot = taken(1, SnapshotKind::Savepoint, move || _ = all_writing.wait());
+            (snapshot.of.attempt.subtask, snapshot.of.parallelism) = (subtask, 2 * WITH_STATE);
+            if subtask % 2 == 1 {
+                snapshot.writer = SnapshotWriter::new(CheckpointId(1), SnapshotKind::Savepoint);
+            }
+            assert!(uploads.submit(snapshot, directory.path().display().to_string()).is_ok());
+        }
+        assert!((0..2 * WITH_STATE).all(|_| uploaded.recv_timeout(PATIENCE).is_ok()));
+        assert_eq!(uploads.threads.len(), WITH_STATE as usize);
+        uploads.join();
     }
 
     #[test]
