@@ -5,7 +5,7 @@ use perennial_sql_expr::{DataType, Expr};
 use sqlparser::ast::{self, JoinConstraint};
 
 use super::block::{Block, Clause, OUTER};
-use super::decorrelate::has_correlation;
+use super::decorrelate::{has_correlation, is_correlated};
 use super::from::Source;
 use super::scope::Scope;
 use super::stage::Stage;
@@ -43,7 +43,7 @@ impl Binder<'_> {
         let own = build::references(&left.relation.columns);
         let columns = [left.relation.columns.as_slice(), &right.relation.columns].concat();
         let (scope, on) = self.constrain(left.scope, right.scope.shifted(own.len()), kind, constraint)?;
-        let written_calls = varying_calls(&on) + varying_calls_in(&left.relation) + varying_calls_in(&right.relation);
+        self.refuse_repeated_evaluation(&right.relation, kind, &on, own.len())?;
         let on = |values: &[Expr]| self.substitute(&on, &[&own, values].concat());
 
         let (mut relation, subquery) = (left.relation, right.relation);
@@ -76,13 +76,22 @@ impl Binder<'_> {
         let padded = values.into_iter().map(|value| self.null_unless(&is_matched, value));
         let exprs = own.iter().cloned().map(Ok).chain(padded).collect::<Result<_>>()?;
         let relation = self.project(relation, exprs, columns)?;
-        // The join copies expressions to where they are used, and copies of a call such as `RAND()` would differ.
-        if varying_calls_in(&relation) > written_calls {
-            let error =
-                self.unsupported("a LATERAL join that uses the value of a non-deterministic function more than once");
-            return Err(error.hint("compute that value in a subquery without LATERAL, or after the join"));
-        }
         Ok(Source { relation, scope })
+    }
+
+    /// The join copies expressions to where they are used, and copies of a call such as `RAND()` would differ.
+    fn refuse_repeated_evaluation(self, subquery: &Relation, kind: JoinKind, on: &Expr, left: usize) -> Result<()> {
+        let (width, is_single_row) = (subquery.columns.len(), is_single_row(subquery));
+        // Such a join guards each value with all conditions.
+        let condition_copies = if kind == JoinKind::Left && is_single_row { width } else { 1 };
+        let (inlining, mut uses) =
+            (Inlining { is_single_row, condition_copies }, [vec![0; left], vec![1; width]].concat());
+        if count_uses(on, condition_copies, &mut uses) && inlining.evaluates_once(subquery, uses.split_off(left)) {
+            return Ok(());
+        }
+        let error =
+            self.unsupported("a LATERAL join that uses the value of a non-deterministic function more than once");
+        Err(error.hint("compute that value in a subquery without LATERAL, or after the join"))
     }
 
     /// Evaluates a subquery that [has a single row](is_single_row), and joins its aggregates to `left`.
@@ -132,14 +141,59 @@ fn is_single_row(subquery: &Relation) -> bool {
     }
 }
 
-/// Counts the innermost calls that are not deterministic.
-fn varying_calls(expr: &Expr) -> usize {
-    if is_deterministic(expr) { 0 } else { expr.operands().iter().map(varying_calls).sum::<usize>().max(1) }
+/// How the expressions of a subquery become those of a join.
+#[derive(Clone, Copy)]
+struct Inlining {
+    is_single_row: bool,
+    /// The copies of each condition that moves into the join.
+    condition_copies: usize,
 }
 
-fn varying_calls_in(relation: &Relation) -> usize {
-    let own = build::expressions(&relation.node).into_iter().map(varying_calls);
-    own.chain(relation.inputs.iter().map(varying_calls_in)).sum()
+impl Inlining {
+    /// A condition that moves above an aggregate or a top-N decides for many rows at once, which is as wrong as a copy.
+    const BELOW_GROUPS: Self = Self { is_single_row: false, condition_copies: 2 };
+
+    /// Whether no non-deterministic expression is copied. `uses` is the number of copies of each column of the subquery.
+    fn evaluates_once(self, subquery: &Relation, mut uses: Vec<usize>) -> bool {
+        let is_inlined = self.is_single_row || has_correlation(subquery);
+        let Some(input) = subquery.inputs.first().filter(|_| is_inlined) else { return true };
+        match &subquery.node {
+            Node::Project(exprs) => {
+                let mut input_uses = vec![0; input.columns.len()];
+                exprs.iter().zip(uses).all(|(expr, copies)| count_uses(expr, copies, &mut input_uses))
+                    && self.evaluates_once(input, input_uses)
+            }
+            Node::Filter(condition) => {
+                let all_move = self.is_single_row || projects_outer_columns(input);
+                let copies = |part: &Expr| if all_move || is_correlated(part) { self.condition_copies } else { 1 };
+                build::conjuncts(condition.clone()).iter().all(|part| count_uses(part, copies(part), &mut uses))
+                    && self.evaluates_once(input, uses)
+            }
+            Node::Sort { order, .. } => {
+                order.iter().for_each(|field| add_uses(&mut uses, field.column, 1));
+                Self::BELOW_GROUPS.evaluates_once(input, uses)
+            }
+            _ => Self::BELOW_GROUPS.evaluates_once(input, vec![1; input.columns.len()]),
+        }
+    }
+}
+
+fn projects_outer_columns(relation: &Relation) -> bool {
+    matches!(&relation.node, Node::Project(exprs) if exprs.iter().any(is_correlated))
+        || relation.inputs.iter().any(projects_outer_columns)
+}
+
+/// Adds the columns that `copies` copies of an expression use. Returns false if the copies could differ.
+fn count_uses(expr: &Expr, copies: usize, uses: &mut [usize]) -> bool {
+    expr.visit(&mut |part| part.as_column().into_iter().for_each(|column| add_uses(uses, column, copies)));
+    copies <= 1 || is_deterministic(expr)
+}
+
+/// Ignores a column of the outer query.
+fn add_uses(uses: &mut [usize], column: usize, count: usize) {
+    if let Some(uses) = uses.get_mut(column) {
+        *uses = uses.saturating_add(count);
+    }
 }
 
 fn has_aggregate(subquery: &Relation) -> bool {

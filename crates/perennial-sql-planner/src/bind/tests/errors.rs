@@ -43,6 +43,10 @@ SELECT * FROM t, LATERAL (SELECT c FROM u WHERE c IN (SELECT ^c FROM t)) ==> out
 SELECT * FROM t JOIN LATERAL (^SELECT RAND() + b AS x) ON x < 0.5 ==> non-deterministic function more than once
 SELECT * FROM t LEFT JOIN LATERAL (^SELECT b AS x, b + 1 AS y) ON RAND() < 0.5 ==> non-deterministic function more than once
 SELECT * FROM t JOIN LATERAL (^SELECT RAND() AS x FROM u WHERE c = b) ON x < 0.5 ==> non-deterministic function more than once
+SELECT * FROM t JOIN LATERAL (^SELECT x FROM (SELECT RAND() + b AS x, UUID() AS unused)) ON x < 0.5 ==> non-deterministic function more than once
+SELECT * FROM t, LATERAL (^SELECT RAND() AS x FROM u WHERE c = b ORDER BY x LIMIT 1) ==> non-deterministic function more than once
+SELECT * FROM t, LATERAL (^SELECT c FROM u WHERE c + RAND_INTEGER(2) = b ORDER BY c LIMIT 1) ==> non-deterministic function more than once
+SELECT * FROM t, LATERAL (^SELECT COUNT(*) FROM u WHERE c = b AND RAND() < b) ==> non-deterministic function more than once
 SELECT * FROM t ^MATCH_RECOGNIZE (MEASURES a x PATTERN (A) DEFINE A AS TRUE) ==> needs ORDER BY
 SELECT * FROM t ^MATCH_RECOGNIZE (ORDER BY ts PATTERN (A) DEFINE A AS TRUE) ==> needs MEASURES
 SELECT * FROM t ^MATCH_RECOGNIZE (ORDER BY a MEASURES a x PATTERN (A) DEFINE A AS TRUE) ==> needs a time attribute
@@ -151,4 +155,17 @@ fn errors_have_a_position_and_a_suggestion() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn a_lateral_join_may_evaluate_a_random_value_once() {
+    for subquery in [
+        "SELECT RAND() + o.b AS x, UUID() AS y",
+        "SELECT a FROM t WHERE a = o.a AND RAND() < o.b",
+        "SELECT a FROM t WHERE a = o.a ORDER BY RAND() LIMIT 1",
+        "SELECT COUNT(*) FROM t WHERE a = o.a AND RAND() < 0.5",
+    ] {
+        let result = run(&mut session(), &format!("SELECT * FROM t o, LATERAL ({subquery})"));
+        assert!(result.is_ok(), "{subquery}: {result:?}");
+    }
 }
