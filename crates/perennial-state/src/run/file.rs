@@ -2,12 +2,13 @@
 
 use std::fs::File;
 use std::io;
+use std::num::NonZero;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, OnceLock};
 
 use perennial_types::StateFile;
-use rustix::fs::{OFlags, fcntl_setfl};
+use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
 
 use super::Arrival;
 use crate::Places;
@@ -50,9 +51,15 @@ impl RunFile {
         if self.read_remote(&range, buffer)? { Ok(()) } else { self.read_from(self.local()?, range, buffer) }
     }
 
-    /// The same, but the file does not stay open. A job may have thousands of runs that it never searches.
+    /// Like [`read`](Self::read), but the file does not stay open. A job may have thousands of runs that it never searches.
     pub(super) fn read_and_close(&self, range: Range<u64>, buffer: &mut Vec<u8>) -> io::Result<()> {
         if self.read_remote(&range, buffer)? { Ok(()) } else { self.read_from(&self.open()?, range, buffer) }
+    }
+
+    /// Has the kernel start to read a range of the open local file. An error shows in the read that follows.
+    pub(super) fn read_ahead(&self, range: Range<u64>) {
+        let bytes = NonZero::new(range.end.saturating_sub(range.start));
+        _ = self.file.get().map(|file| fadvise(file, range.start, bytes, Advice::WillNeed));
     }
 
     /// Returns false if the file is local.

@@ -1,8 +1,10 @@
 //! Looks for many keys in the runs of a store at once.
 //!
 //! The keys go through each run in stages: filter, index, blocks. Within a stage the cache misses of different keys overlap.
-//! Remote blocks are read in batches where the storage can, and other slow reads are made side by side.
+//! Remote blocks are read in batches where the storage can, or else by several threads. The kernel reads ahead for a slow local file:
+//! local reads are also slow under CPU contention, and threads would then multiply their cost.
 
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,11 +19,14 @@ use crate::{StateFileError, StateMeter};
 /// A longer read has waited for a disk or a network.
 const SLOW: Duration = Duration::from_micros(50);
 
-/// The other reads are made side by side after so many slow ones, or after an eighth of the reads if that is more.
+/// The other blocks are read ahead after so many slow reads, or after an eighth of the reads if that is more.
 const SLOW_READS_MIN: usize = 4;
 
-/// Threads that read from a slow place.
+/// Threads that read a remote file.
 const READERS_MAX: usize = 16;
+
+/// Bounds the memory for the blocks that these threads have read.
+const ROUND_BYTES: u64 = 4 << 20;
 
 /// Takes an encoded key and its value.
 pub(crate) type Each<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), StateFileError>;
@@ -92,29 +97,31 @@ impl Search {
         let mut search = |probe: &Probe, block: &[u8]| {
             let Some(wanted) = wanted.get_mut(probe.wanted) else { return Ok(()) };
             let found = run.find(block, probe.extent.start, wanted.key(keys))?;
-            found.map_or(Ok(()), |value| wanted.found(keys, value, each))
+            // An entry without a value says that the key is removed.
+            wanted.is_found = found.is_some();
+            found.flatten().map_or(Ok(()), |value| each(wanted.key(keys), value))
         };
-        let mut rest = probes.as_slice();
-        while let Some(remote) = run.file.remote()
-            && let blocks = remote.get_batch(&mut rest.iter().map(|probe| probe.extent.clone()))
-            && !blocks.is_empty()
-        {
+        let (mut rest, mut has_batches) = (probes.as_slice(), true);
+        while let Some(remote) = run.file.remote().filter(|_| !rest.is_empty()) {
+            let mut extents = rest.iter().map(|probe| probe.extent.clone());
+            let mut blocks = if has_batches { remote.get_batch(&mut extents) } else { Vec::new() };
+            if blocks.is_empty() {
+                has_batches = false;
+                blocks = read_concurrently(run, rest).map_err(StateFileError::Read)?;
+            }
             rest.iter().zip(&blocks).try_for_each(|(probe, block)| search(probe, block))?;
             rest = rest.get(blocks.len()..).unwrap_or_default();
         }
-        let mut slow_reads = if run.file.remote().is_some() { probes.len().max(SLOW_READS_MIN) } else { 0 };
-        let mut last = Instant::now();
-        while let Some((probe, later)) = rest.split_first()
-            && (later.is_empty() || slow_reads < SLOW_READS_MIN.max((probes.len() - rest.len()) / 8))
-        {
+        let (mut slow_reads, mut is_read_ahead) = (0, false);
+        for (done, probe) in rest.iter().enumerate() {
+            if !is_read_ahead && slow_reads >= SLOW_READS_MIN.max(done / 8) {
+                rest.iter().skip(done).for_each(|probe| run.file.read_ahead(probe.extent.clone()));
+                is_read_ahead = true;
+            }
+            let began = Instant::now();
             run.file.read(probe.extent.clone(), block).map_err(StateFileError::Read)?;
-            slow_reads += usize::from(last.elapsed() > SLOW);
+            slow_reads += usize::from(began.elapsed() > SLOW);
             search(probe, block)?;
-            (rest, last) = (later, Instant::now());
-        }
-        let key_of = |probe: &Probe| wanted.get(probe.wanted).map_or(&[][..], |wanted| wanted.key(keys));
-        for (number, value) in read_side_by_side(run, rest, &key_of)?.into_iter().flatten() {
-            wanted.get_mut(number).map_or(Ok(()), |wanted| wanted.found(keys, value.as_deref(), each))?;
         }
         wanted.retain(|wanted| !wanted.is_found);
         Ok(())
@@ -144,33 +151,17 @@ impl Wanted {
     fn key<'k>(&self, keys: &'k [u8]) -> &'k [u8] {
         keys.get(self.key.clone()).unwrap_or_default()
     }
-
-    /// A run has the key with this value, or says that the key is removed.
-    fn found(&mut self, keys: &[u8], value: Option<&[u8]>, each: Each<'_>) -> Result<(), StateFileError> {
-        self.is_found = true;
-        value.map_or(Ok(()), |value| each(self.key(keys), value))
-    }
 }
 
-/// Numbers of the wanted keys that a run has, with their values. A removed key has no value.
-type Found = Vec<(usize, Option<Vec<u8>>)>;
-
-fn read_side_by_side<'k>(
-    run: &Run,
-    probes: &[Probe],
-    key_of: &(dyn Fn(&Probe) -> &'k [u8] + Sync),
-) -> Result<Vec<Found>, StateFileError> {
-    if probes.is_empty() {
-        return Ok(Vec::new());
-    }
-    let read = |probes: &&[Probe]| {
-        let (mut found, mut block) = (Found::new(), Vec::new());
-        for probe in *probes {
-            run.file.read(probe.extent.clone(), &mut block).map_err(StateFileError::Read)?;
-            let value = run.find(&block, probe.extent.start, key_of(probe))?;
-            found.extend(value.map(|value| (probe.wanted, value.map(<[u8]>::to_vec))));
-        }
-        Ok(found)
-    };
-    concurrently(&Vec::from_iter(probes.chunks(probes.len().div_ceil(READERS_MAX))), READERS_MAX, &read)
+/// Reads the blocks of the first probes: at least one, and about [`ROUND_BYTES`].
+fn read_concurrently(run: &Run, probes: &[Probe]) -> io::Result<Vec<Vec<u8>>> {
+    let mut bytes = 0;
+    let last = probes.iter().position(|probe| {
+        bytes += probe.extent.end.saturating_sub(probe.extent.start);
+        bytes >= ROUND_BYTES
+    });
+    concurrently(last.and_then(|last| probes.get(..=last)).unwrap_or(probes), READERS_MAX, &|probe| {
+        let mut block = Vec::new();
+        run.file.read(probe.extent.clone(), &mut block).map(|()| block)
+    })
 }

@@ -71,6 +71,25 @@ fn each_key_is_found_and_few_strangers_cost_a_read() {
 }
 
 #[test]
+fn slow_reads_of_a_local_file_start_no_threads() {
+    let (home, entries) = (StateHome::alone(0), sample(5000));
+    let runs = [Arc::new(write(&home, &entries))];
+    let wanted: Entries = entries.into_iter().step_by(250).collect();
+    let file = fs::File::open(&runs[0].file.place.path).unwrap();
+    file.sync_all().unwrap();
+    let reads_of_this_thread = || -> usize {
+        let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters.lines().find_map(|line| line.strip_prefix("syscr: ")).unwrap().parse().unwrap()
+    };
+    for _ in 0..5 {
+        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+        let before = reads_of_this_thread();
+        find_all(&runs, &wanted, &home.meter).unwrap();
+        assert!(reads_of_this_thread() - before >= wanted.len());
+    }
+}
+
+#[test]
 fn the_newest_run_that_has_a_key_decides_in_a_search_and_in_a_merge() {
     let (home, mut expected) = (StateHome::alone(0), Entries::new());
     let runs = [1, 7, 2, 3, 500].map(|step: usize| {
@@ -174,7 +193,7 @@ fn keys_are_found_before_the_file_is_here_and_a_checkpoint_waits_for_it() {
         let run = Arc::new(Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap());
         let find_all = || find_all(&[Arc::clone(&run)], &entries, &home.meter);
         find_all().unwrap();
-        assert!(readers.lock().unwrap().len() > 10, "slow reads are made side by side");
+        assert!(readers.lock().unwrap().len() > 10, "remote blocks are read concurrently");
         assert!(!run.file.place.path.exists());
         gate.set(arrives).unwrap();
         let stored = run.store(&file, &LocalDirectory::new(next.path()));
