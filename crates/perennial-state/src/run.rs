@@ -112,6 +112,9 @@ impl Run {
     /// The length of the footer, with which the file of a run ends.
     pub const FOOTER_BYTES: u64 = FOOTER_BYTES;
 
+    /// A restore delays the download of a run of at least this size.
+    pub const DEFERRED_BYTES_MIN: u64 = 16 << 20;
+
     /// Where the index begins in a file with this footer at `footer_at`. A restore reads from there to the end before its task starts.
     pub fn index_offset(footer: &[u8], footer_at: u64) -> Option<u64> {
         Footer::parse(footer, footer_at).map(|footer| footer.index_at)

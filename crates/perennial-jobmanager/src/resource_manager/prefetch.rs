@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use perennial_coordination::slot::{Balancing, Bin, replacements, sharing};
 use perennial_rpc::taskmanager::StoredRun;
+use perennial_state::Run;
 use perennial_types::{Home, TaskManagerId, VertexId};
 use tokio::sync::watch;
 
@@ -19,9 +20,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Smaller runs are packed, and quick to download.
 const RUN_BYTES_MIN: u64 = 256 << 10;
-
-/// A restore downloads smaller runs at once, and larger ones after its first checkpoints.
-const LARGE_RUN_BYTES_MIN: u64 = 16 << 20;
 
 /// Runs for one TaskManager. They add about 50 kB to each answer.
 const RUNS_MAX: usize = 1024;
@@ -108,7 +106,7 @@ fn assign(taskmanagers: &BTreeMap<TaskManagerId, Bin>, jobs: &[JobSlots], balanc
         for (choice, is_second) in [(first, false), (replacements(&others, lost, &needs, balancing), true)] {
             for (runs, spare) in affected.iter().zip(choice).flat_map(|(slots, spares)| slots.iter().zip(spares)) {
                 let wanted = |run: &StoredRun| StoredRun {
-                    is_index_only: is_second && run.bytes >= LARGE_RUN_BYTES_MIN,
+                    is_index_only: is_second && run.bytes >= Run::DEFERRED_BYTES_MIN,
                     ..*run
                 };
                 if let Some(spare) = names.get(spare).copied() {

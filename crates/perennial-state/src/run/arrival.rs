@@ -15,13 +15,12 @@ use perennial_types::{FileDigest, Home, StateFile, error_chain, lock};
 use crate::background::thread;
 use crate::copy::{check_file, read_checked};
 use crate::spill_directory::SpillFile;
-use crate::{ClusterFiles, LocalDirectory, Places, Storage};
+use crate::{ClusterFiles, LocalDirectory, Places, Run, Storage};
 
 /// A smaller run has arrived before its task begins.
 const ASIDE_BYTES_MIN: u64 = 256 << 10;
 
-/// The copy or check of a run with so many bytes begins after a head start for the task, whose first reads would queue behind it.
-const LARGE_BYTES_MIN: u64 = 16 << 20;
+/// The copy or check of a large run is delayed by this long, because the task's first reads would queue behind it.
 const HEAD_START: Duration = Duration::from_secs(2);
 
 /// Dropped, it stops its thread.
@@ -75,7 +74,7 @@ impl Arrival {
         let (address, progress, place) = (address.to_owned(), Arc::clone(&arrival.progress), Arc::clone(place));
         let bring = move || {
             let go_on = || !progress.is_unwanted.load(Ordering::Relaxed);
-            let is_large = file.bytes >= LARGE_BYTES_MIN;
+            let is_large = file.bytes >= Run::DEFERRED_BYTES_MIN;
             if is_large {
                 std::thread::park_timeout(HEAD_START);
             }
