@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use perennial_cluster::{
-    Clocks, Cluster, ClusterBuilder, Disk, Flow, Held, Process, send_signal, stand_still, usage_of, wait_for,
+    Clocks, Cluster, ClusterBuilder, Disk, Flow, Held, Process, SyncInterceptor, send_signal, stand_still, usage_of,
+    wait_for,
 };
 use rustix::process::Signal;
 
@@ -62,6 +63,12 @@ impl Processes {
         }
         if scenario.faults().any(|fault| matches!(fault, Fault::Skew(..))) {
             builder = builder.clocks(Clocks::compile(directory)?);
+        }
+        if scenario.faults().any(|fault| matches!(fault, Fault::Disk(_, DiskFault::Slow(_) | DiskFault::Failing))) {
+            match SyncInterceptor::new() {
+                Ok(interceptor) => builder = builder.sync_interceptor(interceptor),
+                Err(error) => eprintln!("warning: {error:#}; strace injects disk faults, and slows every system call"),
+            }
         }
         if scenario.faults().any(|fault| *fault == Fault::Crash) {
             builder = builder.environment("PERENNIAL_CRASH_POINTS", &directory.join(POINTS));
@@ -198,7 +205,8 @@ impl Processes {
     }
 
     pub(crate) fn break_disk(&mut self, node: &Node, fault: DiskFault) -> Result<()> {
-        let injected = disk_faults::inject(fault, &self.cluster.dir().join(&node.name), &self.pids(node)?)?;
+        let home = self.cluster.dir().join(&node.name);
+        let injected = disk_faults::inject(fault, &home, &self.pids(node)?, self.cluster.sync_interceptor())?;
         self.disk_faults.insert(node.name.clone(), injected);
         if !matches!(fault, DiskFault::Slow(_)) {
             self.may_exit.push(node.clone());

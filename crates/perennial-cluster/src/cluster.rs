@@ -15,7 +15,7 @@ use perennial_types::config::options;
 use serde_json::Value;
 
 use crate::endpoint::JSON;
-use crate::{Clocks, Endpoint, Process, Proxy, wait_for};
+use crate::{Clocks, Endpoint, Process, Proxy, SyncInterceptor, wait_for};
 
 /// Longest wait for a cluster to be ready, on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(120);
@@ -62,6 +62,7 @@ pub struct ClusterBuilder {
     directory: Option<PathBuf>,
     attended: bool,
     clocks: Option<Clocks>,
+    sync_interceptor: Option<SyncInterceptor>,
     application: Vec<String>,
 }
 
@@ -81,6 +82,7 @@ impl ClusterBuilder {
             directory: None,
             attended: false,
             clocks: None,
+            sync_interceptor: None,
             application: Vec::new(),
         }
     }
@@ -148,6 +150,12 @@ impl ClusterBuilder {
         self
     }
 
+    /// Starts every process through `interceptor`, which can then delay or fail its syncs.
+    pub fn sync_interceptor(mut self, interceptor: SyncInterceptor) -> Self {
+        self.sync_interceptor = Some(interceptor);
+        self
+    }
+
     /// Makes it the cluster of one job: JobManagers are started as `standalone-job` with these words.
     pub fn application(mut self, words: &[&str]) -> Self {
         self.application = words.iter().map(|word| (*word).to_owned()).collect();
@@ -198,6 +206,7 @@ impl ClusterBuilder {
             is_temporary: self.directory.is_none(),
             attended: self.attended,
             clocks: self.clocks,
+            sync_interceptor: self.sync_interceptor,
             proxy,
             data_proxied: self.data_proxied,
             address_options,
@@ -223,6 +232,7 @@ pub struct Cluster {
     is_temporary: bool,
     attended: bool,
     clocks: Option<Clocks>,
+    sync_interceptor: Option<SyncInterceptor>,
     proxy: Option<Proxy>,
     data_proxied: bool,
     /// By name, the options of the TaskManagers that have an address of their own.
@@ -395,8 +405,7 @@ impl Cluster {
         if self.attended {
             command.process_group(0);
         }
-        let process = Process::start(&name, command, &self.dir.join(format!("{name}.log")))?;
-        self.introduce(&process);
+        let process = self.launch(&name, command)?;
         *self.jobmanagers.get_mut(index).with_context(|| format!("there is no jobmanager {index}"))? = Some(process);
         Ok(())
     }
@@ -438,8 +447,7 @@ impl Cluster {
         let name = format!("tm-{}", index + 1);
         let mut command = self.command("taskmanager", &name)?;
         command.args(self.address_options.get(&name).into_iter().flatten().flat_map(|option| ["-D", option]));
-        let process = Process::start(&name, command, &self.dir.join(format!("{name}.log")))?;
-        self.introduce(&process);
+        let process = self.launch(&name, command)?;
         *self.taskmanagers.get_mut(index).with_context(|| format!("there is no taskmanager {index}"))? = Some(process);
         Ok(())
     }
@@ -458,11 +466,22 @@ impl Cluster {
         Ok(())
     }
 
-    /// Tells the proxy whose process this is.
-    fn introduce(&self, process: &Process) {
+    /// Starts a JobManager or TaskManager, and tells the proxy whose process it is.
+    fn launch(&self, name: &str, command: Command) -> Result<Process> {
+        let log = self.dir.join(format!("{name}.log"));
+        let process = match &self.sync_interceptor {
+            Some(interceptor) => interceptor.start(name, command, &log)?,
+            None => Process::start(name, command, &log)?,
+        };
         if let Some(proxy) = &self.proxy {
             proxy.know(process.pid(), process.name());
         }
+        Ok(process)
+    }
+
+    /// The interceptor that the builder [was given](ClusterBuilder::sync_interceptor).
+    pub fn sync_interceptor(&self) -> Option<&SyncInterceptor> {
+        self.sync_interceptor.as_ref()
     }
 
     /// The network between the processes; an error unless the cluster was built with one.

@@ -17,6 +17,7 @@ mod job;
 mod process;
 mod proxy;
 mod socket;
+mod syncs;
 mod wait;
 mod wrap;
 
@@ -30,4 +31,5 @@ pub use job::Submission;
 pub use process::{Process, Usage, descendants, runs, send_signal, usage_of};
 pub use proxy::{Flow, Held, Proxy};
 pub use socket::Socket;
+pub use syncs::{SyncFault, SyncFaultGuard, SyncInterceptor};
 pub use wait::wait_for;

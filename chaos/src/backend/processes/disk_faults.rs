@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use perennial_cluster::wait_for;
+use perennial_cluster::{SyncFault, SyncFaultGuard, SyncInterceptor, wait_for};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
@@ -25,19 +25,30 @@ pub(super) enum Injected {
     Filler {
         _file: File,
     },
+    Interceptor {
+        _fault: SyncFaultGuard,
+    },
     Tracer {
         _strace: Program,
     },
 }
 
 /// Returns once the fault has taken effect. The first of `pids` is the JobManager or TaskManager.
-pub(super) fn inject(fault: DiskFault, home: &Path, pids: &[u32]) -> Result<Injected> {
-    Ok(match fault {
-        DiskFault::Full => Injected::Filler { _file: fill(home)? },
-        DiskFault::Slow(time) => {
-            Injected::Tracer { _strace: trace(pids, &format!("delay_enter={}", time.as_micros()))? }
-        }
-        DiskFault::Failing => Injected::Tracer { _strace: trace(pids, "error=EIO")? },
+pub(super) fn inject(
+    fault: DiskFault,
+    home: &Path,
+    pids: &[u32],
+    interceptor: Option<&SyncInterceptor>,
+) -> Result<Injected> {
+    let (fault, effect) = match fault {
+        DiskFault::Full => return Ok(Injected::Filler { _file: fill(home)? }),
+        DiskFault::Slow(time) => (SyncFault::Delay(time), format!("delay_enter={}", time.as_micros())),
+        DiskFault::Failing => (SyncFault::Error, "error=EIO".to_owned()),
+    };
+    let first = *pids.first().context("the disk fault has no target process")?;
+    Ok(match interceptor {
+        Some(interceptor) => Injected::Interceptor { _fault: interceptor.inject(pids, fault) },
+        None => Injected::Tracer { _strace: trace(first, pids, &effect)? },
     })
 }
 
@@ -54,8 +65,7 @@ fn fill(home: &Path) -> Result<File> {
     Ok(file)
 }
 
-fn trace(pids: &[u32], effect: &str) -> Result<Program> {
-    let first = pids.first().context("the disk fault has no target process")?;
+fn trace(first: u32, pids: &[u32], effect: &str) -> Result<Program> {
     let mut command = Command::new("strace");
     command.args(["-f", "-o", "/dev/null", "-e", "trace=fsync,fdatasync", "-e"]);
     command.arg(format!("inject=fsync,fdatasync:{effect}")).args(pids.iter().map(|pid| format!("-p{pid}")));
