@@ -64,7 +64,7 @@ fn throttled(server: &Server, table: &str) -> (Source, Arc<AtomicU64>) {
     )
 }
 
-/// Only the test takes checkpoints. Restarts never run out, so a job ends only with a permanent failure.
+/// Only the test and each start trigger checkpoints. Restarts never run out, so a job ends only with a permanent failure.
 fn env() -> StreamExecutionEnvironment {
     let env = crate::env(1);
     env.enable_checkpointing(Duration::from_secs(3600))

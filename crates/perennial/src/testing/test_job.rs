@@ -20,7 +20,7 @@ use crate::{JobError, JobResult, StreamExecutionEnvironment};
 ///
 /// # fn main() -> Result<(), JobError> {
 /// let env = StreamExecutionEnvironment::local();
-/// // So rarely that only the test takes any.
+/// // A long interval, so that only the test and each start trigger checkpoints.
 /// env.enable_checkpointing(Duration::from_secs(3600));
 /// let results = env.generate(|number| number).rate(10_000.0).key_by(|number| number % 3).count().collect();
 ///

@@ -22,6 +22,8 @@ fn the_slot_follows_checkpoints_and_is_checked_on_restore() {
     let server = &Server::start_logical();
     let old = Replica::of_new(server, "t", PLAIN).stop();
     let mut replica = Replica::restore(&old, source(server, "t"));
+    // The job's own first checkpoint must not count as a fourth one below. It begins before the first of these two, or between them.
+    (0..2).for_each(|_| replica.job.checkpoint().unwrap());
     // The table is idle while another database writes.
     let end = server.sql("\\c template1\nCREATE TABLE other AS SELECT 1; SELECT pg_current_wal_lsn()");
     let is_confirmed = || slot(server, "t", &format!("confirmed_flush_lsn >= '{end}'")) == "t";
