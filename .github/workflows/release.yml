@@ -1,9 +1,10 @@
-# Publishes the archive, the Debian package and the image of a tag v0.1.N. CONTRIBUTING.md lists the steps of a release.
+# Publishes the archive, the Debian package and the image of a tag, such as v0.2.0.
+# CONTRIBUTING.md lists the steps of a release.
 name: Release
 
 on:
   push:
-    tags: ['v0.1.[0-9]+']
+    tags: ['v[0-9]+.[0-9]+.[0-9]+']
 
 permissions:
   contents: read
