@@ -65,7 +65,7 @@ def package_differences(workspace: Features) -> dict[str, set[Library]]:
     found = {}
     for package in json.loads(cargo("metadata", "--no-deps", "--format-version=1"))["packages"]:
         name = package["name"]
-        if name not in ("perennial-derive", "perennial-test-servers", "perennial-workspace-hack"):
+        if name not in ("perennial-derive", "perennial-test-seeds", "perennial-test-servers", "perennial-workspace-hack"):
             found[name] = {library for library in differences(workspace, "test", "--all-targets", "-p", name) if library.name != name}
     return found
 

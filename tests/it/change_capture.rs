@@ -1,4 +1,4 @@
-//! Change capture on a cluster, under random transactions and faults. `PERENNIAL_CDC_FULL=1` runs the long form.
+//! Change capture on a cluster, under random transactions and faults. With `PERENNIAL_RUNS` above 1, the tables are larger too.
 
 mod migrations;
 mod mysql;
@@ -10,10 +10,11 @@ use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
-use std::{env, fs, thread};
+use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 use fastrand::Rng;
+use perennial_test_seeds::{runs_or, seed_or};
 use perennial_tests::{Cluster, ClusterBuilder, wait_for};
 use serde_json::Value;
 
@@ -47,7 +48,7 @@ trait Database: Send {
 }
 
 fn is_long_form() -> bool {
-    env::var_os("PERENNIAL_CDC_FULL").is_some()
+    runs_or(1) > 1
 }
 
 /// Declares a table with the column `item`, which writes a changelog to the directory of its name.
@@ -216,7 +217,7 @@ fn deploy(cluster: &Cluster, name: &str) -> Result<String> {
 }
 
 fn stays_exact_under_faults(mut database: impl Database) -> Result<()> {
-    let (rows, rounds) = if is_long_form() { (500_000, 20) } else { (100_000, 1) };
+    let (rows, rounds) = (if is_long_form() { 500_000 } else { 100_000 }, usize::try_from(runs_or(1))?);
     for first in (0..rows).step_by(10_000) {
         let row = |number| format!("({}, {}, {})", key(number), number % 10, u8::from(number < CHANGED_KEYS));
         database
@@ -229,7 +230,7 @@ fn stays_exact_under_faults(mut database: impl Database) -> Result<()> {
     let database = || database.lock().unwrap_or_else(PoisonError::into_inner);
     let totals = || database().sql("SELECT grp, n, total FROM totals ORDER BY grp");
 
-    let mut writer = Writer { random: Rng::with_seed(1), version: 1 };
+    let mut writer = Writer { random: Rng::with_seed(seed_or(1)), version: 1 };
     let write = || _ = database().sql(&String::from_iter((0..20).map(|_| writer.transaction(&["items"]))));
     under_load(write, || {
         let mut job = deploy(&cluster, "first")?;

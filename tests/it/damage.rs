@@ -1,6 +1,4 @@
 //! Random bit flips, truncations and deletions of a job's state, one copy at a time, each followed by a restore.
-//!
-//! `PERENNIAL_DAMAGES=200` runs more of them, and `PERENNIAL_DAMAGE_SEED=7` others.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -10,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use perennial_chaos::Random;
 use perennial_rpc::blob::BlobClient;
 use perennial_rpc::blob_bytes;
+use perennial_test_seeds::{runs_or, seed_or};
 use perennial_tests::{Cluster, Endpoint, Submission, free_ports, send_signal, verify_exactly_once, wait_for};
 use perennial_types::FileDigest;
 use rustix::process::Signal;
@@ -208,10 +207,6 @@ impl Scene {
     }
 }
 
-fn number(variable: &str, default: u64) -> Result<u64> {
-    std::env::var(variable).map_or(Ok(default), |text| text.parse().context(variable.to_owned()))
-}
-
 #[test]
 #[ignore = "slow: real processes"]
 fn damage_to_one_copy_is_counted_and_repaired_and_the_output_is_exact() -> Result<()> {
@@ -230,9 +225,9 @@ fn damage_to_one_copy_is_counted_and_repaired_and_the_output_is_exact() -> Resul
     ];
     let arguments = ["--keys", &KEYS.to_string(), "--rate", "5000", "--out", &out.display().to_string()];
     let job = cluster.submit_with("exactly_once", 1, &options.map(|option| ["-D", option]).concat(), &arguments)?;
-    let random = Random::new(number("PERENNIAL_DAMAGE_SEED", 1)?);
+    let random = Random::new(seed_or(1));
     let mut scene = Scene { cluster, job, metrics_ports, random };
-    for round in 0..number("PERENNIAL_DAMAGES", 5)? {
+    for round in 0..runs_or(5) {
         let stored = wait_for("an incremental checkpoint with state on disk", LIMIT, || scene.checkpoint())?;
         let file = scene.pick(stored)?;
         match round % 5 {

@@ -1,10 +1,11 @@
-//! One job writes Iceberg and OpenSearch through faults. `PERENNIAL_SINKS_FULL=1` runs the long form.
+//! One job writes Iceberg and OpenSearch through faults.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::time::Duration;
-use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
+use perennial_test_seeds::runs_or;
 use perennial_test_servers::iceberg::{self, Catalog};
 use perennial_test_servers::opensearch::Server;
 use perennial_tests::{Cluster, ClusterBuilder, wait_for};
@@ -29,7 +30,7 @@ enum Fault {
     Upgrade,
 }
 
-/// How often the long form injects each fault. The short form injects each once.
+/// Each round injects each fault once, until the fault has reached this count.
 const FAULTS: [(Fault, usize); 7] = [
     (Fault::LoseCommitResponses, 10),
     (Fault::LoseTaskManager, 10),
@@ -101,7 +102,7 @@ fn await_totals(search: &Server, rows: u64) -> Result<()> {
 #[test]
 #[ignore = "needs Apache Iceberg and OpenSearch; tests/run runs it"]
 fn iceberg_and_opensearch_equal_the_input_after_faults() -> Result<()> {
-    let rounds = if env::var_os("PERENNIAL_SINKS_FULL").is_some() { 20 } else { 1 };
+    let rounds = usize::try_from(runs_or(1))?;
     let (catalog, mut search) = (Catalog::start(), Server::start());
     let mut cluster = ClusterBuilder::new(binary()).jobmanagers(3).taskmanagers(2, 3).start()?;
     fs::create_dir(cluster.dir().join("input"))?;

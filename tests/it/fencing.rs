@@ -1,15 +1,16 @@
 //! A replaced attempt does not overwrite its successor, and sinks write through failures of JobManagers.
 //!
-//! `PERENNIAL_FENCING_ROUNDS=30` runs the long form, with so many faults of each kind and a minute without a quorum.
+//! `PERENNIAL_RUNS` above 1 runs the long form, with so many faults of each kind and a minute without a quorum.
 
 mod stores;
 
 use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
+use perennial_test_seeds::runs_or;
 use perennial_test_servers::postgres;
 use perennial_tests::{Cluster, ClusterBuilder, Flow, Held, Submission, send_signal, wait_for, write_atomically};
 use rustix::process::Signal;
@@ -25,8 +26,8 @@ const KEYS: u64 = 12;
 /// Longer than a lease, and than a sink's wait for the leader after a pause.
 const BEYOND_LEASE: Duration = Duration::from_millis(3200);
 
-fn long_form_rounds() -> Result<Option<u64>> {
-    Ok(env::var("PERENNIAL_FENCING_ROUNDS").ok().map(|count| count.parse()).transpose()?)
+fn long_form_rounds() -> Option<u64> {
+    Some(runs_or(1)).filter(|rounds| *rounds > 1)
 }
 
 /// Each input file inserts a third of its keys, updates a third, and deletes a third.
@@ -182,7 +183,7 @@ fn paused_and_cut_off_tasks_do_not_overwrite_their_successors() -> Result<()> {
     let builder = || cluster().taskmanagers(2, 1).proxied();
     let mut run = Run::start(builder(), stores)?;
     let faults = [Fault::Pause, Fault::Partition].into_iter().cycle();
-    for (number, fault) in (0..2 * long_form_rounds()?.unwrap_or(1)).zip(faults) {
+    for (number, fault) in (0..2 * runs_or(1)).zip(faults) {
         // Each suspicion doubles a TaskManager's timeout. Only in a new cluster do tasks move while the old ones still have their lease.
         if number > 0 && number.is_multiple_of(2) {
             run = run.restart(builder())?;
@@ -196,7 +197,7 @@ fn paused_and_cut_off_tasks_do_not_overwrite_their_successors() -> Result<()> {
 #[test]
 #[ignore = "needs PostgreSQL; tests/run runs it"]
 fn sinks_write_through_a_failover_and_only_leased_ones_wait_for_a_quorum() -> Result<()> {
-    let (server, rounds) = (postgres::Server::start(), long_form_rounds()?);
+    let (server, rounds) = (postgres::Server::start(), long_form_rounds());
     let mut stores = Vec::from([Kind::Fenced, Kind::Leased, Kind::Appending].map(|kind| in_postgres(&server, kind)));
     stores.extend(rounds.map(|_| in_other_servers()).transpose()?.into_iter().flatten());
     // A sink that waits holds up its whole job by back-pressure, so the leased ones get a job of their own.

@@ -1,5 +1,4 @@
-//! The Iceberg sink on a cluster, judged by Apache's Java library and DuckDB. `PERENNIAL_ICEBERG_FULL=1` runs the long forms, and
-//! `PERENNIAL_ICEBERG_SEED` chooses other random numbers.
+//! The Iceberg sink on a cluster, judged by Apache's Java library and DuckDB.
 
 mod captured;
 mod evolution;
@@ -7,8 +6,8 @@ mod hadoop;
 mod model;
 
 use std::any::type_name_of_val;
+use std::fs;
 use std::time::Duration;
-use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 use perennial_test_servers::iceberg::{Catalog, DuckDb, Fault, Java, Reader, Table};
@@ -17,14 +16,6 @@ use serde_json::Value;
 
 /// Covers the sink's retries and the job's back-off.
 const LIMIT: Duration = Duration::from_secs(180);
-
-fn is_long_form() -> bool {
-    env::var_os("PERENNIAL_ICEBERG_FULL").is_some()
-}
-
-fn seed() -> Result<u64> {
-    Ok(env::var("PERENNIAL_ICEBERG_SEED").map_or(Ok(1), |seed| seed.parse())?)
-}
 
 /// Declares the catalog `lake`.
 fn rest_catalog(catalog: &Catalog) -> String {

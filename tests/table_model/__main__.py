@@ -6,6 +6,7 @@ restarts and slow or failing commits. After each step, every table that no state
 
 import argparse
 import contextlib
+import os
 import queue
 import signal
 import sys
@@ -34,12 +35,14 @@ def passes(seed, history, steps):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=lambda path: Path(path).resolve())
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--seeds", type=int, default=2)
     parser.add_argument("--parallel", type=int, default=1, help="seeds at a time, each on its own cluster")
     parser.add_argument("--steps", type=int, default=12)
     parser.add_argument("--timeout", type=float, default=90, help="seconds until a table has to equal its query")
     options = parser.parse_args()
+    first = int(os.environ.get("PERENNIAL_SEED", "1"))
+    seeds = range(first, first + int(os.environ.get("PERENNIAL_RUNS", "3")))
+    if not seeds:
+        parser.error("PERENNIAL_RUNS must be at least 1")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as cleanup:
         home = Path(directory)
@@ -56,8 +59,8 @@ def main():
                 clusters.put(cluster)
 
         with ThreadPoolExecutor(options.parallel) as pool:
-            failed = list(pool.map(run, range(options.seed, options.seed + options.seeds))).count(False)
-    print(f"{options.seeds - failed} passed, {failed} failed")
+            failed = list(pool.map(run, seeds)).count(False)
+    print(f"{len(seeds) - failed} passed, {failed} failed")
     return 1 if failed else 0
 
 

@@ -165,6 +165,8 @@ fn neighbour(random: &mut Random) -> String {
 mod tests {
     use std::collections::BTreeSet;
 
+    use perennial_test_seeds::seeds;
+
     use super::*;
     use crate::scenario::{Fault, Scenario};
 
@@ -188,7 +190,7 @@ mod tests {
 
     #[test]
     fn cases_and_their_subsets_are_valid_scenarios() {
-        for seed in 0..500 {
+        for seed in seeds(500) {
             let whole = case(seed, &space(true));
             assert_eq!(whole.parts, case(seed, &space(true)).parts);
             assert!(parsed(&whole).faults().next().is_some(), "{whole}");
@@ -208,7 +210,7 @@ mod tests {
     #[test]
     fn the_job_still_fits_after_permanent_losses() {
         let mut all = 0;
-        for seed in 0..1000 {
+        for seed in seeds(1000) {
             let scenario = parsed(&case(seed, &space(true)));
             let (cluster, lost) = (&scenario.file.cluster, scenario.text.matches("forget $machine").count() as u32);
             let slots = (u32::from(cluster.taskmanagers) - lost) * cluster.slots;
@@ -248,7 +250,7 @@ mod tests {
     #[test]
     fn at_most_a_minority_of_jobmanagers_loses_data() {
         let mut all = 0;
-        for seed in 0..1000 {
+        for seed in seeds(1000) {
             let scenario = parsed(&case(seed, &space(true)));
             let losses = ["damage $follower", "member replace"];
             let count: usize = losses.iter().map(|loss| scenario.text.matches(loss).count()).sum();

@@ -101,6 +101,7 @@ impl DisjointSets {
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
+    use perennial_test_seeds::seeded;
     use perennial_types::{JobEdge, ShipStrategy};
     use proptest::prelude::*;
 
@@ -149,6 +150,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         /// The same partition as by walking every single connection.
         #[test]
         fn regions_are_the_connected_components(

@@ -320,6 +320,7 @@ impl fmt::Display for Policy {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::*;
@@ -465,6 +466,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         #[test]
         fn waits_stay_within_jitter_and_maximum(
             seed in any::<u64>(),

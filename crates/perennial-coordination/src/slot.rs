@@ -104,6 +104,7 @@ fn pack(need: u32, bins: &[Bin]) -> Option<Vec<usize>> {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::*;
@@ -134,6 +135,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         /// No bin is overfilled, everything needed is placed when it fits, and equal empty bins stay level.
         #[test]
         fn spreading_fills_no_bin_beyond_its_size(

@@ -146,12 +146,15 @@ fn take<'a>(input: &mut &'a [u8], most: usize) -> &'a [u8] {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::*;
     use crate::frame::Kind;
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         #[test]
         fn frames_are_the_same_wherever_reads_end(
             sizes in prop::collection::vec(prop_oneof![0usize..3, LARGE_BYTES - 2..LARGE_BYTES + 30], 1..8),

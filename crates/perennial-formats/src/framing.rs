@@ -119,6 +119,7 @@ impl Framing {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::*;
@@ -148,6 +149,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         #[test]
         fn messages_come_back_however_they_arrive(messages: Vec<Vec<u8>>, step in 1_usize..9) {
             let mut bytes = Vec::new();

@@ -162,6 +162,7 @@ fn explain_map_key(error: serde_json::Error) -> serde_json::Error {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
     use serde::Deserialize;
 
@@ -230,6 +231,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         #[test]
         fn records_round_trip(id: u64, product: String, price in proptest::option::of(proptest::num::f64::NORMAL)) {
             let order = Order { id, product, price };

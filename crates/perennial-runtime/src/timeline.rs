@@ -223,12 +223,15 @@ impl<E: Timed + Record> Record for Timeline<E> {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use perennial_types::layout::decoded;
     use proptest::prelude::*;
 
     use super::*;
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         #[test]
         fn a_timeline_is_a_sorted_vec_in_bounded_chunks(steps in prop::collection::vec((0u8..40, 0i64..30), 0..300)) {
             let mut timeline = Timeline::default();

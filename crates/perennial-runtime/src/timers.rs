@@ -171,6 +171,7 @@ fn of_domain(pending: &mut Times, domain: TimeDomain) -> &mut Timeline<i64> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use perennial_test_seeds::seeded;
     use perennial_types::OperatorId;
     use proptest::prelude::*;
 
@@ -201,6 +202,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         /// As a sorted set of (domain, time, key) does.
         #[test]
         fn timers_fire_once_and_in_order(events in events()) {

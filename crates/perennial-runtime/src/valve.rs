@@ -97,6 +97,7 @@ impl Valve {
 #[cfg(test)]
 mod tests {
     use EventTime::{Idle, Watermark};
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::*;
@@ -194,6 +195,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         /// Against channels that are looked at one by one: nothing is told too early, nothing that could be told is kept back, and
         /// whoever only hears what is told knows whether to wait.
         #[test]

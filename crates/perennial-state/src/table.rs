@@ -533,12 +533,15 @@ fn mark<K: Key, V: Record>(
 mod tests {
     use std::collections::HashMap;
 
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::*;
     use crate::{ByOwned, ByRef};
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         /// Counting keys in the table and in a map of the standard library gives the same, record by record.
         #[test]
         fn a_table_counts_as_a_hash_map_does(keys in prop::collection::vec(0u32..500, 0..5_000)) {
@@ -688,7 +691,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(200))]
+        #![proptest_config(seeded(200))]
 
         /// However writes, removals and growth meet a sweep: what comes out is what there was at the barrier, and a base with its
         /// deltas is the table, each time.

@@ -245,12 +245,13 @@ fn write<K: Key>(keys: Keys<K>, home: &StateHome) -> io::Result<Run> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::*;
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(20))]
+        #![proptest_config(seeded(20))]
 
         /// Keys are numbered as they come, so a sorted set has the same order.
         #[test]

@@ -5,9 +5,10 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 use fastrand::Rng;
+use perennial_test_seeds::{runs_or, seed_or};
 use perennial_tests::{Cluster, ClusterBuilder, wait_for};
 
-use super::{Database, LIMIT, await_changelog, changelog_table, deploy, is_long_form, lose_taskmanager, under_load};
+use super::{Database, LIMIT, await_changelog, changelog_table, deploy, lose_taskmanager, under_load};
 use crate::backup::{RESTORE_FROM, destroy};
 use crate::binary;
 
@@ -107,13 +108,13 @@ pub(super) fn are_followed(mut database: impl Database, dialect: &Dialect) -> Re
     let (changes, database) = (cluster.dir().join("changes"), Mutex::new(database));
     let database = || database.lock().unwrap_or_else(PoisonError::into_inner);
     let await_equality = || await_changelog(&changes, &database().sql(&select(str::to_owned)));
-    let mut load = Rng::with_seed(4);
+    let mut load = Rng::with_seed(seed_or(4));
     let mut write = || _ = database().sql(&String::from_iter((0..10).map(|_| transaction(&mut load))));
     let job = deploy(&cluster, "first")?;
     await_equality()?;
 
-    let (mut random, mut numbers) = (Rng::with_seed(5), 1000..);
-    for round in 0..if is_long_form() { 10 } else { 1 } {
+    let (mut random, mut numbers) = (Rng::with_seed(seed_or(4) + 1), 1000..);
+    for round in 0..usize::try_from(runs_or(1))? {
         let mut migrations = dialect.migrations;
         random.shuffle(&mut migrations);
         // The later migrations of a group race with the repairs of the earlier ones.

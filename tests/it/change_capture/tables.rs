@@ -5,6 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, ensure};
 use fastrand::Rng;
+use perennial_test_seeds::seed_or;
 use perennial_tests::{Cluster, ClusterBuilder, wait_for};
 
 use super::{
@@ -47,7 +48,7 @@ pub(super) fn stay_exact_under_faults(mut database: impl Database) -> Result<()>
     write_script(&cluster, &database, &[("changes", first)])?;
     let database = Mutex::new(database);
     let database = || database.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut writer = Writer { random: Rng::with_seed(2), version: 1 };
+    let mut writer = Writer { random: Rng::with_seed(seed_or(2)), version: 1 };
     let mut readers_max = 0;
     let write = || {
         database().sql(&String::from_iter((0..20).map(|_| writer.transaction(&names))));
@@ -112,7 +113,7 @@ pub(super) fn commits_have_whole_transfers(mut database: impl Database) -> Resul
         FROM (SELECT * FROM checking UNION ALL SELECT * FROM savings)";
     fs::write(cluster.dir().join("sums.sql"), script)?;
     fs::write(cluster.dir().join("sums.yaml"), "name: sums\nsql: sums.sql\nparallelism: 1\n")?;
-    let (sums, mut random) = (cluster.dir().join("sums"), Rng::with_seed(3));
+    let (sums, mut random) = (cluster.dir().join("sums"), Rng::with_seed(seed_or(3)));
     // A transfer between all accounts spans several batches of the reader.
     let mut transfer = || {
         let (amount, accounts) = (random.i32(-99..99), random.usize(1..=ACCOUNTS));

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use fastrand::Rng;
+use perennial_test_seeds::{runs_or, seed_or};
 use perennial_test_servers::iceberg::{Catalog, Java, Reader, Table};
 use perennial_test_servers::postgres::Server;
 use perennial_tests::{ClusterBuilder, Endpoint, wait_for};
 use serde_json::Value;
 
-use super::{Judges, LIMIT, check_filters, deploy, hold_commit, is_long_form, rest_catalog, seed};
+use super::{Judges, LIMIT, check_filters, deploy, hold_commit, rest_catalog};
 use crate::binary;
 use crate::change_capture::{kill_leader, lose_taskmanager, under_load};
 
@@ -136,12 +137,12 @@ fn tables_equal_their_source_after_faults_and_compactions() -> Result<()> {
     let mut cluster = ClusterBuilder::new(binary()).jobmanagers(3).taskmanagers(2, 3).start()?;
     let tables = ["db.by_group", "db.by_bucket"].map(|name| catalog.table(name));
     let mut compactors = tables.clone().map(|table| Compactor { table, compacted_at: 0, compactions: 0, overtaken: 0 });
-    let mut writer = Writer { random: Rng::with_seed(seed()?), version: 0, transactions: 0 };
+    let mut writer = Writer { random: Rng::with_seed(seed_or(1)), version: 0, transactions: 0 };
     let mut write = || _ = session.sql(&String::from_iter((0..10).map(|_| writer.transaction())));
     let job = under_load(&mut write, || deploy(&cluster, &script(&server, &catalog), ""))?;
 
-    let mut random = Rng::with_seed(seed()?);
-    for round in 0..if is_long_form() { 10 } else { 1 } {
+    let mut random = Rng::with_seed(seed_or(1));
+    for round in 0..usize::try_from(runs_or(1))? {
         for (fault, _) in FAULTS.into_iter().filter(|(_, count)| round < *count) {
             let inject = || {
                 await_commits(&catalog, 2)?;

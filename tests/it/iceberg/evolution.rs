@@ -6,13 +6,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use fastrand::Rng;
+use perennial_test_seeds::{runs_or, seed_or};
 use perennial_test_servers::iceberg::{Catalog, Reader, Table};
 use perennial_tests::{Cluster, ClusterBuilder, Submission, wait_for};
 
 use super::model::{Column, Model, VALUES};
 use super::{
-    Judges, LIMIT, add_input, check_filters, deploy, ensure_same, hold_commit, input_table, is_long_form, last_failure,
-    rest_catalog, seed,
+    Judges, LIMIT, add_input, check_filters, deploy, ensure_same, hold_commit, input_table, last_failure, rest_catalog,
 };
 use crate::binary;
 
@@ -139,7 +139,7 @@ struct Run {
 impl Run {
     fn start(upserts: bool) -> Result<Self> {
         let (judges, catalog) = (Judges::start(), Catalog::start());
-        let mut random = Rng::with_seed(2 * seed()? + u64::from(upserts));
+        let mut random = Rng::with_seed(2 * seed_or(1) + u64::from(upserts));
         let mut run = Self {
             cluster: ClusterBuilder::new(binary()).jobmanagers(1).taskmanagers(1, 2).start()?,
             table: catalog.table("db.t"),
@@ -504,7 +504,7 @@ impl Run {
 fn stays_exact_or_fails_once(upserts: bool) -> Result<()> {
     let mut run = Run::start(upserts)?;
     let (mut moments, mut harmless, mut harmful) = (Deck::new(&MOMENTS), Deck::new(&HARMLESS), Deck::new(&HARMFUL));
-    for step in 0..if is_long_form() { 60 } else { 6 } {
+    for step in 0..6 * runs_or(1) {
         let random = &mut run.random;
         let (moment, changes) = (moments.draw(random), [(); 2].map(|()| harmless.draw(random)));
         let last = (step % 2 == 1).then(|| harmful.draw(random));

@@ -1,4 +1,4 @@
-//! Materialized tables keep their state across changes, failovers and releases. `PERENNIAL_TABLE_CHANGES=50` makes more changes.
+//! Materialized tables keep their state across changes, failovers and releases. `PERENNIAL_RUNS` is the number of changes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use perennial_test_seeds::runs_or;
 use perennial_tests::{Cluster, wait_for};
 use serde_json::Value;
 
@@ -46,7 +47,7 @@ fn history(cluster: &Cluster) -> Result<Vec<Value>> {
 #[test]
 #[ignore = "slow: real processes"]
 fn each_change_is_applied_once_or_rolled_back() -> Result<()> {
-    let changes: u64 = std::env::var("PERENNIAL_TABLE_CHANGES").map_or(Ok(4), |count| count.parse())?;
+    let changes = runs_or(4);
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 2).config("client.timeout", "2 min").start()?;
     let (session, out) = (Session::open(&cluster, "")?, cluster.dir().join("out"));
     session.run(&format!(

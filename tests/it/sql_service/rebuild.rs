@@ -1,4 +1,4 @@
-//! `REBUILD` replaces the rows of materialized tables. `PERENNIAL_REBUILDS=20` repeats the cascade, with other times for its faults.
+//! `REBUILD` replaces the rows of materialized tables. `PERENNIAL_RUNS` repeats the cascade, with other times for its faults.
 
 use std::fs;
 use std::ops::Range;
@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use perennial_test_seeds::runs_or;
 use perennial_test_servers::{kafka, postgres};
 use perennial_tests::{Cluster, wait_for, write_atomically};
 use perennial_types::JobId;
@@ -88,7 +89,7 @@ fn wait_for_backfill(cluster: &Cluster, table: &str, revision: u64) -> Result<()
 #[test]
 #[ignore = "needs PostgreSQL and Apache Kafka; tests/run runs it"]
 fn a_cascade_survives_its_leaders_and_readers_see_only_old_or_new_rows() -> Result<()> {
-    let rebuilds: u64 = std::env::var("PERENNIAL_REBUILDS").map_or(Ok(1), |count| count.parse())?;
+    let rebuilds = runs_or(1);
     let (server, broker) = (postgres::Server::start(), &kafka::broker().address);
     server.sql("CREATE TABLE totals (k bigint PRIMARY KEY, total bigint); CREATE VIEW report AS TABLE totals");
     let mut cluster = cluster().jobmanagers(3).taskmanagers(1, 6).start()?;

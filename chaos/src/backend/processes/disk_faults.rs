@@ -133,13 +133,15 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeds;
+
     use super::*;
 
     #[test]
     fn only_state_is_damaged_and_artifacts_are_not_counted() -> Result<()> {
         let state = ["jm/blobs/ab/ab12", "checkpoints/job/shared/1.state", "executors/job/perennial-state-7/run"];
         let others = ["jm/blobs/owner", "jm/log/1", "artifacts/cd34"];
-        for seed in 0..20 {
+        for seed in seeds(20) {
             let home = tempfile::tempdir()?;
             for path in state.iter().chain(&others).map(|name| home.path().join(name)) {
                 fs::create_dir_all(path.parent().context("a directory")?)?;

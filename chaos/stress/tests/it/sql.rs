@@ -1,14 +1,15 @@
 //! A SQL join and `GROUP BY` from Kafka to PostgreSQL end with the batch result, through leader kills, lost TaskManagers and rescales.
 //!
-//! `PERENNIAL_SQL_FAULTS=20/5/5` sets how many of each there are.
+//! `PERENNIAL_RUNS` is the number of leader kills. Each other fault happens a quarter as often.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use perennial::StreamExecutionEnvironment;
 use perennial_connectors::prelude::*;
+use perennial_test_seeds::{runs_or, seed_or};
 use perennial_test_servers::kafka::broker;
 use perennial_test_servers::postgres::Server;
 use perennial_tests::{Cluster, ClusterBuilder, Submission, optimized_binary, wait_for};
@@ -41,7 +42,8 @@ fn a_join_and_group_by_equal_the_batch_result_after_faults() -> Result<()> {
         "CREATE TABLE orders (customer INT, cents BIGINT); CREATE TABLE customers (id INT PRIMARY KEY, region INT);
          CREATE TABLE totals ({TOTALS})"
     ));
-    let mut input = Input { brokers: &broker.address, database: &database, random: fastrand::Rng::with_seed(1) };
+    let mut input =
+        Input { brokers: &broker.address, database: &database, random: fastrand::Rng::with_seed(seed_or(1)) };
     input.write(CUSTOMERS as usize)?;
 
     let binary = optimized_binary().context("set PERENNIAL_TEST_BINARY, as `tests/run tools` does")?;
@@ -76,12 +78,11 @@ fn a_join_and_group_by_equal_the_batch_result_after_faults() -> Result<()> {
 }
 
 fn faults() -> Result<Vec<Fault>> {
-    let counts = std::env::var("PERENNIAL_SQL_FAULTS").unwrap_or_else(|_| "1/1/1".to_owned());
-    let counts = counts.split('/').map(str::parse).collect::<Result<Vec<usize>, _>>();
-    let Ok(&[kills, losses, rescales]) = counts.as_deref() else { bail!("PERENNIAL_SQL_FAULTS looks like 20/5/5") };
+    let kills = usize::try_from(runs_or(1))?;
+    let others = kills.div_ceil(4);
     let mut faults =
-        [vec![Fault::KillLeader; kills], vec![Fault::LoseTaskManager; losses], vec![Fault::Rescale; rescales]].concat();
-    fastrand::Rng::with_seed(2).shuffle(&mut faults);
+        [vec![Fault::KillLeader; kills], vec![Fault::LoseTaskManager; others], vec![Fault::Rescale; others]].concat();
+    fastrand::Rng::with_seed(seed_or(1) + 1).shuffle(&mut faults);
     Ok(faults)
 }
 

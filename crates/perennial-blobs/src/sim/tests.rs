@@ -3,25 +3,22 @@ use std::time::Duration;
 
 use perennial_rpc::artifact::PutScope;
 use perennial_rpc::blob::BlobGateway;
+use perennial_test_seeds::{runs_or, seeds};
 use tokio::time::{Instant, sleep};
 
 use super::node::Health;
 use super::{lock, run, simulate};
 
-/// Seeds of the slow tier. `PERENNIAL_SIM_SEEDS=10000` runs more, `PERENNIAL_SIM_FROM=1000` others.
+/// Seeds of the slow tier.
 const SEEDS: u64 = 150;
 
 /// A run in which one of these never happens proves too little.
 const EVENTS: &str = "completed, aborted, upgraded, disposed, read, unavailable, elected, promoted, removed, replaced, refused, \
     slow disk, full disk, I/O errors, partitioned, crashed, wiped, deleted, truncated, flipped";
 
-fn number(variable: &str, default: u64) -> u64 {
-    std::env::var(variable).map_or(default, |text| text.parse().unwrap())
-}
-
 #[test]
 fn the_first_seeds_violate_nothing() {
-    for seed in 0..SEEDS / 10 {
+    for seed in seeds(SEEDS / 10) {
         assert_eq!(run(seed).violations, Vec::<String>::new(), "seed {seed}");
     }
 }
@@ -29,11 +26,9 @@ fn the_first_seeds_violate_nothing() {
 #[test]
 #[ignore = "slow: all seeds"]
 fn retained_snapshots_restore_while_one_good_copy_exists() {
-    let from = number("PERENNIAL_SIM_FROM", 0);
-    let count = number("PERENNIAL_SIM_SEEDS", SEEDS);
     let mut coverage = BTreeMap::<&str, u64>::new();
     let mut failed = Vec::new();
-    for seed in from..from + count {
+    for seed in seeds(SEEDS) {
         let report = run(seed);
         if let Some(violation) = report.violations.first() {
             if failed.is_empty() {
@@ -45,8 +40,8 @@ fn retained_snapshots_restore_while_one_good_copy_exists() {
         report.coverage.into_iter().for_each(|(event, times)| *coverage.entry(event).or_default() += times);
     }
     println!("{coverage:?}");
-    assert!(failed.is_empty(), "repeat one of {failed:?} with PERENNIAL_SIM_FROM=SEED PERENNIAL_SIM_SEEDS=1");
-    for event in EVENTS.split(", ").filter(|_| count >= SEEDS) {
+    assert!(failed.is_empty(), "repeat one of {failed:?} with PERENNIAL_SEED=SEED PERENNIAL_RUNS=1");
+    for event in EVENTS.split(", ").filter(|_| runs_or(SEEDS) >= SEEDS) {
         assert!(coverage.contains_key(event), "no seed has the event `{event}`");
     }
 }
@@ -54,7 +49,7 @@ fn retained_snapshots_restore_while_one_good_copy_exists() {
 #[test]
 #[ignore = "slow: takes several CPU-seconds"]
 fn a_seed_always_gives_the_same_trace() {
-    for seed in 0..10 {
+    for seed in seeds(10) {
         assert_eq!(run(seed).trace, run(seed).trace, "seed {seed}");
     }
 }

@@ -98,6 +98,7 @@ pub(super) fn shorten(name: &str) -> Cow<'_, str> {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::*;
@@ -124,6 +125,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         #[test]
         fn any_bucket_becomes_a_visible_path_of_its_own(bucket in "([/._\\x00a]|商{40}|(a/){20}|part-0){1,40}") {
             let safe = path(&bucket);

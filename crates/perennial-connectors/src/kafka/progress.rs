@@ -266,6 +266,7 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::*;
@@ -319,6 +320,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         /// Whoever begins with any of the checkpoints, at any parallelism, knows exactly how many records were written since.
         #[test]
         fn what_was_written_since_a_checkpoint_is_known(

@@ -30,10 +30,11 @@ use std::time::Instant;
 
 use act::{Act, Random};
 use perennial::testing::stepped::Moment;
+use perennial_test_seeds::{runs_or, seeds};
 use target::Target;
 use user::{Coverage, User};
 
-/// Sequences that the slow tier goes through, for each sink. `PERENNIAL_ACTS=10000` runs more, `PERENNIAL_ACTS_FROM=1000` others.
+/// Sequences that the slow tier goes through, for each sink.
 const SEQUENCES: u64 = 40;
 
 /// The same for a server that takes its time.
@@ -41,10 +42,6 @@ const REAL_SEQUENCES: u64 = 5;
 
 /// Sequences within which a sink that is broken on purpose has to be found out.
 const BUG_SEQUENCES: u64 = 40;
-
-fn number(variable: &str, default: u64) -> u64 {
-    std::env::var(variable).map_or(default, |text| text.parse().unwrap())
-}
 
 /// Lets a user do all this to a job. An error says what a reader sees that should not be.
 fn play(acts: &[Act], target: &mut dyn Target) -> Result<Coverage, String> {
@@ -109,8 +106,7 @@ fn check<'a>(
     threads: usize,
     make: impl Fn(u64) -> Box<dyn Target + 'a> + Sync,
 ) -> Coverage {
-    let from = number("PERENNIAL_ACTS_FROM", 0);
-    let seeds = from..from + number("PERENNIAL_ACTS", sequences);
+    let seeds = seeds(sequences);
     let started = Instant::now();
     let (coverage, problem) = run(seeds.clone(), threads, make);
     println!("{sink}: sequences {seeds:?} in {:.1} s: {coverage:?}", started.elapsed().as_secs_f64());
@@ -134,7 +130,7 @@ fn the_first_sequences_leave_each_record_once() {
 #[ignore = "slow: all seeds"]
 fn files_have_each_record_once() {
     let coverage = check("files", SEQUENCES, 4 * processors(), |seed| Box::new(files::Files::new(seed)));
-    assert!(number("PERENNIAL_ACTS", SEQUENCES) < SEQUENCES || coverage.is_complete(), "{coverage:?}");
+    assert!(runs_or(SEQUENCES) < SEQUENCES || coverage.is_complete(), "{coverage:?}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! What a sink writes, a source reads.
 
 use perennial_connectors::prelude::*;
+use perennial_test_seeds::seeded;
 use proptest::prelude::*;
 
 use crate::{env, sorted};
@@ -15,7 +16,7 @@ fn texts() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+    #![proptest_config(seeded(48))]
 
     #[test]
     fn csv_rows_come_back_whatever_is_in_them(

@@ -3,6 +3,7 @@
 mod rebuild;
 mod world;
 
+use perennial_test_seeds::seeded;
 use perennial_types::deployment::DeploymentAction::{Rescale, Start, Suspend, Unchanged, Upgrade};
 use perennial_types::deployment::RevisionOutcome::{Deployed, Failed, InProgress, RolledBack};
 use perennial_types::deployment::UpgradeMode::{LastState, Savepoint, Stateless};
@@ -482,7 +483,7 @@ fn no_sequence_of_user_actions_loses_state_or_restarts_a_stopped_job() {
         prop_assert!(world.deployment.history.iter().all(|revision| revision.outcome != InProgress));
         Ok(())
     };
-    TestRunner::deterministic().run(&prop::collection::vec(round, 1..300), check).unwrap();
+    TestRunner::new(seeded(256)).run(&prop::collection::vec(round, 1..300), check).unwrap();
 }
 
 /// An event falls between each decision and its step, and the leader may be lost before or after the step.
@@ -532,5 +533,5 @@ fn every_change_is_applied_once_or_undone_whenever_leaders_are_lost() {
         }
         Ok(())
     };
-    TestRunner::deterministic().run(&prop::collection::vec(round, 1..300), check).unwrap();
+    TestRunner::new(seeded(256)).run(&prop::collection::vec(round, 1..300), check).unwrap();
 }

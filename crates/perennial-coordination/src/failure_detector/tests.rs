@@ -1,3 +1,4 @@
+use perennial_test_seeds::seeded;
 use perennial_types::JobManagerId;
 use proptest::prelude::*;
 
@@ -205,6 +206,8 @@ fn a_taskmanager_is_lost_one_timeout_after_the_last_message_of_its_session() {
 }
 
 proptest! {
+    #![proptest_config(seeded(256))]
+
     /// The model keeps a second clock for pulses, which stops 200 ms after each tick.
     #[test]
     fn no_silence_is_overstated_through_pauses_and_elections(

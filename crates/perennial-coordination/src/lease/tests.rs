@@ -1,5 +1,6 @@
 use std::collections::VecDeque;
 
+use perennial_test_seeds::seeded;
 use perennial_types::VertexId;
 use proptest::prelude::*;
 
@@ -164,7 +165,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(100))]
+    #![proptest_config(seeded(100))]
 
     #[test]
     fn attempts_write_one_after_the_other_through_pauses_partitions_and_elections(

@@ -1,3 +1,4 @@
+use perennial_test_seeds::seeded;
 use perennial_types::config::Origin;
 use perennial_types::{AllocationId, LeaderEpoch};
 use proptest::prelude::*;
@@ -270,6 +271,8 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 proptest! {
+    #![proptest_config(seeded(256))]
+
     /// Each event happens while the provider works on the last target, which it may fail to carry out.
     #[test]
     fn busy_taskmanagers_stay_and_the_cluster_converges(

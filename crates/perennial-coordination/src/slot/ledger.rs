@@ -401,6 +401,7 @@ impl Ledger {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use perennial_types::LeaderEpoch;
     use proptest::prelude::*;
 
@@ -554,6 +555,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         /// Whatever happens, no slot is promised twice and every grant is whole.
         #[test]
         fn slots_are_never_held_twice(steps in proptest::collection::vec(step(), 0..40)) {

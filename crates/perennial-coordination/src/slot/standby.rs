@@ -38,6 +38,7 @@ pub fn replacements(bins: &[Bin], lost: usize, needs: &[u32], balancing: Balanci
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use perennial_types::{AllocationId, JobId, TaskManagerId};
     use proptest::prelude::*;
 
@@ -51,6 +52,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         #[test]
         fn the_ledger_grants_the_predicted_slots(
             totals in prop::collection::vec(1..6_u32, 3..8),

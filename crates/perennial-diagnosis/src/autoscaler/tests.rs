@@ -2,6 +2,7 @@
 
 mod model;
 
+use perennial_test_seeds::seeds;
 use perennial_types::metrics::{ASSIGNED_SPLITS, PENDING_RECORDS, SLOT_BUSY_TIME};
 use perennial_types::{MaxParallelism, ShipStrategy};
 
@@ -257,7 +258,7 @@ fn the_layout_of_a_request_id_is_frozen_and_a_new_leader_reads_it() {
 /// With the default options, except for a shorter scale-down interval. The backlog counts as gone below two seconds of input.
 #[test]
 fn the_job_follows_a_load_that_doubles_and_halves_while_the_leader_fails_every_minute() {
-    for seed in 0..8 {
+    for seed in seeds(8) {
         let mut model = Model::new();
         model.seed = seed;
         model.noise = 0.2;

@@ -14,6 +14,7 @@ use perennial_exchange::{
     Peer, Room, Route, Signal, WriteError, Writer, WriterControl, WriterSettings,
 };
 use perennial_security::Members;
+use perennial_test_seeds::seeded;
 use perennial_types::config::Origin;
 use perennial_types::{Configuration, JobId, Key, MaxParallelism, Record, key_group, subtask_of};
 use proptest::prelude::*;
@@ -80,7 +81,7 @@ fn assert_whole_and_ordered(got: &[(usize, Numbered)], producers: u32, sent: &[u
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(seeded(48))]
 
     #[test]
     fn round_robin_is_even_for_batches_of_any_size(sizes in prop::collection::vec(0u64..12, 1..40), consumers in 2usize..6) {

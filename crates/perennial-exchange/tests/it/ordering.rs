@@ -11,6 +11,7 @@ use perennial_exchange::{
     ChannelKey, Cork, Credit, CreditReturn, Element, EventTime, Gate, LocalChannel, Network, OutChannel, Payload, Peer,
     Room, Route, Writer, WriterControl, WriterSettings,
 };
+use perennial_test_seeds::seeded;
 use perennial_types::{JobId, MaxParallelism, Record};
 use proptest::prelude::*;
 use proptest::test_runner::{RngSeed, TestRunner};
@@ -224,7 +225,7 @@ fn each_channel_delivers_what_was_written_in_order() {
     for (offset, members) in (0..).zip([None, Some(certificate())]) {
         let job = JobId::random();
         let executors = ["a", "b", "c"].map(|name| network_with(job, name, CREDIT, members.clone()));
-        let mut config = ProptestConfig { max_shrink_time: 10_000, ..ProptestConfig::with_cases(40) };
+        let mut config = ProptestConfig { max_shrink_time: 10_000, ..seeded(40) };
         // The run with TLS gets other cases.
         if let RngSeed::Fixed(seed) = &mut config.rng_seed {
             *seed = seed.wrapping_add(offset);

@@ -1,3 +1,4 @@
+use perennial_test_seeds::seeded;
 use proptest::prelude::*;
 use serde::Deserialize;
 
@@ -113,6 +114,8 @@ fn what_is_left_over_is_refused() {
 }
 
 proptest! {
+    #![proptest_config(seeded(256))]
+
     #[test]
     fn records_round_trip(id: i64, product: String, price: Option<i32>, paid: bool) {
         let order = Order { id, product, price: price.map(f64::from), paid };

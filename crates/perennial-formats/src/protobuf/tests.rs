@@ -1,3 +1,4 @@
+use perennial_test_seeds::seeded;
 use proptest::prelude::*;
 
 use super::*;
@@ -67,6 +68,8 @@ fn messages_of_other_types_have_no_record() {
 }
 
 proptest! {
+    #![proptest_config(seeded(256))]
+
     #[test]
     fn any_bytes_are_read_or_refused(message: Vec<u8>) {
         let _ = read(&message);

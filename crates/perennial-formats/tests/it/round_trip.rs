@@ -1,4 +1,4 @@
-//! Each type comes back from each format with the value that was written. The seed is in `.cargo/config.toml`.
+//! Each type comes back from each format with the value that was written.
 
 use std::fmt::Debug;
 use std::net::IpAddr;
@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use apache_avro::BigDecimal;
 use chrono::{DateTime, Utc};
 use perennial_formats::{Avro, AvroFile, Csv, DeserializationSchema, Json, Parquet, SerializationSchema};
+use perennial_test_seeds::seeded;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -35,7 +36,7 @@ fn through<T: Data>(format: &mut (impl SerializationSchema<T> + DeserializationS
 
 /// Checks all formats but CSV. With `PERENNIAL_WRITTEN=DIRECTORY` the files are kept for `data/other_readers.py`.
 fn nested<T: Data>(name: &str, values: impl Strategy<Value = T>, avro: &str, parquet: &str) -> Vec<Row<T>> {
-    let mut runner = TestRunner::default();
+    let mut runner = TestRunner::new(seeded(256));
     let values = (0..runner.config().cases).map(|_| Some(values.new_tree(&mut runner).unwrap().current()));
     let rows: Vec<_> = values.chain([None]).map(|value| Row { value }).collect();
     let avro =

@@ -104,6 +104,7 @@ pub(crate) mod testing {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::testing::artifact_bytes;
@@ -136,6 +137,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         /// The magic bytes are found wherever they are and however the bytes were cut.
         #[test]
         fn magic_bytes_are_found_across_chunks(before in 0usize..300, after in 0usize..100, chunk in 1usize..64) {

@@ -135,6 +135,7 @@ fn counter(first: CheckpointId, age_ms: u64) -> CheckpointId {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use perennial_types::{
         CheckpointMetadata, OperatorId, OperatorSnapshot, SnapshotKind, TaskSnapshot, VertexId, VertexSnapshot,
     };
@@ -253,6 +254,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         #[test]
         fn no_number_is_given_twice_whatever_older_log_is_restored(steps in vec(step(), 0..200), first in 0..5000_u64) {
             let (mut log, mut saved, mut own) = (first, vec![first], vec![first]);

@@ -13,8 +13,7 @@
 //! - The SQL catalog has every accepted change once, and defines a materialized table as the version that its job runs.
 //! - Whatever has happened, one `deploy` brings the job back with its state.
 //!
-//! The JobManagers run in real time, so a seed repeats the actions but not their races. `PERENNIAL_LIVES=5000` runs more seeds,
-//! `PERENNIAL_LIVES_FROM=100` others, and `PERENNIAL_LIVES_AT_ONCE` sets how many run in parallel.
+//! The JobManagers run in real time, so a seed repeats the actions but not their races.
 
 mod action;
 mod catalog;
@@ -30,17 +29,17 @@ use std::time::Duration;
 
 use action::{Action, Change, Life, Step};
 use operator::Operator;
+use perennial_test_seeds::seeds;
 use perennial_types::deployment::UpgradeMode;
 
 /// Longest wait for anything. The slowest step, a takeover, takes less than ten seconds on an idle machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
+/// The clusters are unoptimized and run in real time. With more of them, two cores miss their deadlines.
+const PARALLEL_CLUSTERS: usize = 2;
+
 /// An error describes a violated invariant.
 type Checked<T = ()> = Result<T, String>;
-
-fn number(variable: &str, default: u64) -> u64 {
-    std::env::var(variable).map_or(default, |text| text.parse().unwrap())
-}
 
 async fn play(life: &Life) -> Checked {
     let mut operator = Operator::start(life).await?;
@@ -62,11 +61,12 @@ fn no_sequence_of_catalog_statements_violates_an_invariant() {
 }
 
 fn play_seeds(generate: fn(u64) -> Life, count: u64) {
-    let from = number("PERENNIAL_LIVES_FROM", 0);
-    let (next, end) = (AtomicU64::new(from), from + number("PERENNIAL_LIVES", count));
+    let seeds = seeds(count);
+    let next = AtomicU64::new(seeds.start);
     let failed = Mutex::new(Vec::new());
     let work = || {
-        for seed in std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|seed| *seed < end) {
+        for seed in std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|seed| *seed < seeds.end)
+        {
             let life = generate(seed);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             match runtime.block_on(Box::pin(play(&life))) {
@@ -78,7 +78,7 @@ fn play_seeds(generate: fn(u64) -> Life, count: u64) {
             }
         }
     };
-    std::thread::scope(|scope| (0..number("PERENNIAL_LIVES_AT_ONCE", 2)).for_each(|_| _ = scope.spawn(work)));
+    std::thread::scope(|scope| (0..PARALLEL_CLUSTERS).for_each(|_| _ = scope.spawn(work)));
     assert_eq!(failed.into_inner().unwrap(), [0_u64; 0], "seeds that have failed");
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::BrokerId;
+use perennial_test_seeds::seeded;
 use proptest::prelude::*;
 
 use super::accumulator::{Accumulator, Place, Section, Work};
@@ -223,6 +224,8 @@ fn a_broker_that_hangs_holds_up_no_other() {
 }
 
 proptest! {
+    #![proptest_config(seeded(256))]
+
     /// Whatever fails, the batches of each partition are written once and in their order.
     #[test]
     fn batches_do_not_overtake_each_other(

@@ -2,6 +2,7 @@
 //!
 //! The files in `fixtures` are logs of a broker, Apache Kafka 4.4, written by the Java client and by librdkafka 2.16.
 
+use perennial_test_seeds::seeded;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -53,6 +54,8 @@ fn read(bytes: &[u8]) -> Result<Vec<(i64, Owned)>, RecordsError> {
 }
 
 proptest! {
+    #![proptest_config(seeded(256))]
+
     #[test]
     fn records_come_back_as_they_were(records in vec(record(), 1..40), compression in compression()) {
         let bytes = batch(&records, compression);

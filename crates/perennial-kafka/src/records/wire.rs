@@ -156,9 +156,12 @@ fn write_long_varlong(memory: &mut [u8], mut value: u64) -> &mut [u8] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         #[test]
         fn varints_come_back_in_the_size_that_was_said(value: i64) {
             let mut bytes = [0; 10];

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 
 use openraft::raft::{AppendError, TransferLeaderError};
 use perennial_rpc::raft::RaftRpcError;
+use perennial_test_seeds::seeded;
 use proptest::prelude::*;
 use serde::de::DeserializeOwned;
 
@@ -160,6 +161,8 @@ fn invalid_values_are_refused() {
 }
 
 proptest! {
+    #![proptest_config(seeded(256))]
+
     #[test]
     fn any_bytes_are_read_or_refused(mut bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         for version in [None, Some(1)] {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
+use perennial_test_seeds::seed_or;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 
@@ -184,7 +185,7 @@ async fn whatever_sectors_a_power_cut_leaves_nothing_acknowledged_is_lost() {
     let changed: Vec<usize> =
         (0..sectors).filter(|n| before[n * 512..(n + 1) * 512] != after[n * 512..(n + 1) * 512]).collect();
     assert!(changed.len() > 10, "{changed:?}");
-    let mut rng = rand::rngs::SmallRng::seed_from_u64(7);
+    let mut rng = rand::rngs::SmallRng::seed_from_u64(seed_or(7));
     let mut ends = std::collections::BTreeSet::new();
     for round in 0..300 {
         let mut mix = before.clone();

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
+use perennial_test_seeds::{seed_or, seeds};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::sync::watch;
@@ -20,22 +21,21 @@ use crate::raft::TypeConfig;
 use crate::snapshot::SnapshotDir;
 use crate::state::StateDb;
 
-/// Seeds that the slow tier goes through. `PERENNIAL_SIM_SEEDS=300` runs more, `PERENNIAL_SIM_FROM=1000` others.
+/// Seeds that the slow tier goes through.
 const SEEDS: u64 = 30;
 
 /// Seeds within which a planted bug has to be caught.
 const BUG_SEEDS: u64 = 40;
 
-fn number(variable: &str, default: u64) -> u64 {
-    std::env::var(variable).map_or(default, |text| text.parse().unwrap())
-}
+/// Lines of the trace that a failure shows. `one_seed` prints all of them.
+const TRACE_LINES: usize = 60;
 
 fn explain(seed: u64, report: &Report) -> String {
-    let last = report.trace.len().saturating_sub(number("PERENNIAL_SIM_LINES", 60) as usize);
+    let last = report.trace.len().saturating_sub(TRACE_LINES);
     let trace = report.trace[last..].join("\n");
     let violations = report.violations.join("\n");
     format!(
-        "{trace}\n\nseed {seed}:\n{violations}\n\nonce more: PERENNIAL_SIM_SEED={seed} cargo test -p perennial-meta sim::tests::one_seed\n"
+        "{trace}\n\nseed {seed}:\n{violations}\n\nonce more: PERENNIAL_SEED={seed} cargo test -p perennial-meta sim::tests::one_seed\n"
     )
 }
 
@@ -44,8 +44,7 @@ fn explain(seed: u64, report: &Report) -> String {
 #[test]
 #[ignore = "slow: all seeds"]
 fn what_is_promised_holds_whatever_fails() {
-    let from = number("PERENNIAL_SIM_FROM", 0);
-    let seeds = from..from + number("PERENNIAL_SIM_SEEDS", SEEDS);
+    let seeds = seeds(SEEDS);
     let left = Mutex::new(seeds.clone());
     let next = || left.lock().unwrap().next();
     let work = || {
@@ -81,15 +80,13 @@ fn the_first_seed_violates_nothing() {
 /// To paste a seed into, or to give one in the environment.
 #[test]
 fn one_seed() {
-    let seed = number("PERENNIAL_SIM_SEED", 4);
+    let seed = seed_or(4);
     if std::env::var("RUST_LOG").is_ok() {
         tracing_subscriber::fmt().with_env_filter(tracing_subscriber::EnvFilter::from_default_env()).init();
     }
     let report = run(seed, None);
+    println!("{}\n{:?}", report.trace.join("\n"), report.coverage);
     assert!(report.violations.is_empty(), "{}", explain(seed, &report));
-    if std::env::var("PERENNIAL_SIM_TRACE").is_ok() {
-        println!("{}\n{:?}", report.trace.join("\n"), report.coverage);
-    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use openraft::impls::BasicNode;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use perennial_rpc::raft::RaftIdentity;
+use perennial_test_seeds::seeded;
 use perennial_types::{ClusterId, Incarnation, JobManagerId};
 use proptest::prelude::*;
 use tokio::runtime::Runtime;
@@ -113,7 +114,7 @@ fn apply(damage: &Damage, bytes: &mut Vec<u8>) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..seeded(150) })]
 
     #[test]
     #[ignore = "slow: takes several CPU-seconds"]

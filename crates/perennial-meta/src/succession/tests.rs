@@ -1,3 +1,4 @@
+use perennial_test_seeds::seeded;
 use proptest::prelude::*;
 
 use super::*;
@@ -358,7 +359,7 @@ fn harmless(choice: u16) -> u16 {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2000))]
+    #![proptest_config(seeded(2000))]
 
     #[test]
     fn never_two_stand_for_the_same_leader_in_one_round(

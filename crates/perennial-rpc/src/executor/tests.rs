@@ -2,6 +2,7 @@
 
 use std::io::Cursor;
 
+use perennial_test_seeds::seeded;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -65,6 +66,8 @@ fn to_executor() -> impl Strategy<Value = ToExecutor> {
 }
 
 proptest! {
+    #![proptest_config(seeded(256))]
+
     #[test]
     fn messages_of_an_executor_arrive_in_order_until_the_end(messages in vec(from_executor(), 0..5)) {
         let mut bytes = Vec::new();

@@ -1,5 +1,6 @@
 //! The TaskManager conversation over the wire.
 
+use perennial_test_seeds::seeded;
 use proptest::prelude::*;
 use prost::Message;
 
@@ -17,6 +18,8 @@ where
 }
 
 proptest! {
+    #![proptest_config(seeded(256))]
+
     #[test]
     fn every_message_of_a_taskmanager_round_trips(message in from_taskmanager()) {
         prop_assert_eq!(through::<_, pb::TaskManagerMessage>(message.clone()), Ok(message));

@@ -137,6 +137,7 @@ impl<T: Send> Output<T> for Sliced<T> {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use perennial_types::{CheckpointId, SnapshotKind};
     use proptest::prelude::*;
 
@@ -173,6 +174,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         /// Each step pushes some records, and follows them with nothing, a watermark, a `Resume` or a snapshot.
         #[test]
         fn no_record_is_lost_or_overtaken(steps in prop::collection::vec((1i64..40, 0u8..4), 1..30), most in 1usize..9) {

@@ -112,6 +112,7 @@ impl Pacer {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::*;
@@ -133,6 +134,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         /// Whatever batches come and however long they take.
         #[test]
         fn a_channel_whose_records_are_all_taken_is_below_its_limit(

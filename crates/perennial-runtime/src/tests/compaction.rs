@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use perennial_state::{ClusterFiles, Kept, KeyedStore, LocalDirectory, Places, SnapshotCount, StateHome};
+use perennial_test_seeds::seeds;
 use perennial_types::{
     CheckpointId, DecodeError, ExecutionAttemptId, FileDigest, JobId, Key, KeyGroupRange, MaxParallelism, OperatorId,
     OperatorRestore, Record, SnapshotKind, StateFile, VertexId, key_group,
@@ -428,11 +429,10 @@ fn the_checkpoints_of_a_spilled_state_stay_small_across_evictions() {
     job.verify();
 }
 
-/// Set `PERENNIAL_COMPACTION_SEEDS` for a longer run.
 #[test]
 #[ignore = "slow: all seeds"]
 fn random_changes_checkpoints_and_restores_keep_the_state() {
-    play_random_changes(std::env::var("PERENNIAL_COMPACTION_SEEDS").map_or(4, |seeds| seeds.parse().unwrap()));
+    play_random_changes(4);
 }
 
 #[test]
@@ -440,8 +440,8 @@ fn the_first_seed_of_random_changes_keeps_the_state() {
     play_random_changes(1);
 }
 
-fn play_random_changes(seeds: usize) {
-    for seed in 0..seeds {
+fn play_random_changes(default_runs: u64) {
+    for seed in seeds(default_runs) {
         let mut draws = 0_u64;
         let mut below = |limit: u64| {
             let mut hasher = DefaultHasher::new();
@@ -451,7 +451,7 @@ fn play_random_changes(seeds: usize) {
         };
         println!("seed {seed}");
         let budgets = [UNLIMITED, UNLIMITED, 8 << 20, 2 << 20];
-        let mut job = Job::with(STORAGES[seed % 3], budgets[seed % 4]);
+        let mut job = Job::with(STORAGES[seed as usize % 3], budgets[seed as usize % 4]);
         job.write(0..16_000);
         for _ in 0..120 {
             for _ in 0..below(4) {
@@ -470,7 +470,7 @@ fn play_random_changes(seeds: usize) {
             job.checkpoint(if below(60) == 0 { SnapshotKind::FullCheckpoint } else { SnapshotKind::Checkpoint });
             match below(24) {
                 0 => job.restore(1 + below(3) as u32, budgets[below(4) as usize]),
-                1 => job.restore(1, budgets[seed % 4]),
+                1 => job.restore(1, budgets[seed as usize % 4]),
                 2 => job.verify(),
                 // Gives the background work time to finish.
                 _ => std::thread::sleep(Duration::from_millis(below(8))),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use perennial_state::{KeyedStore, SnapshotCount, StateHome};
+use perennial_test_seeds::seeded;
 use perennial_types::{
     CheckpointId, Declined, ExecutionAttemptId, JobId, KeyGroupRange, MaxParallelism, OperatorId, OperatorRestore,
     SnapshotKind, StateFile, VertexId,
@@ -132,7 +133,7 @@ fn budgets() -> impl Strategy<Value = u64> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(20))]
+    #![proptest_config(seeded(20))]
 
     /// Subtasks take many checkpoints, some of which are lost and some are savepoints; each that was written gives back the
     /// state at its barrier, to subtasks of another number and with another budget.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use perennial_state::{KeyedStore, SnapshotCount};
+use perennial_test_seeds::seeds;
 use perennial_types::{
     CheckpointId, ExecutionAttemptId, JobId, Key, SnapshotKind, StateFile, VertexId, key_group, murmur,
 };
@@ -135,12 +136,11 @@ fn a_file_that_one_checkpoint_has_omitted_is_not_named_again() {
     assert!(first.is_disjoint(&last), "{first:?} {last:?}");
 }
 
-/// Set `PERENNIAL_COMPACTION_SEEDS` for a longer run.
 #[test]
 #[ignore = "slow: takes several CPU-seconds"]
 fn random_changes_checkpoints_and_restores_fire_each_timer_once() {
-    for seed in 0..std::env::var("PERENNIAL_COMPACTION_SEEDS").map_or(2, |seeds| seeds.parse().unwrap()) {
-        let mut draws: u32 = seed << 20;
+    for seed in seeds(2) {
+        let mut draws = (seed as u32) << 20;
         let mut below = |limit: u32| {
             draws += 1;
             murmur(draws) % limit

@@ -152,6 +152,7 @@ fn greatest_common_divisor(mut a: i64, mut b: i64) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::*;
@@ -167,6 +168,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         #[test]
         fn the_leading_times_end_at_the_first_one_outside(
             of in prop_oneof![Just(i64::MIN), Just(i64::MAX), -500i64..500], size in prop_oneof![1i64..50, Just(i64::MAX)],

@@ -286,6 +286,7 @@ impl<A: Record, S: Record> Record for KeyWindows<A, S> {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::*;
@@ -298,6 +299,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         #[test]
         fn parking_bounds_the_scan_and_keeps_the_order(steps in prop::collection::vec((0i64..500, 0i64..8), 0..200)) {
             let ends = Ends { is_event_time: true, allowed_lateness: 0 };

@@ -1,6 +1,7 @@
 //! Every function and cast, on random types and extreme values.
 
 use fastrand::Rng;
+use perennial_test_seeds::seed_or;
 
 use super::signature::string_literal;
 use super::*;
@@ -155,7 +156,7 @@ fn any_call_of(rng: &mut Rng, name: &str) -> Option<(Expr, Vec<DataType>)> {
 fn extreme_values_give_the_declared_type_or_a_declared_failure() {
     let zone = Zone::parse("Australia/Lord_Howe").unwrap();
     for function in all() {
-        let mut rng = Rng::with_seed(1);
+        let mut rng = Rng::with_seed(seed_or(1));
         let count = if matches!(function.category, "Casts" | "Arithmetic" | "Comparison") { 1000 } else { 100 };
         let calls: Vec<_> = (0..30_000).filter_map(|_| any_call_of(&mut rng, function.name)).take(count).collect();
         assert!(!calls.is_empty(), "no call of {} was valid", function.name);
@@ -184,7 +185,7 @@ fn names_are_unique() {
 
 #[test]
 fn text_is_read_back() {
-    let mut rng = Rng::with_seed(2);
+    let mut rng = Rng::with_seed(seed_or(2));
     let zone = Zone::default();
     for _ in 0..5000 {
         let time = Timestamp { millis: rng.i64(-60_000_000_000_000..250_000_000_000_000), nanos: rng.u32(..1_000_000) };

@@ -1,5 +1,7 @@
 mod alter;
 
+use perennial_test_seeds::seed_or;
+
 use super::*;
 use crate::table::{Changes, Table};
 
@@ -199,7 +201,7 @@ fn damaged_statements_do_not_panic() {
     let scripts: Vec<&str> = ANSWERS.iter().map(|(script, _)| *script).chain(JOBS).chain([TABLES]).collect();
     let mut words: Vec<&str> = scripts.iter().flat_map(|script| script.split(' ')).collect();
     words.extend(["'", "`", "\"", "/*", "/*+", "é🌊", "\r", "://", ";"]);
-    let mut random = fastrand::Rng::with_seed(1);
+    let mut random = fastrand::Rng::with_seed(seed_or(1));
     for _ in 0..300 {
         let mut damaged: Vec<&str> = random.choice(&scripts).unwrap().split(' ').collect();
         let at = random.usize(..damaged.len());

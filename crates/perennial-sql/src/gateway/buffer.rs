@@ -89,6 +89,7 @@ impl Buffer {
 #[cfg(test)]
 mod tests {
     use perennial_sql_expr::{DataType, Value};
+    use perennial_test_seeds::seeds;
     use perennial_types::JobId;
 
     use super::*;
@@ -100,7 +101,7 @@ mod tests {
     #[test]
     fn a_reader_gets_each_row_once_although_responses_are_lost_and_requests_are_late() {
         const ROWS: i64 = 8000;
-        for seed in 0..10 {
+        for seed in seeds(10) {
             let mut rng = fastrand::Rng::with_seed(seed);
             let mut buffer = Buffer::new(vec![Field::new("n", DataType::BigInt)], Zone::default(), Some(ROWS as u64));
             let (mut input, mut token, mut read, mut lost) = (0..ROWS, 0, Vec::new(), Page::Empty);

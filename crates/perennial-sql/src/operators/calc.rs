@@ -205,6 +205,7 @@ impl Program {
 #[cfg(test)]
 mod tests {
     use perennial_sql_expr::{DataType, ExprKind, Field, functions};
+    use perennial_test_seeds::seed_or;
 
     use super::*;
 
@@ -215,7 +216,7 @@ mod tests {
         let plain = Expr::column(0, DataType::Int);
         let sum = functions::call("+", vec![plain.clone(), field(0)]).unwrap();
         let choices = [plain, field(0), field(1), sum, nested];
-        let mut rng = fastrand::Rng::with_seed(1);
+        let mut rng = fastrand::Rng::with_seed(seed_or(1));
         for _ in 0..300 {
             let projection = (0..rng.u8(..5)).map(|_| rng.choice(&choices).unwrap().clone()).collect();
             let spec = Spec { calc: &Calc { filter: None, projection }, defers_errors: false };

@@ -153,6 +153,7 @@ mod tests {
     use perennial_sql_expr::Value;
     use perennial_sql_planner::physical::Operator;
     use perennial_sql_planner::table::Changes;
+    use perennial_test_seeds::{seed_or, seeds};
 
     use super::*;
     use crate::operators::test_driver::*;
@@ -163,7 +164,7 @@ mod tests {
 
     #[test]
     fn the_first_or_last_row_of_each_key_remains() {
-        for seed in 0..16 {
+        for seed in seeds(16) {
             let mut rng = Rng::with_seed(seed);
             let keep_last = seed & 1 == 0;
             let by_event_time = seed & 2 == 0;
@@ -201,7 +202,7 @@ mod tests {
 
     #[test]
     fn upserts_become_retractions() {
-        let mut rng = Rng::with_seed(1);
+        let mut rng = Rng::with_seed(seed_or(1));
         let mut driver = Setup::new(Operator::Normalize(vec![KEY]), Changes::Upsert).start();
         let mut table = Table::new();
         for step in 0..200 {

@@ -2,6 +2,7 @@
 
 use fastrand::Rng;
 use perennial_sql::run_script;
+use perennial_test_seeds::seed_or;
 use perennial_test_servers::postgres::Server;
 use tempfile::NamedTempFile;
 
@@ -12,7 +13,7 @@ const MERGED: &str = "SET 'table.exec.mini-batch.enabled' = 'true';";
 
 /// The table `t`, with few keys, ties and nulls, and floats whose sum depends on their order.
 fn input() -> (NamedTempFile, String) {
-    let (file, mut rng) = (NamedTempFile::new().unwrap(), Rng::with_seed(1));
+    let (file, mut rng) = (NamedTempFile::new().unwrap(), Rng::with_seed(seed_or(1)));
     let line = |id| {
         let n = if rng.u8(..8) == 0 { String::new() } else { rng.i32(-20..20).to_string() };
         format!("{id},{},{n},{},{}\n", rng.u8(..4), rng.f64() * 1e9, id / 4 + rng.i32(0..100))

@@ -1,6 +1,6 @@
 //! Random queries over random changelogs, compared with PostgreSQL's results for the final tables.
 //!
-//! Each seed runs in both runtime modes. `PERENNIAL_SQL_SEEDS` sets the number of seeds, and `PERENNIAL_SQL_FIRST_SEED` the first one.
+//! Each seed runs in both runtime modes.
 
 mod life;
 mod pattern;
@@ -8,12 +8,12 @@ mod queries;
 mod tables;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::path::Path;
 
 use fastrand::Rng;
 use perennial_sql::run_script;
 use perennial_sql_expr::{Row, RowKind, Value};
+use perennial_test_seeds::seeds;
 use perennial_test_servers::postgres::Server;
 
 use self::queries::Generator;
@@ -34,12 +34,6 @@ enum Failure {
     Mismatch { expected: Table, actual: Table },
     #[error("expected the inserts {expected:?}\n but got {actual:?}")]
     NotInOrder { expected: String, actual: Vec<Row> },
-}
-
-fn seeds(default_count: u64) -> Range<u64> {
-    let setting = |name, default| std::env::var(name).map_or(default, |value| value.parse::<u64>().unwrap());
-    let first = setting("PERENNIAL_SQL_FIRST_SEED", 0);
-    first..first + setting("PERENNIAL_SQL_SEEDS", default_count)
 }
 
 /// The options of a table in the server.

@@ -91,11 +91,14 @@ pub(crate) fn unpack(payload: &[u8], entries: usize) -> Option<Cow<'_, [u8]>> {
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use proptest::prelude::*;
 
     use super::*;
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         /// Whatever the numbers and however many of them make an entry.
         #[test]
         fn entries_are_unpacked_as_they_were(

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use perennial_test_seeds::seeded;
 use perennial_types::{JobId, Key, KeyGroupRange, MaxParallelism, OperatorId, Record, VertexId, key_group};
 use proptest::prelude::*;
 
@@ -300,6 +301,8 @@ fn a_large_key_group_has_several_blocks() {
 }
 
 proptest! {
+    #![proptest_config(seeded(256))]
+
     /// What is written is read, whole or by key groups; the parts of a rescaled job together are the whole.
     #[test]
     fn key_groups_are_read_one_by_one(

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use perennial_test_seeds::seeded;
 use proptest::prelude::*;
 
 use super::*;
@@ -69,7 +70,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(12))]
+    #![proptest_config(seeded(12))]
 
     /// Tables are large enough here to grow in pieces, and to be written and merged by other threads.
     #[test]

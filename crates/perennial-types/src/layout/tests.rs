@@ -1,5 +1,6 @@
 //! Values are converted as a model says that works on trees, not on bytes.
 
+use perennial_test_seeds::seeded;
 use proptest::prelude::*;
 
 use super::*;
@@ -291,7 +292,7 @@ fn shape(ty: &Ty, types: &mut Vec<TypeLayout>) -> Shape {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
+    #![proptest_config(seeded(2000))]
 
     /// Whatever was changed about a type: its values become what the rules say, or it is refused before any is read.
     #[test]

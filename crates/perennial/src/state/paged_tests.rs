@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow, RangeBounds};
 
 use perennial_state::{KeyedStore, Pages, StateFileError, StateHome};
+use perennial_test_seeds::seeded;
 use perennial_types::Record;
 use perennial_types::layout::decoded;
 use proptest::prelude::*;
@@ -85,7 +86,7 @@ fn scan(from: u16, count: u16, map: &mut MapState<u16, String>, plain: &mut BTre
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(seeded(64))]
 
     #[test]
     fn collections_in_pages_equal_plain_ones_and_leave_no_page_behind(

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use perennial::prelude::*;
+use perennial_test_seeds::seeded;
 use proptest::prelude::*;
 
 /// Key, event time and value. Times are odd, so no record lies exactly at the end of a session.
@@ -218,7 +219,7 @@ fn stage() -> impl Strategy<Value = Stage> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 40, max_shrink_iters: 40, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { max_shrink_iters: 40, ..seeded(40) })]
 
     #[test]
     #[ignore = "slow: takes several CPU-seconds"]

@@ -134,11 +134,13 @@ pub(super) async fn executed(connection: &mut Connection) -> Result<GtidSet, Cdc
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeds;
+
     use super::*;
 
     #[test]
     fn a_set_has_exactly_what_was_inserted() {
-        for seed in 0..200 {
+        for seed in seeds(200) {
             let random = (0..seed as u8 % 40).map(|index| xxhash_rust::xxh3::xxh3_64_with_seed(&[index], seed));
             let inserted = Vec::from_iter(random.map(|bits| (bits % 2 == 0, 1 + bits % 19)));
             let gtid = |&(is_tagged, number): &(bool, u64)| Gtid { origin: (7, "t".repeat(is_tagged.into())), number };

@@ -1,9 +1,10 @@
-//! Every type is written by the sink and read back by the lookup. `PROPTEST_RNG_SEED` selects the values.
+//! Every type is written by the sink and read back by the lookup.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use perennial::{AsyncSettings, Record, StreamExecutionEnvironment};
+use perennial_test_seeds::seeded;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -87,7 +88,7 @@ row! {
 #[ignore = "needs PostgreSQL; tests/run runs it"]
 fn every_type_round_trips() {
     let server = Server::start();
-    let mut runner = TestRunner::default();
+    let mut runner = TestRunner::new(seeded(256));
     let rows: Vec<Row> = (0..ROWS).map(|id| random_row(id, &mut runner)).collect();
     // No column has exactly the name of its field.
     let names: Vec<String> = COLUMNS.iter().map(|(field, _)| field.to_uppercase().replace('_', " ")).collect();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use perennial_test_seeds::seeded;
 use perennial_types::{CheckpointId, Declined, ExecutionState, JobStatus, TaskSnapshot};
 use proptest::prelude::*;
 
@@ -206,7 +207,7 @@ fn serve(job: &mut Job, mut effects: Vec<Effect>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
+    #![proptest_config(seeded(1000))]
 
     #[test]
     #[ignore = "slow: takes several CPU-seconds"]

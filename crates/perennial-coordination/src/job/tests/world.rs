@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use perennial_test_seeds::seeded;
 use perennial_types::{
     AllocationId, CheckpointId, Declined, ExecutionAttemptId, ExecutionState, JobId, JobStatus, Parallelism, RequestId,
     Rescale, RescaleMove, RescaleStep, SnapshotKind, SnapshotRequest, TaskManagerId, TaskSnapshot, VertexSnapshot,
@@ -1006,7 +1007,7 @@ fn check_world(shape: Shape, strategy: RestartStrategy, ends: bool, acts: Vec<Ac
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
+    #![proptest_config(seeded(2000))]
 
     #[test]
     #[ignore = "slow: takes several CPU-seconds"]

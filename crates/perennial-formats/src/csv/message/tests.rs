@@ -1,3 +1,4 @@
+use perennial_test_seeds::seeded;
 use proptest::prelude::*;
 use serde::Deserialize;
 
@@ -153,6 +154,8 @@ fn formulas_are_escaped_on_request() {
 }
 
 proptest! {
+    #![proptest_config(seeded(256))]
+
     /// Readers of topics know rows as this library writes them.
     #[test]
     fn rows_are_written_as_the_crate_csv_writes_them(

@@ -113,6 +113,7 @@ fn decode_tasks(mut tasks: Vec<pb::TaskDeployment>) -> Result<Vec<TaskDeployment
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeded;
     use perennial_types::{AllocationId, CheckpointId, OperatorId, SlotIndex, TaskManagerId, TaskRestore, VertexId};
     use proptest::prelude::*;
     use prost::Message;
@@ -197,6 +198,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(seeded(256))]
+
         #[test]
         fn every_compact_deployment_round_trips(mut deploy in arbitrary::deploy()) {
             deploy.tasks.extend_from_within(..);

@@ -1,5 +1,6 @@
 //! Interval joins.
 
+use perennial_test_seeds::seeded;
 use proptest::prelude::*;
 
 use super::{Event, Notes, context, restored};
@@ -26,8 +27,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    // Each restore writes a file.
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(seeded(96))] // each restore writes a file
 
     /// Every pair within the interval of which neither was late comes once, and nothing is kept for ever.
     #[test]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use perennial_test_seeds::seeded;
 use proptest::prelude::*;
 
 use super::panes::{Fired, Step, emit, settled, steps};
@@ -83,8 +84,7 @@ fn together(fired: Vec<Fired>) -> Vec<Fired> {
 }
 
 proptest! {
-    // Each restore writes a file.
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(seeded(96))] // each restore writes a file
 
     /// Sessions grow, join, fire and fire again as in the model, whatever comes in whatever order and is gone on from.
     #[test]

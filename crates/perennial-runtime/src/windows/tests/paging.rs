@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use perennial_state::StateHome;
+use perennial_test_seeds::seeds;
 use perennial_types::murmur;
 use perennial_types::pages::{Page, PageId};
 
@@ -16,7 +17,7 @@ use crate::windows::{
 };
 use crate::{ByOwned, ChainEvent, Output, StateContext, TaskClock, TaskError};
 
-const SEEDS: u32 = 8;
+const SEEDS: u64 = 8;
 const BATCHES: u32 = 40;
 const BATCH_RECORDS: u32 = 100;
 
@@ -38,8 +39,8 @@ fn compare<T: Clone, U: Ord + Send + 'static>(
     record: fn(Event) -> T,
     build: impl Fn(StateContext, Box<Notes<U>>) -> Box<dyn Output<T>>,
 ) {
-    for seed in 0..SEEDS {
-        let mut draws = (seed << 20..).map(murmur);
+    for seed in seeds(SEEDS) {
+        let mut draws = ((seed as u32) << 20..).map(murmur);
         let mut below = |bound: u32| draws.next().unwrap() % bound;
         let disorder = [1, 30, 500, 3000][seed as usize % 4];
         let notes = [Notes::default(), Notes::default()];

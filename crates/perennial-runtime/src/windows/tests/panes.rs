@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use perennial_test_seeds::seeded;
 use perennial_types::OperatorId;
 use proptest::prelude::*;
 
@@ -121,8 +122,7 @@ pub(super) fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    // Each restore writes a file.
-    #![proptest_config(ProptestConfig::with_cases(96))]
+    #![proptest_config(seeded(96))] // each restore writes a file
 
     /// Whatever comes in whatever order, and wherever a snapshot is gone on from: the same windows fire at the same steps, and the
     /// same records are late.

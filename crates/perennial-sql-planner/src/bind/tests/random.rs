@@ -1,9 +1,10 @@
-//! No script makes the parser, the binder or the planner panic. `SQL_FUZZ_SEEDS` sets the number of scripts.
+//! No script makes the parser, the binder or the planner panic.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use fastrand::Rng;
 use perennial_sql_expr::functions;
+use perennial_test_seeds::seeds;
 
 use super::errors::ERRORS;
 use super::{COLUMNS, TABLES, cases, run, session};
@@ -107,9 +108,9 @@ fn no_script_panics() {
         "CREATE TABLE l LIKE t (EXCLUDING ALL); EXECUTE STATEMENT SET BEGIN INSERT INTO l (a) VALUES (1); END"
             .to_owned(),
     );
-    let seeds = std::env::var("SQL_FUZZ_SEEDS").map_or(1_000, |count| count.parse().unwrap());
+    let seeds = seeds(1_000);
     let mut planned = 0;
-    for seed in 0..seeds {
+    for seed in seeds.clone() {
         let rng = &mut Rng::with_seed(seed);
         let script = match seed % 8 {
             0 => generate(rng, "Q", 3),
@@ -125,5 +126,5 @@ fn no_script_panics() {
             Err(message) => assert!(message.contains(".sql:"), "seed {seed} has no position: {message}"),
         }
     }
-    assert!(planned > seeds / 8, "only {planned} scripts reached the end of the planner");
+    assert!(planned > seeds.count() / 8, "only {planned} scripts reached the end of the planner");
 }

@@ -1,6 +1,7 @@
 //! The fast paths of the JSON decoder agree with serde_json and with the general parsers.
 
 use fastrand::Rng;
+use perennial_test_seeds::seed_or;
 
 use super::*;
 
@@ -17,7 +18,7 @@ fn random_text(rng: &mut Rng, alphabet: &str, length_max: usize) -> String {
 
 #[test]
 fn numbers() {
-    let rng = &mut Rng::with_seed(1);
+    let rng = &mut Rng::with_seed(seed_or(1));
     for _ in 0..3000 {
         let length = rng.usize(1..24);
         let number = random_text(rng, "-", 1) + &random_text(rng, "000012345678999012345678..-e:/", length);
@@ -36,7 +37,7 @@ fn numbers() {
 
 #[test]
 fn strings_of_any_length_and_truncated_ones() {
-    let rng = &mut Rng::with_seed(1);
+    let rng = &mut Rng::with_seed(seed_or(1));
     for _ in 0..2000 {
         let [key, text] = [20, 70].map(|length| random_text(rng, "abcdefghijklmnopqrstuvwxyz:}é\"\\", length));
         let [key, quoted] = [key, text.clone()].map(serde_json::Value::from);
@@ -48,7 +49,7 @@ fn strings_of_any_length_and_truncated_ones() {
 
 #[test]
 fn timestamps() {
-    let rng = &mut Rng::with_seed(1);
+    let rng = &mut Rng::with_seed(seed_or(1));
     for _ in 0..3000 {
         let mut time = "2024-02-29 23:50:09.1234567890"[..rng.usize(19..=30)].to_owned();
         let at = rng.usize(..time.len());

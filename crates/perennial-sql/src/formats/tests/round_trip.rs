@@ -2,6 +2,7 @@
 
 use fastrand::Rng;
 use perennial_sql_expr::Timestamp;
+use perennial_test_seeds::seed_or;
 
 use super::*;
 
@@ -59,7 +60,7 @@ fn random(ty: &T, rng: &mut Rng) -> Value {
 }
 
 fn rows(types: &[T], value: fn(&T, &mut Rng) -> Value) -> Vec<Row> {
-    let mut rng = Rng::with_seed(1);
+    let mut rng = Rng::with_seed(seed_or(1));
     (0..200).map(|_| Row::insert(types.iter().map(|ty| value(ty, &mut rng)).collect())).collect()
 }
 
@@ -122,7 +123,7 @@ fn raw() {
 #[test]
 fn damaged_json_is_judged_as_serde_json_judges_it() {
     let table = table("json ignore-parse-errors=true", &[T::Int, T::String, map_of(T::Array(T::Double.into()))]);
-    let mut rng = Rng::with_seed(2);
+    let mut rng = Rng::with_seed(seed_or(2));
     for _ in 0..5000 {
         let mut json = br#"{"a":10,"b":{"x":[true, null]},"z":[-0.5,{}],"c":{"k":[1e+2,"3",false]}}"#.to_vec();
         for _ in 0..rng.u8(1..3) {
@@ -139,7 +140,7 @@ fn damaged_json_is_judged_as_serde_json_judges_it() {
 
 #[test]
 fn damaged_messages_give_no_panic_and_no_partial_result() {
-    let mut rng = Rng::with_seed(3);
+    let mut rng = Rng::with_seed(seed_or(3));
     let rows = rows(&scalars(), nullable);
     for declaration in ["json", "debezium-json", "avro", r"csv escape-character=\"] {
         let table = table(declaration, &scalars());

@@ -113,6 +113,7 @@ impl Record for Dyadic {
 #[cfg(test)]
 mod tests {
     use fastrand::Rng;
+    use perennial_test_seeds::seed_or;
     use perennial_types::layout::{decoded, encoded};
 
     use super::*;
@@ -120,7 +121,7 @@ mod tests {
     /// The processor rounds the exact result of one operation, so it is an independent reference.
     #[test]
     fn one_operation_is_rounded_as_by_the_processor() {
-        let rng = &mut Rng::with_seed(1);
+        let rng = &mut Rng::with_seed(seed_or(1));
         let edges = [0.0, 1.0, f64::MAX, f64::MIN, f64::MIN_POSITIVE, 5e-324, -5e-324, f64::EPSILON / 2.0, 1e292];
         let mut pairs = Vec::from_iter(edges.into_iter().flat_map(|a| edges.map(|b| (a, b))));
         for _ in 0..5000 {

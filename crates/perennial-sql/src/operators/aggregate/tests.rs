@@ -4,6 +4,7 @@ use fastrand::Rng;
 use perennial::testing::Harness;
 use perennial_sql_expr::{DataType, Row, Value};
 use perennial_sql_planner::calls::{AggregateCall, AggregateFunction};
+use perennial_test_seeds::seeds;
 
 use super::model::{Aggregates, Ordered, Query, build, plan, retraction, show};
 use super::{Aggregator, Multisets, Needs};
@@ -12,7 +13,7 @@ use crate::operators::test_driver::{KEY, Table, apply, random_row, row, sorted};
 #[test]
 #[ignore = "slow: takes several CPU-seconds"]
 fn groups_equal_the_naive_result_after_each_change() {
-    for seed in 0..8 {
+    for seed in seeds(8) {
         let rng = &mut Rng::with_seed(seed);
         let retracts = seed > 1;
         let (name, ordered) = if retracts { ("updates", Ordered::WithoutDistinct) } else { ("inserts", Ordered::All) };
@@ -54,7 +55,7 @@ fn buffered_updates_are_emitted_as_one_at_a_tick_a_barrier_and_the_end() {
 #[test]
 fn merged_changes_give_the_same_table_at_each_barrier() {
     let calls = "COUNT(*), SUM(n), MAX(n), COUNT(DISTINCT n), COUNT(DISTINCT n) FILTER (WHERE n > 1)";
-    for (seed, table) in (0..6).zip(["inserts", "updates"].into_iter().cycle()) {
+    for (seed, table) in seeds(6).zip(["inserts", "updates"].into_iter().cycle()) {
         let (rng, select) = (&mut Rng::with_seed(seed), format!("SELECT k, {calls} FROM {table} GROUP BY k"));
         let script = format!("{MERGING} {select}");
         let (mut plain, mut merging) = (Query::start(&select), Query::start(&script));

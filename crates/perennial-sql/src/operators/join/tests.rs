@@ -4,6 +4,7 @@ use fastrand::Rng;
 use perennial_sql_expr::{DataType, Expr, functions};
 use perennial_sql_planner::physical::{Operator, Time, WindowEnd};
 use perennial_sql_planner::table::Changes;
+use perennial_test_seeds::seed_or;
 
 use super::*;
 use crate::operators::test_driver::*;
@@ -51,7 +52,7 @@ fn model(join: &Join, [left, right]: &[Table; 2]) -> Table {
 }
 
 fn cases(kinds: &[JoinKind]) -> impl Iterator<Item = (u64, JoinKind)> {
-    (0..).zip(kinds.iter().flat_map(|kind| [*kind; 4]))
+    (seed_or(0)..).zip(kinds.iter().flat_map(|kind| [*kind; 4]))
 }
 
 fn random_batch(rng: &mut Rng, tables: &mut [Table; 2], retraction_rate: f64) -> Vec<(usize, Row)> {

@@ -169,13 +169,14 @@ mod tests {
     use perennial_sql_planner::calls::JoinKind;
     use perennial_sql_planner::physical::{JoinStrategy, Operator};
     use perennial_sql_planner::table::Changes;
+    use perennial_test_seeds::seeds;
 
     use super::*;
     use crate::operators::test_driver::{NUMBER, Setup, Table, random_change, random_row, sorted};
 
     #[test]
     fn the_result_follows_a_moving_threshold_through_restarts() {
-        for (seed, sign) in (0..24).zip(["<", "<=", ">", ">="].into_iter().cycle()) {
+        for (seed, sign) in seeds(24).zip(["<", "<=", ">", ">="].into_iter().cycle()) {
             let mut rng = Rng::with_seed(seed);
             let operands = [NUMBER, 3 + NUMBER].map(|column| Expr::column(column, DataType::Int));
             let condition = functions::call(sign, operands.into()).unwrap();

@@ -1,5 +1,6 @@
 use fastrand::Rng;
 use perennial_sql_expr::Value;
+use perennial_test_seeds::seeds;
 
 use crate::operators::aggregate::model::{Aggregates, Ordered, Query, show};
 use crate::operators::test_driver::{KEY, Table, apply, random_row, row, sorted, time};
@@ -18,7 +19,7 @@ const FRAMES: [(&str, Includes); 5] = [
 #[test]
 #[ignore = "slow: takes several CPU-seconds"]
 fn frames_equal_the_naive_result() {
-    for (seed, (frame, includes)) in (0..20).zip(FRAMES.into_iter().cycle()) {
+    for (seed, (frame, includes)) in seeds(20).zip(FRAMES.into_iter().cycle()) {
         let rng = &mut Rng::with_seed(seed);
         let is_event_time = seed < 15;
         let aggregates = Aggregates::new(Ordered::WithoutDistinct);

@@ -6,6 +6,7 @@ use fastrand::Rng;
 use perennial_sql_expr::{RowKind, SortField, Value};
 use perennial_sql_planner::physical::{Operator, TopN, WindowEnd};
 use perennial_sql_planner::table::Changes;
+use perennial_test_seeds::seeds;
 
 use crate::operators::test_driver::*;
 
@@ -36,7 +37,7 @@ fn model(top: &TopN, table: &Table) -> Table {
 
 #[test]
 fn top_n_follows_its_input() {
-    for seed in 0..64 {
+    for seed in seeds(64) {
         let mut rng = Rng::with_seed(seed);
         let top = random_top(&mut rng);
         let (changes, rates) =
@@ -55,7 +56,7 @@ fn top_n_follows_its_input() {
 
 #[test]
 fn window_top_n_emits_complete_windows_and_drops_late_rows() {
-    for seed in 0..16 {
+    for seed in seeds(16) {
         let mut rng = Rng::with_seed(seed);
         let window = Some(WindowEnd { column: TIME, local: false });
         let top = TopN { partition: vec![KEY, TIME], window, ..random_top(&mut rng) };
@@ -78,7 +79,7 @@ fn window_top_n_emits_complete_windows_and_drops_late_rows() {
 
 #[test]
 fn the_materializer_leaves_the_latest_row_of_each_key() {
-    for seed in 0..8 {
+    for seed in seeds(8) {
         let mut rng = Rng::with_seed(seed);
         let mut driver = Setup::new(Operator::Materialize(vec![KEY]), Changes::Retract).start();
         let mut table = Table::new();
@@ -99,7 +100,7 @@ fn the_materializer_leaves_the_latest_row_of_each_key() {
 
 #[test]
 fn the_sort_by_time_drops_only_rows_that_would_break_the_order() {
-    for seed in 0..8 {
+    for seed in seeds(8) {
         let mut rng = Rng::with_seed(seed);
         let order = [TIME, NUMBER].map(SortField::ascending).into();
         let mut driver = Setup::new(Operator::TemporalSort(order), Changes::InsertOnly).start();

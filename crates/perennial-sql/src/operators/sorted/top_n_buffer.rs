@@ -230,6 +230,7 @@ impl Operator<Row> for TopNBuffer {
 mod tests {
     use fastrand::Rng;
     use perennial_sql_expr::Value;
+    use perennial_test_seeds::{seed_or, seeds};
 
     use super::*;
     use crate::operators::aggregate::model::{Query, retraction};
@@ -248,7 +249,7 @@ mod tests {
 
     #[test]
     fn the_output_always_has_the_top_of_the_input() {
-        for seed in 0..40 {
+        for seed in seeds(40) {
             let mut rng = Rng::with_seed(seed);
             let (ranks, partitions, has_duplicates) = (rng.usize(..4), rng.i64(1..8), seed % 4 == 0);
             let (mut buffer, mut input, mut output) = (buffer(ranks), Table::new(), Table::new());
@@ -293,7 +294,7 @@ mod tests {
 
     #[test]
     fn a_top_n_of_sums_is_current_after_each_row_and_through_restores() {
-        let rng = &mut Rng::with_seed(1);
+        let rng = &mut Rng::with_seed(seed_or(1));
         let mut query = Query::start("SELECT SUM(n) AS s, k FROM inserts GROUP BY k ORDER BY s, k LIMIT 2 OFFSET 1");
         let (mut sums, mut output) = (std::collections::BTreeMap::<i64, i64>::new(), Table::new());
         for _ in 0..400 {

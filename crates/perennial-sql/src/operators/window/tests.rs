@@ -8,6 +8,7 @@ use perennial::{
     WatermarkStrategy,
 };
 use perennial_sql_expr::{Row, Value, Zone};
+use perennial_test_seeds::seed_or;
 
 use crate::operators::aggregate::model::{self, Aggregates, Ordered, Query, retraction, show};
 use crate::operators::test_driver::{KEY, Table, apply, random_row, row, sorted, time};
@@ -111,7 +112,7 @@ fn windows_equal_the_naive_result_with_late_rows_and_restores() {
     ];
     // The start of 1970, and both changes of Berlin's clocks in 2025.
     let inputs = [("inserts", 0), ("updates", 0), ("instants", 1_743_296_400_000), ("instants", 1_761_440_400_000)];
-    let mut seeds = 0..;
+    let mut seeds = seed_or(0)..;
     for definition in definitions {
         for (table, middle) in inputs.into_iter().filter(|input| (definition.0, input.0) != ("SESSION", "updates")) {
             for attached in [false, definition.0 != "SESSION"] {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use perennial_test_seeds::seed_or;
 use perennial_test_servers::mysql::{PASSWORD, Server};
 use serde_json::json;
 
@@ -353,7 +354,8 @@ fn a_read_only_server_is_retried(server: &Server) {
 /// The first parts of the keys are equal as floats, and the second parts as numbers.
 fn random_changes_survive_failures(server: &Server) {
     server.sql("CREATE TABLE mirror (a bigint, b varchar(9), v int, PRIMARY KEY (a, b))");
-    let (dir, mut rng, mut rows) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(1), BTreeMap::new());
+    let (dir, mut rng, mut rows) =
+        (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(seed_or(1)), BTreeMap::new());
     let ddl = declare(server, "mirror", "a BIGINT, b STRING, v INT, PRIMARY KEY (a, b) NOT ENFORCED");
     // The script of a job cannot have a password.
     server.sql("CREATE USER trusted; GRANT ALL ON mirror TO trusted");

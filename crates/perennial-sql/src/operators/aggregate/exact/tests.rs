@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use num_bigint::BigInt;
 use perennial_sql_expr::{Row, Value};
+use perennial_test_seeds::{seed_or, seeds};
 
 use super::ExactSums;
 use crate::operators::aggregate::model::{Query, retraction};
@@ -95,7 +96,7 @@ fn random_change(rng: &mut Rng, input: &mut Table) -> Row {
 
 #[test]
 fn a_group_depends_only_on_the_rows_that_remain() {
-    for seed in 0..4 {
+    for seed in seeds(4) {
         let rng = &mut Rng::with_seed(seed);
         let mut query = start("", " FROM x_updates");
         let (mut input, mut output) = (Table::new(), Table::new());
@@ -122,7 +123,7 @@ fn a_window_depends_only_on_the_rows_that_remain() {
         format!("CUMULATE({arguments}, INTERVAL '4' SECOND)"),
         format!("SESSION({arguments})"),
     ];
-    for (windows, seed) in windows.iter().cycle().zip(0..12) {
+    for (windows, seed) in windows.iter().cycle().zip(seeds(12)) {
         let rng = &mut Rng::with_seed(seed);
         let rest = format!(", window_start, window_end FROM TABLE({windows}) GROUP BY window_start, window_end");
         let (mut query, mut input) = (start("", &rest), Table::new());
@@ -144,7 +145,9 @@ fn a_window_depends_only_on_the_rows_that_remain() {
 #[test]
 fn a_frame_keeps_no_trace_of_the_rows_that_left() {
     // The first order is that of a stream, and the others are sorted in state.
-    for (frame, seed) in ["ORDER BY t ROWS 2 PRECEDING", "ORDER BY t NULLS LAST, k ROWS 2 PRECEDING"].iter().zip(0..) {
+    for (frame, seed) in
+        ["ORDER BY t ROWS 2 PRECEDING", "ORDER BY t NULLS LAST, k ROWS 2 PRECEDING"].iter().zip(seed_or(0)..)
+    {
         let rng = &mut Rng::with_seed(seed);
         let mut query = start(&format!(" OVER ({frame})"), ", t FROM x_inserts");
         let input = Vec::from_iter((0..80).map(|time| random_row(rng, time).values));

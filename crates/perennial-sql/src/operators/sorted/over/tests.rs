@@ -6,6 +6,7 @@ use fastrand::Rng;
 use perennial::Record;
 use perennial_sql_expr::{DataType, Row, SortField, Value};
 use perennial_sql_planner::calls::{AggregateCall, AggregateFunction, Frame};
+use perennial_test_seeds::{seed_or, seeds};
 
 use super::{Aggregator, Needs, Order, OverFunction, PAUSE_MS_MAX, Partition, Phase, StoredRow};
 use crate::operators::aggregate::model::{Aggregates, Ordered, Query, retraction, show};
@@ -63,8 +64,8 @@ const FRAMES: [(&str, Includes); 7] = [
 fn frames_follow_their_input() {
     let aggregates = Aggregates::new(Ordered::WithoutDistinct);
     let mut queued = 0;
-    for (seed, (frame, includes)) in (0..14).zip(FRAMES.into_iter().cycle()) {
-        let (direction, sign) = if seed < 7 { ("ASC", 1) } else { ("DESC", -1) };
+    for (seed, (frame, includes)) in seeds(14).zip(FRAMES.into_iter().cycle()) {
+        let (direction, sign) = if seed % 14 < 7 { ("ASC", 1) } else { ("DESC", -1) };
         let calls = aggregates.sql(" OVER w");
         let script =
             format!("SELECT k, n, t, {calls} FROM updates WINDOW w AS (PARTITION BY k ORDER BY t {direction} {frame})");
@@ -87,7 +88,7 @@ fn frames_follow_their_input() {
 #[test]
 #[ignore = "slow: takes several CPU-seconds"]
 fn ranks_follow_their_input() {
-    for seed in 0..32 {
+    for seed in seeds(32) {
         let is_dense = seed & 1 == 0;
         let table = if seed & 2 == 0 { "updates" } else { "inserts" };
         let (order, columns) = if seed & 4 == 0 { ("n", &[NUMBER][..]) } else { ("t, n", &[TIME, NUMBER][..]) };
@@ -126,7 +127,7 @@ fn a_pass_survives_checkpoints_and_changes_between_its_calls() {
         last_rank: None,
         ttl_ms: None,
     };
-    let rng = &mut Rng::with_seed(0);
+    let rng = &mut Rng::with_seed(seed_or(0));
     let (mut state, mut input, mut applied, mut changes) =
         (Partition::default(), Table::new(), Table::new(), Vec::new());
     let mut output = Table::new();
