@@ -10,13 +10,15 @@ import json
 import os
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
 MANIFEST = ROOT / "crates/perennial-workspace-hack/Cargo.toml"
 MARKER = "# `.ci/features.py update` writes the rest of this file.\n"
-DEMO = ("build", "--no-default-features", "--features=dev")
+DEMO_ALIAS = tomllib.loads((ROOT / ".cargo/config.toml").read_text())["alias"]["demo"]
+DEMO = ("build", *DEMO_ALIAS.removeprefix("run ").partition(" -- ")[0].split())
 WORKSPACE = ("test", "--workspace", "--all-targets")
 
 
