@@ -1,4 +1,4 @@
-# Runs the parts of .ci/run as parallel jobs, as root on Debian 12. That script defines all checks.
+# Runs all parts of `.ci/run full` as parallel jobs, as root on Debian 12. That script defines all checks.
 name: CI
 
 on:
