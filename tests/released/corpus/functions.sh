@@ -46,11 +46,11 @@ jobmanager() {
 
 cluster() { jobmanager 1 "$@" && start tm-1 ' ready: ' perennial taskmanager -D taskmanager.resource-id=tm-1; }
 
-# PostgreSQL refuses to run as root.
+# postgres [FLAG…]: starts PostgreSQL, which refuses to run as root.
 postgres() {
   local programs=(/usr/lib/postgresql/*/bin) unprivileged=(unshare --map-user=1)
   "${unprivileged[@]}" "${programs[0]}/initdb" --no-sync --auth trust --username etl --encoding UTF8 postgres >/dev/null &&
-    start postgres 'ready to accept' "${unprivileged[@]}" "${programs[0]}/postgres" -D postgres -h 127.0.0.1 -k ''
+    start postgres 'ready to accept' "${unprivileged[@]}" "${programs[0]}/postgres" -D postgres -h 127.0.0.1 -k '' "$@"
 }
 
 query() { psql -XAt -h 127.0.0.1 -U etl postgres -c "$1"; }

@@ -1,0 +1,11 @@
+ALTER TABLE numbers ADD (id INT FIRST, m AS n + 1 AFTER id, ts TIMESTAMP(3), WATERMARK FOR ts AS ts);
+ALTER TABLE numbers ADD CONSTRAINT by_id PRIMARY KEY (id) NOT ENFORCED;
+ALTER TABLE numbers MODIFY n BIGINT;
+ALTER TABLE numbers DROP CONSTRAINT by_id;
+ALTER TABLE numbers DROP WATERMARK;
+ALTER TABLE numbers DROP (m, ts);
+ALTER TABLE numbers RENAME n TO amount;
+ALTER TABLE numbers SET ('csv.ignore-blank-rows' = 'true');
+ALTER TABLE numbers RESET ('csv.ignore-blank-rows');
+ALTER TABLE IF EXISTS numbers RENAME TO amounts;
+EXPLAIN SELECT id, PERCENTILE(amount, 0.5), SHA224(CAST(id AS STRING)) FROM amounts GROUP BY id;

@@ -1,0 +1,4 @@
+name: lake
+sql: lake.sql
+options:
+  execution.checkpointing.interval: 500ms
