@@ -1,4 +1,5 @@
-//! A JobManager of a release stores a compacted checkpoint. Its job has counted the numbers up to 120 twice, and the others up to 1500 once.
+//! A JobManager of a release stores a checkpoint with sorted runs. Release 0.1.4 compacted its checkpoints into a run, with deltas on top;
+//! later releases write the changes as runs too. The job has counted the numbers up to 120 twice, and the others up to 1500 once.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use crate::programs::binary;
 /// Each number arrives once more, so the job prints every restored count. The parallelism rises from 1 to 2.
 #[test]
 #[ignore = "slow: real processes"]
-fn a_job_continues_from_a_compacted_checkpoint_of_a_release() -> Result<()> {
+fn a_job_continues_from_sorted_runs_in_the_store_of_a_release() -> Result<()> {
     let expected = BTreeSet::from_iter((1..=1500).flat_map(|number| {
         let count = if number <= 120 { 2 } else { 1 };
         [format!("-U[{number}, {count}]"), format!("+U[{number}, {}]", count + 1)]
