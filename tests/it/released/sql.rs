@@ -1,7 +1,8 @@
-//! A release has stopped `tests/released/job.sql` and `planner-2.sql` with a savepoint after the first half of their input.
+//! A release has taken a savepoint or checkpoint of the scripts in `tests/released/writers/sql` after the first half of their input.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
+use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
 use perennial_tests::{Process, wait_for};
@@ -18,7 +19,7 @@ const UPSERTING: &str = "materialize";
 const INPUT: (&str, &str) = ("${INPUT}", "/proc/self/cwd/input");
 
 /// Applies printed changes such as `top_n:2> +I[1, 24]`. Returns the sorted rows that remain of each query.
-fn final_rows(printed: &str) -> Result<BTreeMap<&str, Vec<&str>>> {
+pub(super) fn final_rows(printed: &str) -> Result<BTreeMap<&str, Vec<&str>>> {
     let mut results = BTreeMap::<_, Vec<&str>>::new();
     // The other lines are warnings and notes.
     for line in printed.lines().filter(|line| line.ends_with(']')) {
@@ -86,6 +87,40 @@ fn each_stateful_operator_continues_from_a_savepoint_of_a_release() -> Result<()
 #[ignore = "slow: real processes"]
 fn plans_of_version_2_continue_from_a_savepoint_of_a_release() -> Result<()> {
     continue_from("sql-planner-2")
+}
+
+#[test]
+#[ignore = "slow: real processes"]
+fn partial_matches_and_exact_sums_continue_from_a_checkpoint_of_a_release() -> Result<()> {
+    continue_from("sql-patterns")
+}
+
+/// Only the definitions in the savepoint say that the job needs the first planner, and times that are parsed to milliseconds.
+#[test]
+#[ignore = "slow: real processes"]
+fn an_older_plan_continues_from_a_savepoint_of_a_release() -> Result<()> {
+    continue_from("sql-older-plan")
+}
+
+/// The release has read one file of each table. Neither is read again, and only the file with another modification time is reported.
+#[test]
+#[ignore = "slow: real processes"]
+fn monitored_files_are_compared_with_the_fingerprints_of_a_release() -> Result<()> {
+    for release in releases_with("sql-patterns.tar.gz")? {
+        let files = release.unpacked("sql-patterns")?;
+        let input = files.path().join("input");
+        fs::rename(files.path().join("first"), &input)?;
+        File::open(input.join("prices/1"))?.set_modified(SystemTime::now())?;
+        fs::write(input.join("events/2"), "26\n")?;
+        write_script(files.path(), &[INPUT])?;
+        let job = restore_locally(files.path(), "monitor", &[])?;
+        // The scan that finds the new file has compared the old one too.
+        job.wait_said(&["not read again (1 in all): /proc/self/cwd/input/prices/1", "+I[2, 26]"], LIMIT)?;
+        let log = job.log();
+        let rows_read = log.lines().filter(|line| line.starts_with("events_read") || line.starts_with("prices_read"));
+        ensure!(rows_read.count() == 1 && !log.contains("events/1"), "{log}");
+    }
+    Ok(())
 }
 
 /// Only the definitions in the savepoint have the old filter.
