@@ -12,8 +12,11 @@ mod compacted;
 mod deployments;
 #[cfg(feature = "sql")]
 mod iceberg;
+mod spilled;
 #[cfg(feature = "sql")]
 mod sql;
+#[cfg(feature = "sql")]
+mod sql_bounded;
 #[cfg(feature = "sql")]
 mod sql_job;
 mod takeover;
