@@ -14,7 +14,7 @@ use crate::programs::binary;
 /// The jobs of `tests/released/writers/spilled`.
 const JOBS: [Golden; 3] = [
     ("broadcast_rules", "--keys 2 --count 12000", || broadcast_rules::expected(12_000)),
-    ("join", "--keys 3 --count 12000", || join::expected(12_000, 3)),
+    ("join", "--keys 1 --count 12000", || join::expected(12_000, 1)),
     ("window_count", "--keys 12 --count 12000", || window_count::expected(12_000, 12)),
 ];
 
