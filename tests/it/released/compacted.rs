@@ -2,6 +2,7 @@
 //! later releases write the changes as runs too. The job has counted the numbers up to 120 twice, and the others up to 1500 once.
 
 use std::collections::BTreeSet;
+use std::fs;
 
 use anyhow::{Result, ensure};
 use perennial_tests::wait_for;
@@ -24,9 +25,11 @@ fn a_job_continues_from_sorted_runs_in_the_store_of_a_release() -> Result<()> {
         let cluster = cluster_in(data.path()).artifact(binary()).start()?;
         write_input(&cluster.dir().join("tm-1"), 1..=1500)?;
         let checkpoint = text_at(&release.said("compacted")?, "")?;
-        let script = release.0.join("compacted.sql").display().to_string();
+        // The fixture lists the release's artifact but lacks its file. With a renamed script, even that binary gives another artifact.
+        let script = cluster.dir().join("restored.sql").display().to_string();
+        fs::copy(release.0.join("compacted.sql"), &script)?;
         let flags = ["--fromSavepoint", &checkpoint, "--files", &script];
-        let job = cluster.submit_with("sql", 2, &flags, &["--file", "compacted.sql"])?;
+        let job = cluster.submit_with("sql", 2, &flags, &["--file", "restored.sql"])?;
         wait_for("an update of each count", LIMIT, || {
             let printed = BTreeSet::from_iter(printed_changes(&cluster, &job.job)?);
             let difference = printed.symmetric_difference(&expected).next();
