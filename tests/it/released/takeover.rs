@@ -1,5 +1,5 @@
 //! A cluster of a release was restored from a backup, and saw the original alive. The fixtures are its JobManager's directory before and
-//! after `backup take-over`.
+//! after `backup take-over`, and after a snapshot that includes the takeover.
 
 use anyhow::{Result, ensure};
 use perennial_tests::wait_for;
@@ -10,8 +10,10 @@ use crate::LIMIT;
 #[test]
 #[ignore = "slow: real processes"]
 fn a_takeover_of_a_release_stays_pending_or_final() -> Result<()> {
-    for release in releases_with("takeover.tar.gz")? {
-        for (fixture, expected) in [("takeover-pending", "was seen alive"), ("takeover", "slot")] {
+    for (fixture, expected) in
+        [("takeover-pending", "was seen alive"), ("takeover", "slot"), ("takeover-snapshot", "slot")]
+    {
+        for release in releases_with(&format!("{fixture}.tar.gz"))? {
             let data = release.unpacked(fixture)?;
             let cluster = cluster_in(data.path()).taskmanagers(0, 1).start()?;
             wait_for(&format!("the reason why the job of {fixture} waits"), LIMIT, || {
