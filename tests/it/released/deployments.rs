@@ -1,11 +1,11 @@
-//! A cluster of a release had the suspended deployment `sums` and a running job, both with packed checkpoints. The fixtures are a
-//! backup of it and its JobManager's directory, without the artifact.
+//! Clusters of a release had the deployment `sums`. The fixtures are backups and JobManagers' directories, without the artifact.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, Submission};
+use perennial_tests::{Cluster, Submission, wait_for};
 use serde_json::{Value, json};
 
 use super::{JOBS, Release, cluster_in, ensure_kept, items, releases_with, text_at};
@@ -22,18 +22,33 @@ fn history(deployment: &Value) -> Result<&[Value]> {
 }
 
 /// Waits for the end of a job, and checks its output. A job that started over would write the same lines, so this also checks that it
-/// has restored a checkpoint of the job `predecessor`.
+/// has restored a checkpoint in the directory `predecessor`.
 fn ensure_continued(cluster: &mut Cluster, job: &Submission, predecessor: &str, out: &Path) -> Result<()> {
     let [(name, _, expected), ..] = JOBS;
     cluster.wait_state(job, "FINISHED", LIMIT)?;
     let checkpoints = cluster.rest(&format!("/jobs/{}/checkpoints", job.job))?;
     let restored = text_at(&checkpoints, "/latest/restored/external_path")?;
-    ensure!(restored.starts_with(&format!("cluster:/{predecessor}/")), "{name} has restored {restored}");
+    ensure!(restored.contains(&format!("{predecessor}/chk-")), "{name} has restored {restored}");
     ensure!(sorted_lines(out)? == expected(), "{name} has written other lines from {restored}");
     Ok(())
 }
 
-/// Starts the cluster, and continues the job and the deployment with today's artifact at another parallelism.
+/// Deploys today's artifact at another parallelism, and returns the deployment.
+fn deploy(cluster: &Cluster, out: &Path) -> Result<Value> {
+    let [(name, arguments, _), ..] = JOBS;
+    let directory = out.display().to_string();
+    let words: Vec<&str> = arguments.split(' ').chain(["--out", directory.as_str()]).collect();
+    let spec = format!(
+        "name: sums\nartifact: {}\nentry: {name}\narguments: {}\nparallelism: 3\noptions:\n  execution.checkpointing.interval: 100ms\n",
+        json!(artifact()),
+        json!(words)
+    );
+    fs::write(cluster.dir().join("sums.yaml"), spec)?;
+    cluster.run_cli(&["deploy", "sums.yaml"])?;
+    deployment(cluster)
+}
+
+/// Starts a cluster in which `sums` is suspended and a job with a packed checkpoint runs, and continues both.
 fn continue_both(cluster: &mut Cluster, release: &Release) -> Result<()> {
     let [(name, arguments, _), ..] = JOBS;
     cluster.start_jobmanager(0)?;
@@ -54,24 +69,15 @@ fn continue_both(cluster: &mut Cluster, release: &Release) -> Result<()> {
     let words: Vec<&str> = arguments.split(' ').chain(["--out", directory.as_str()]).collect();
     let flags = ["-D", "execution.checkpointing.interval=100ms", "--fromSavepoint", &checkpoint];
     let job = cluster.submit_with(name, 3, &flags, &words)?;
-    ensure_continued(cluster, &job, &old.job, &out)?;
+    ensure_continued(cluster, &job, &format!("cluster:/{}", old.job), &out)?;
 
     let out = cluster.dir().join("out-deployment");
-    let directory = out.display().to_string();
-    let words: Vec<&str> = arguments.split(' ').chain(["--out", directory.as_str()]).collect();
-    let spec = format!(
-        "name: sums\nartifact: {}\nentry: {name}\narguments: {}\nparallelism: 3\noptions:\n  execution.checkpointing.interval: 100ms\n",
-        json!(artifact()),
-        json!(words)
-    );
-    fs::write(cluster.dir().join("sums.yaml"), spec)?;
-    cluster.run_cli(&["deploy", "sums.yaml"])?;
-    let resumed = deployment(cluster)?;
+    let resumed = deploy(cluster, &out)?;
     let (newest, earlier) = history(&resumed)?.split_last().context("the deployment has no revisions")?;
     ensure_kept(&Value::from(history(&suspended)?), &Value::from(earlier))?;
     ensure_kept(&json!({ "number": earlier.len() + 1, "action": "start", "outcome": "deployed" }), newest)?;
     let job = Submission { job: text_at(newest, "/job")? };
-    ensure_continued(cluster, &job, &text_at(&suspended, "/job")?, &out)
+    ensure_continued(cluster, &job, &format!("cluster:/{}", text_at(&suspended, "/job")?), &out)
 }
 
 #[test]
@@ -103,6 +109,66 @@ fn a_backup_of_a_release_is_restored() -> Result<()> {
         let mut skipped = warnings.lines().filter(|line| line.contains("skipped"));
         ensure!(skipped.all(|line| line.contains(&artifact)), "more than the artifact was skipped: {warnings}");
         continue_both(&mut cluster, &release)?;
+    }
+    Ok(())
+}
+
+/// The deployment was upgraded after the backup. Only a file in its checkpoint directory names the job that has the newest state.
+#[test]
+#[ignore = "slow: real processes"]
+fn a_restored_deployment_finds_the_newest_job_of_a_release() -> Result<()> {
+    for release in releases_with("successor.tar.gz")? {
+        let files = release.unpacked("successor")?;
+        let data = files.path().join("data");
+        let mut cluster = cluster_in(&data).prepare()?;
+        // The stored path of the checkpoint directory begins with `/proc/self/cwd`.
+        for process in ["jm-1", "tm-1"] {
+            fs::create_dir(cluster.dir().join(process))?;
+            symlink(files.path().join("external"), cluster.dir().join(process).join("external"))?;
+        }
+        let (backup, data) = (files.path().join("backup").display().to_string(), data.display().to_string());
+        cluster.run_cli(&["backup", "restore", &backup, "--skip-damaged", "--data-dir", &data, "--name", "jm-1"])?;
+        cluster.start_all()?;
+        cluster.wait_ready()?;
+        cluster.run_cli(&["backup", "take-over"])?;
+
+        let newest = format!("external/{}", text_at(&release.said("successor")?, "/job")?);
+        wait_for("a revision that names the newest job", LIMIT, || {
+            let found = deployment(&cluster)?;
+            ensure!(found.to_string().contains(&newest), "{found}");
+            Ok(())
+        })?;
+        let out = files.path().join("out");
+        let job = Submission { job: text_at(&deploy(&cluster, &out)?, "/job")? };
+        ensure_continued(&mut cluster, &job, &newest, &out)?;
+    }
+    Ok(())
+}
+
+/// Stateless upgrades have retained the checkpoints of three jobs. The first job was cancelled, so its output is uncommitted; the others
+/// have taken a final checkpoint. The log has no snapshot, so without sled the JobManager applies every command again.
+#[test]
+#[ignore = "slow: real processes"]
+fn the_log_of_a_release_has_retained_jobs_and_final_checkpoints() -> Result<()> {
+    for release in releases_with("revisions.tar.gz")? {
+        let (data, recorded) = (release.unpacked("revisions")?, release.said("revisions")?);
+        fs::remove_dir_all(data.path().join("meta/state"))?;
+        let cluster = cluster_in(data.path()).taskmanagers(0, 1).start()?;
+        ensure_kept(&recorded["deployment"], &deployment(&cluster)?)?;
+        ensure_kept(&recorded["uploads"], &cluster.rest("/jars")?["files"])?;
+        let jobs = cluster.run_cli(&["list", "-a", "-o", "json"])?;
+        ensure!(!jobs.contains(&text_at(&recorded, "/forgotten")?), "{jobs}");
+
+        let list =
+            || -> Result<Value> { Ok(serde_json::from_str(&cluster.run_cli(&["savepoint", "list", "-o", "json"])?)?) };
+        let listed = list()?;
+        ensure_kept(&recorded["snapshots"], &listed)?;
+        let is_uncommitted = |snapshot: &&Value| snapshot.pointer("/uncommitted-sinks/0").is_some();
+        ensure!(items(&listed["snapshots"])?.iter().filter(is_uncommitted).count() == 1, "{listed}");
+
+        cluster.run_cli(&["deployment", "delete", "sums", "--delete-state"])?;
+        let listed = list()?;
+        ensure!(items(&listed["snapshots"])?.is_empty(), "{listed}");
     }
     Ok(())
 }
