@@ -11,6 +11,8 @@ mod change_capture;
 mod compacted;
 mod deployments;
 #[cfg(feature = "sql")]
+mod group;
+#[cfg(feature = "sql")]
 mod iceberg;
 mod spilled;
 #[cfg(feature = "sql")]
