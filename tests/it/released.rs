@@ -16,6 +16,8 @@ mod group;
 mod iceberg;
 mod spilled;
 #[cfg(feature = "sql")]
+mod rebuild;
+#[cfg(feature = "sql")]
 mod sql;
 #[cfg(feature = "sql")]
 mod sql_bounded;
