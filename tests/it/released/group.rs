@@ -40,12 +40,12 @@ fn ensure_metadata_kept(cluster: &Cluster, recorded: &Value) -> Result<()> {
         }
     }
     // Only the members that answer report their cluster.
-    let id = &recorded["members"][0]["cluster"];
-    ensure!(items(&members)?.iter().any(|member| member["cluster"] == *id), "{members}");
+    let id = text_at(recorded, "/members/0/cluster")?;
+    ensure!(items(&members)?.iter().any(|member| member["cluster"] == id), "{members}");
     ensure_ends_with(&ask(&["raft", "history"])?, &recorded["leaderships"])?;
-    ensure_kept(&recorded["uploads"], &cluster.rest("/jars")?["files"])?;
+    ensure_kept(&recorded["uploads"], cluster.rest("/jars")?.get("files").context("no uploads are listed")?)?;
     let autoscaling = cluster.rest(&format!("/v1/cluster/jobs/{}/autoscaling", text_at(recorded, "/scaled")?))?;
-    ensure_ends_with(&autoscaling["decisions"], &recorded["decisions"])
+    ensure_ends_with(autoscaling.get("decisions").context("no decisions are listed")?, &recorded["decisions"])
 }
 
 /// Starts jm-3 alone, so that no leader can repair its replica before it has reported the quarantine.
