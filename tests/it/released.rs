@@ -3,6 +3,7 @@
 //! `tests/released/` has a directory for each of them, named after its commit, with files that `tests/released/write` had it write. To keep the
 //! promise for a new release, run the script with its binary.
 
+mod artifacts;
 #[cfg(feature = "sql")]
 mod catalog;
 #[cfg(feature = "sql")]
@@ -10,6 +11,7 @@ mod change_capture;
 #[cfg(feature = "sql")]
 mod compacted;
 mod deployments;
+mod executors;
 #[cfg(feature = "sql")]
 mod group;
 #[cfg(feature = "sql")]
@@ -17,6 +19,7 @@ mod iceberg;
 mod spilled;
 #[cfg(feature = "sql")]
 mod rebuild;
+mod messages;
 #[cfg(feature = "sql")]
 mod sql;
 #[cfg(feature = "sql")]
