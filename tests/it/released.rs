@@ -12,14 +12,15 @@ mod change_capture;
 mod compacted;
 mod deployments;
 mod executors;
+mod format_table;
 #[cfg(feature = "sql")]
 mod group;
 #[cfg(feature = "sql")]
 mod iceberg;
-mod spilled;
+mod messages;
 #[cfg(feature = "sql")]
 mod rebuild;
-mod messages;
+mod spilled;
 #[cfg(feature = "sql")]
 mod sql;
 #[cfg(feature = "sql")]
