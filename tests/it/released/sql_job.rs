@@ -4,9 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use perennial_tests::{Cluster, Process};
 
+use crate::LIMIT;
 use crate::programs::binary;
 
 /// Fills in the `job.sql` of an unpacked fixture.
@@ -22,6 +23,13 @@ pub(super) fn restore_locally(dir: &Path, name: &str, options: &[&str]) -> Resul
     command.current_dir(dir).args(["sql", "--local", "-s", "savepoint", "-f", "job.sql"]);
     command.args(options.iter().flat_map(|&option| ["-D", option]));
     Process::start(name, command, &dir.join(format!("{name}.log")))
+}
+
+/// Waits for a local job to fail with this text.
+pub(super) fn wait_refused(mut job: Process, cause: &str) -> Result<()> {
+    let (status, log) = (job.wait(LIMIT)?, job.log());
+    ensure!(!status.success() && log.contains(cause), "{status}: {log}");
+    Ok(())
 }
 
 /// Writes an input file for a job that will run in this directory.
