@@ -22,6 +22,8 @@ mod messages;
 mod rebuild;
 mod spilled;
 #[cfg(feature = "sql")]
+mod sinks;
+#[cfg(feature = "sql")]
 mod sql;
 #[cfg(feature = "sql")]
 mod sql_bounded;

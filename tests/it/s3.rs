@@ -23,7 +23,7 @@ use crate::{LIMIT, artifact, cluster};
 const KEYS: u64 = 20_000;
 
 /// What the tests of clusters do with a server.
-trait ServerExt {
+pub(crate) trait ServerExt {
     fn options(&self) -> [(&'static str, String); 4];
 
     /// The options as the value of `FLINK_PROPERTIES`.
