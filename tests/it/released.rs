@@ -20,9 +20,9 @@ mod iceberg;
 mod messages;
 #[cfg(feature = "sql")]
 mod rebuild;
-mod spilled;
 #[cfg(feature = "sql")]
 mod sinks;
+mod spilled;
 #[cfg(feature = "sql")]
 mod sql;
 #[cfg(feature = "sql")]
