@@ -1,11 +1,11 @@
-//! The top level of the repository is fixed.
+//! The top level of the repository is fixed, and the image's build stage knows the workspace.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 /// Everything but dotfiles.
 const TOP_LEVEL: [&str; 12] = [
@@ -44,5 +44,20 @@ fn the_top_level_has_the_required_entries_and_no_others() -> Result<()> {
     let mut found = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))?;
     found.retain(|name| !name.starts_with('.'));
     assert_eq!(found, BTreeSet::from(TOP_LEVEL.map(str::to_owned)));
+    Ok(())
+}
+
+/// Cargo reads the manifest of every member, also of those that it does not build.
+#[test]
+fn the_build_stage_of_the_image_copies_each_member_of_the_workspace() -> Result<()> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
+    let members = manifest.lines().find_map(|line| line.strip_prefix("members = ")).context("there are no members")?;
+    let dockerfile = fs::read_to_string(root.join("deploy/docker/Dockerfile.source"))?;
+    let copied = Vec::from_iter(dockerfile.lines().filter_map(|line| line.strip_prefix("COPY ")?.split(' ').next()));
+    for member in serde_json::from_str::<Vec<String>>(members)? {
+        let manifest = Path::new(&member).join("Cargo.toml");
+        ensure!(copied.iter().any(|source| manifest.starts_with(source)), "Dockerfile.source lacks {member}");
+    }
     Ok(())
 }
