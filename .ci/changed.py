@@ -32,6 +32,7 @@ PREFIX_SUITES: dict[str, set[str]] = {
     ".github/": set(),
     "chaos/stress/compose-": {"tools", "images"},
     "crates/perennial-sql/tests/cases/": {"crates:perennial-sql", "clusters"},
+    "crates/perennial-sql/tests/parsed-times/": {"crates:perennial-sql", "clusters"},
     "deploy/kafka/": set(EVERYTHING),
     # The driver of `perennial chaos` embeds the manifests.
     "deploy/": {"crates:perennial-chaos", "clusters", "scripts"},
