@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
-use perennial_test_seeds::{seed_or, seeds};
+use perennial_test_seeds::{runs_or, seed_or, seeds};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::sync::watch;
@@ -68,7 +68,7 @@ fn what_is_promised_holds_whatever_fails() {
         }
     });
     println!("seeds {seeds:?}: {coverage:?}");
-    assert!(coverage.is_complete(), "something did not happen at all: {coverage:?}");
+    assert!(runs_or(SEEDS) < SEEDS || coverage.is_complete(), "something did not happen at all: {coverage:?}");
 }
 
 #[test]

@@ -137,12 +137,15 @@ where
 
 #[cfg(test)]
 mod tests {
+    use perennial_test_seeds::seeds;
+
     use super::*;
 
     #[test]
     fn compaction_keeps_what_retain_keeps() {
-        for seed in 0..50u64 {
-            let numbers: Vec<u64> = (0..seed * 7).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15 ^ seed) >> 7).collect();
+        for seed in seeds(50) {
+            let numbers: Vec<u64> =
+                (0..seed % 50 * 7).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15 ^ seed) >> 7).collect();
             let (mut expect, mut got) = (numbers.clone(), numbers);
             expect.retain(|n| n % 3 != 0);
             compact(&mut got, |n| n % 3 != 0);

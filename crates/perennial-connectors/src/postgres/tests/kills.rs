@@ -10,6 +10,7 @@ use perennial::{
     CheckpointId, JobOrigin, PreparedOutput, Reopened, RuntimeContext, SinkInit, StreamExecutionEnvironment,
     SuppressRestarts, TaskContext, TwoPhaseSink, UserError,
 };
+use perennial_test_seeds::seed_or;
 use perennial_test_servers::postgres::Server;
 use perennial_types::JobId;
 
@@ -97,7 +98,7 @@ fn every_row_is_there_once_whatever_is_killed() {
     let mut server = Server::start();
     server.sql("CREATE TABLE numbers (number bigint)");
     let mut job = Job::start(settings(&server));
-    let mut random = 0x9e37_79b9_7f4a_7c15_u64;
+    let mut random = 0x9e37_79b9_7f4a_7c15 ^ seed_or(0);
     let mut below = |bound: u64| {
         random ^= random << 13;
         random ^= random >> 7;

@@ -15,7 +15,7 @@ use crate::operators::test_driver::{KEY, Table, apply, random_row, row, sorted};
 fn groups_equal_the_naive_result_after_each_change() {
     for seed in seeds(8) {
         let rng = &mut Rng::with_seed(seed);
-        let retracts = seed > 1;
+        let retracts = seed % 8 > 1;
         let (name, ordered) = if retracts { ("updates", Ordered::WithoutDistinct) } else { ("inserts", Ordered::All) };
         let aggregates = Aggregates::new(ordered);
         let mut query = Query::start(&format!("SELECT k, {} FROM {name} GROUP BY k", aggregates.sql("")));

@@ -88,7 +88,7 @@ fn a_backlog_survives_a_restore_and_is_drained_at_the_end_of_the_input() {
         driver.set_clock(-1);
         (0..30).for_each(|_| driver.send_all(random_batch(&mut rng, &mut tables, 0.2)));
         assert_ne!(driver.table(), model(&join, &tables));
-        if seed < 2 {
+        if seed % 4 < 2 {
             driver.restart()
         } else {
             driver.watermark(i64::MAX)

@@ -21,7 +21,7 @@ const FRAMES: [(&str, Includes); 5] = [
 fn frames_equal_the_naive_result() {
     for (seed, (frame, includes)) in seeds(20).zip(FRAMES.into_iter().cycle()) {
         let rng = &mut Rng::with_seed(seed);
-        let is_event_time = seed < 15;
+        let is_event_time = seed % 20 < 15;
         let aggregates = Aggregates::new(Ordered::WithoutDistinct);
         let mut query = Query::start(&format!(
             "SELECT k, n, t, {} FROM inserts WINDOW w AS (PARTITION BY k ORDER BY {} {frame} PRECEDING AND CURRENT ROW)",

@@ -46,7 +46,7 @@ fn top_n_follows_its_input() {
         let mut table = Table::new();
         for step in 0..100 {
             driver.send(0, random_change(&mut rng, &mut table, rates[step / 50]));
-            if step == 40 && seed < 16 {
+            if step == 40 && seed % 64 < 16 {
                 driver.restart();
             }
             assert_eq!(driver.table(), model(&top, &table), "seed {seed}, step {step}: {top:?}");

@@ -257,7 +257,7 @@ mod tests {
                 let old = rng.choice(input.iter()).filter(|_| rng.u8(..10) < if step % 200 < 120 { 3 } else { 7 });
                 let change = old.map(|old| retraction(Row::insert(old.clone()))).unwrap_or_else(|| {
                     let mut new = row(rng.i64(0..partitions), rng.i64(0..20), if has_duplicates { 0 } else { step });
-                    new.values.push(Value::String("x".repeat(seed as usize).into()));
+                    new.values.push(Value::String("x".repeat(seed as usize % 40).into()));
                     new
                 });
                 apply(&mut input, [change.clone()]);

@@ -1,5 +1,7 @@
 use std::sync::atomic::AtomicBool;
 
+use perennial_test_seeds::seed_or;
+
 use super::*;
 
 #[test]
@@ -29,9 +31,9 @@ fn an_interrupted_snapshot_adds_up(server: &Server) {
         let (mirror, is_done) = (Mirror::default(), Arc::new(AtomicBool::new(false)));
         let (mut session, stops) = (server.session(), Arc::clone(&is_done));
         let writer = thread::spawn(move || {
-            for seed in (0_u32..).take_while(|_| !stops.load(Ordering::SeqCst)) {
+            for seed in (seed_or(0)..).take_while(|_| !stops.load(Ordering::SeqCst)) {
                 let [a, b, c, d, e] =
-                    [0, 1, 2, 3, 4].map(|it| xxhash_rust::xxh3::xxh3_64_with_seed(&[it], seed.into()) % 8000);
+                    [0, 1, 2, 3, 4].map(|it| xxhash_rust::xxh3::xxh3_64_with_seed(&[it], seed) % 8000);
                 session.sql(&format!(
                     "BEGIN; UPDATE t SET v = v + 1 WHERE n BETWEEN {a} AND {a} + 3; DELETE FROM t WHERE n = {b};
                     UPDATE t, ids SET t.n = ids.n, t.a = ids.a, t.b = ids.b WHERE t.n = {c} AND ids.n = {b};

@@ -92,7 +92,7 @@ fn ranks_follow_their_input() {
         let is_dense = seed & 1 == 0;
         let table = if seed & 2 == 0 { "updates" } else { "inserts" };
         let (order, columns) = if seed & 4 == 0 { ("n", &[NUMBER][..]) } else { ("t, n", &[TIME, NUMBER][..]) };
-        let last = [None, Some(1), Some(3), Some(9)][seed as usize / 8];
+        let last = [None, Some(1), Some(3), Some(9)][seed as usize / 8 % 4];
         let function = if is_dense { "DENSE_RANK" } else { "RANK" };
         let limit = last.map(|last| format!("QUALIFY r <= {last}")).unwrap_or_default();
         let script =
