@@ -1,5 +1,5 @@
 #!/usr/bin/env -S python3 -B
-"""Records what a released binary does with the corpus, or checks a binary against the recordings: see corpus/README.md."""
+"""Records what a released binary does with the corpus, or checks a binary against that recording: see corpus/README.md."""
 
 import argparse
 import subprocess
@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from replay_compare import Outcome, breaks, is_success, mismatches, summarize
+from replay_compare import Outcome, difference, is_success, mismatches, summarize
 from replay_corpus import Recording, Scenario, format_recording, load_recording, load_scenarios, recording_path
 from replay_manual import lacking, read_manual, subcommands
 from replay_run import Run, can_isolate, run_isolated, with_flags
@@ -19,7 +19,7 @@ PARALLEL_RUNS = 4
 
 
 def run_all(
-    binary: Path, scenarios: list[Scenario], release: str | None, expected: dict[str, Recording]
+    binary: Path, scenarios: list[Scenario], expected: dict[str, Recording]
 ) -> Iterator[tuple[Scenario, dict[str, dict[str, Outcome]]]]:
     """Yields each scenario with its outcomes by variant and step key."""
     # Both have the sample jobs, and each submission hashes its artifact.
@@ -28,7 +28,7 @@ def run_all(
     with ThreadPoolExecutor(PARALLEL_RUNS) as pool:
         runs = {
             (scenario.name, variant): pool.submit(
-                run_isolated, Run(binary, artifact, scenario.steps_of(release), variant, expected.get(scenario.name, {}))
+                run_isolated, Run(binary, artifact, scenario.steps, variant, expected.get(scenario.name, {}))
             )
             for scenario in scenarios
             for variant in scenario.variants
@@ -46,36 +46,31 @@ def report(scenario: Scenario, variant: str, key: str, text: str, outcome: Outco
         print(f"  | {line[:300]}")
 
 
-def check(binary: Path, scenarios: list[Scenario], release: str | None) -> bool:
+def check(binary: Path, scenarios: list[Scenario]) -> bool:
     expected = {scenario.name: load_recording(scenario) for scenario in scenarios}
     if errors := [error for scenario in scenarios for error in mismatches(scenario, expected[scenario.name])]:
         sys.exit("\n".join(errors))
-    if release:
-        for name, recording in expected.items():
-            expected[name] = {key: {release: step[release]} for key, step in recording.items() if release in step}
-            if not expected[name]:
-                sys.exit(f"{name} has no recording of {release}")
     steps = broken = 0
-    for scenario, variants in run_all(binary, scenarios, release, expected):
+    for scenario, variants in run_all(binary, scenarios, expected):
         for variant, outcomes in variants.items():
             steps += len(outcomes)
-            for step in scenario.steps_of(release):
+            for step in scenario.steps:
                 if step.key not in outcomes:
                     last = list(outcomes)[-1]
                     report(scenario, variant, last, "the remaining steps cannot run without its output", outcomes[last])
                     broken += 1
                     break
-                if found := breaks(step, variant, expected[scenario.name].get(step.key, {}), outcomes[step.key]):
-                    report(scenario, variant, step.key, "; ".join(found), outcomes[step.key])
+                if found := difference(step, variant, expected[scenario.name][step.key], outcomes[step.key]):
+                    report(scenario, variant, step.key, found, outcomes[step.key])
                     broken += 1
     print(f"{steps} steps in {len(scenarios)} scenarios, {broken} broken")
     return broken == 0
 
 
-def record(binary: Path, scenarios: list[Scenario], release: str) -> bool:
+def record(binary: Path, scenarios: list[Scenario]) -> bool:
     is_complete = True
-    for scenario, variants in run_all(binary, scenarios, release, {}):
-        steps = scenario.steps_of(release)
+    for scenario, variants in run_all(binary, scenarios, {}):
+        steps = scenario.steps
         reported = set()
         for variant, outcomes in variants.items():
             last = list(outcomes)[-1] if len(outcomes) < len(steps) else None
@@ -87,18 +82,13 @@ def record(binary: Path, scenarios: list[Scenario], release: str) -> bool:
             print(f"{scenario.name} stopped early and is not recorded")
             is_complete = False
             continue
-        recording: Recording = {step.key: {} for step in scenario.steps}
-        recording |= load_recording(scenario)
-        for releases in recording.values():
-            releases.pop(release, None)
-        for step in steps:
-            recording[step.key][release] = summarize(step, {variant: outcomes[step.key] for variant, outcomes in variants.items()})
-        recording_path(scenario).write_text(format_recording({key: releases for key, releases in recording.items() if releases}))
+        recording = {step.key: summarize(step, {variant: outcomes[step.key] for variant, outcomes in variants.items()}) for step in steps}
+        recording_path(scenario).write_text(format_recording(recording))
     return is_complete
 
 
-def covers_manual(binary: Path, release: str, commit: str) -> bool:
-    steps = [step.command for scenario in load_scenarios() for step in scenario.steps_of(release)]
+def covers_manual(binary: Path, commit: str) -> bool:
+    steps = [step.command for scenario in load_scenarios() for step in scenario.steps]
     lines = lacking(read_manual(commit), steps, subcommands(binary))
     for line in lines:
         print(f"the corpus lacks: {line}")
@@ -111,10 +101,8 @@ def main() -> int:
     common.add_argument("--scenario", action="append", choices=[scenario.name for scenario in load_scenarios()], help="only this one")
     parser = argparse.ArgumentParser(description=__doc__)
     actions = parser.add_subparsers(dest="action", required=True)
-    actions.add_parser("check", parents=[common]).add_argument("--release", help="only the steps and results of this version")
-    recorder = actions.add_parser("record", parents=[common])
-    recorder.add_argument("release", help="the version of the binary, such as 0.1.4")
-    recorder.add_argument("commit", help="the commit with its manual")
+    actions.add_parser("check", parents=[common])
+    actions.add_parser("record", parents=[common]).add_argument("commit", help="the commit with the binary's manual")
     args = parser.parse_args()
 
     binary = args.binary.resolve()
@@ -123,15 +111,13 @@ def main() -> int:
     if not can_isolate():
         print("it needs root or user namespaces")
         return CANNOT_RUN
-    chosen = [one for one in load_scenarios() if one.name in (args.scenario or [one.name]) and one.steps_of(args.release)]
-    if not chosen:
-        parser.error(f"no step applies to {args.release}")
+    chosen = [one for one in load_scenarios() if one.name in (args.scenario or [one.name])]
     skipped = [one for one in chosen if subprocess.run(["bash", "-c", one.needs], capture_output=True, check=False).returncode]
     scenarios = [one for one in chosen if one not in skipped]
     if args.action == "check":
-        passed = check(binary, scenarios, args.release)
+        passed = check(binary, scenarios)
     else:
-        passed = record(binary, scenarios, args.release) & covers_manual(binary, args.release, args.commit)
+        passed = record(binary, scenarios) & covers_manual(binary, args.commit)
     for scenario in skipped:
         print(f"the scenario {scenario.name} needs `{scenario.needs}` to succeed")
     if not passed:

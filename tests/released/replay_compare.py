@@ -1,15 +1,12 @@
-"""Decides whether the outcome of a step is compatible with what the releases did. No I/O."""
+"""Decides whether the outcome of a step is compatible with what the last release did. No I/O."""
 
 import json
 import re
-from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 from urllib.parse import quote
 
 from replay_corpus import Recorded, Recording, Scenario, Step
-
-WRONG_USAGE = 2
 
 
 @dataclass
@@ -64,29 +61,16 @@ def difference(step: Step, variant: str, recorded: Recorded, outcome: Outcome) -
         return f"timed out, but ended with {code}"
     if outcome.code == code:
         missing = vanished(recorded.fields, outcome.stdout)
-        return f"lacks the fields {' '.join(missing)}" if missing and not rejected_flags(variant, code) else None
-    if outcome.code in step.exceptions or rejected_flags(variant, code) or (is_success(outcome.code) and not is_success(code)):
+        return f"lacks the fields {' '.join(missing)}" if missing else None
+    if outcome.code in step.exceptions or (is_success(outcome.code) and not is_success(code)):
         return None
     return f"ends with {outcome.code} instead of {code}"
 
 
-def rejected_flags(variant: str, code: int | None) -> bool:
-    """Whether the command did not run because of the global flags, so that its result is unknown."""
-    return variant != "plain" and code == WRONG_USAGE
-
-
-def breaks(step: Step, variant: str, releases: dict[str, Recorded], outcome: Outcome) -> list[str]:
-    found: dict[str, list[str]] = defaultdict(list)
-    for release, recorded in releases.items():
-        if variant in recorded.codes and (text := difference(step, variant, recorded, outcome)):
-            found[text].append(release)
-    return [f"{text} ({', '.join(names)})" for text, names in found.items()]
-
-
 def summarize(step: Step, outcomes: dict[str, Outcome]) -> Recorded:
     """What to record of a step's variants. A field that only some of them printed depends on timing."""
-    printed = [fields(outcome.stdout) for variant, outcome in outcomes.items() if not rejected_flags(variant, outcome.code)]
-    common = set.intersection(*printed) if printed else set()
+    printed = [fields(outcome.stdout) for outcome in outcomes.values()]
+    common = set.intersection(*printed)
     opaque = tuple(f"{path.rstrip('/')}/" for path in step.opaque)
     codes = {variant: outcome.code for variant, outcome in outcomes.items() if outcome.code is not None}
     return Recorded(codes, {path for path in common if not path.startswith(opaque)})
@@ -95,7 +79,7 @@ def summarize(step: Step, outcomes: dict[str, Outcome]) -> Recorded:
 def mismatches(scenario: Scenario, recording: Recording) -> list[str]:
     """The steps that an edit of the scenario would otherwise exempt from the comparison."""
     steps = {(step.key, variant) for step in scenario.steps for variant in scenario.variants}
-    recorded = {(key, variant) for key, step in recording.items() for release in step.values() for variant in release.codes}
+    recorded = {(key, variant) for key, step in recording.items() for variant in step.codes}
     return [
         f"{scenario.name} ({variant}): `{key}` is {'not recorded' if (key, variant) in steps else 'recorded, but no longer runs'}"
         for key, variant in sorted(steps ^ recorded)

@@ -16,7 +16,6 @@ class Step:
     command: str
     # The command, with a number if the scenario repeats it.
     key: str
-    since: str
     is_query: bool
     until: str | None = None
     keep: dict[str, str] = field(default_factory=dict)
@@ -32,28 +31,21 @@ class Scenario:
     needs: str = "true"
     steps: list[Step] = field(default_factory=list)
 
-    def steps_of(self, release: str | None) -> list[Step]:
-        return [step for step in self.steps if release is None or version(step.since) <= version(release)]
-
 
 @dataclass
 class Recorded:
-    """What one release did in one step: its exit code or HTTP status in each variant, and its JSON fields."""
+    """What the last release did in one step: its exit code or HTTP status in each variant, and its JSON fields."""
 
     codes: dict[str, int] = field(default_factory=dict)
     fields: set[str] = field(default_factory=set)
 
 
-# By step key, then by release.
-Recording = dict[str, dict[str, Recorded]]
-
-
-def version(release: str) -> tuple[int, ...]:
-    return tuple(int(part) for part in release.split("."))
+# By step key.
+Recording = dict[str, Recorded]
 
 
 def parse_scenario(name: str, text: str) -> Scenario:
-    scenario, since = Scenario(name), "0"
+    scenario = Scenario(name)
     seen: Counter[str] = Counter()
     for line in re.sub(r" \\\n +", " ", text).splitlines():
         word, _, rest = line.strip().partition(" ")
@@ -61,18 +53,15 @@ def parse_scenario(name: str, text: str) -> Scenario:
             continue
         if line.startswith(" ") and scenario.steps:
             set_attribute(scenario.steps[-1], word, rest)
-        elif word == "since":
-            since = rest
         elif word == "needs":
             scenario.needs = rest
         elif word == "variants":
             scenario.variants = tuple(rest.split())
         else:
-            first, command = (word[:-1], rest) if re.fullmatch(r"[\d.]+\+", word) else (since, line)
-            is_query = JSON_TOO in command or command.startswith("GET ")
-            for form in dict.fromkeys(command.replace(JSON_TOO, output) for output in ("", " -o json")):
+            is_query = JSON_TOO in line or line.startswith("GET ")
+            for form in dict.fromkeys(line.replace(JSON_TOO, output) for output in ("", " -o json")):
                 seen[form] += 1
-                scenario.steps.append(Step(form, form if seen[form] == 1 else f"{form} #{seen[form]}", first, is_query))
+                scenario.steps.append(Step(form, form if seen[form] == 1 else f"{form} #{seen[form]}", is_query))
     return scenario
 
 
@@ -91,35 +80,28 @@ def set_attribute(step: Step, name: str, value: str) -> None:
 
 def parse_recording(text: str) -> Recording:
     recording: Recording = {}
-    step: dict[str, Recorded] = {}
+    recorded = Recorded()
     for line in text.splitlines():
         if not line.startswith(" "):
-            step = recording.setdefault(line, {})
+            recorded = recording.setdefault(line, Recorded())
             continue
-        releases, subject, *words = line.split()
-        for release in releases.split(","):
-            recorded = step.setdefault(release, Recorded())
-            if subject.startswith("/"):
-                recorded.fields.update(subject + word for word in words)
-            else:
-                recorded.codes.update(dict.fromkeys(words, int(subject)))
+        subject, *words = line.split()
+        if subject.startswith("/"):
+            recorded.fields.update(subject + word for word in words)
+        else:
+            recorded.codes.update(dict.fromkeys(words, int(subject)))
     return recording
 
 
 def format_recording(recording: Recording) -> str:
-    """Writes each result and field once, with all releases that have it."""
+    """Writes each result with its variants, and each JSON object with its fields."""
     lines = []
-    for key, step in recording.items():
-        facts: dict[tuple[str, str], list[str]] = defaultdict(list)
-        for release in sorted(step, key=version):
-            for variant, code in step[release].codes.items():
-                facts[str(code), variant].append(release)
-            for path in step[release].fields:
-                parent, _, name = path.rpartition("/")
-                facts[f"{parent}/", name].append(release)
+    for key, recorded in recording.items():
         groups: dict[str, list[str]] = defaultdict(list)
-        for subject, word in sorted(facts, key=lambda fact: (fact[0].startswith("/"), fact)):
-            groups[f"{','.join(facts[subject, word])} {subject}"].append(word)
+        for variant, code in sorted(recorded.codes.items()):
+            groups[str(code)].append(variant)
+        for parent, _, name in sorted(path.rpartition("/") for path in recorded.fields):
+            groups[f"{parent}/"].append(name)
         lines.append(key)
         for group, words in groups.items():
             lines += [f"  {group} {part}" for part in textwrap.wrap(" ".join(words), 120, break_long_words=False, break_on_hyphens=False)]

@@ -12,10 +12,11 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from replay_compare import WRONG_USAGE, Outcome, breaks, is_success
+from replay_compare import Outcome, difference, is_success
 from replay_corpus import CORPUS, Recording, Step
 
 UNSHARE = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", *(["--map-root-user"] if os.geteuid() else [])]
+WRONG_USAGE = 2
 # Only a step that is broken takes this long.
 TIMEOUT_SECONDS = 120
 # The flags repeat the defaults, so that they change no result.
@@ -89,7 +90,7 @@ def run_step(run: Run, step: Step, variables: dict[str, str], query_deadline: fl
 
 
 def is_broken(run: Run, step: Step, outcome: Outcome) -> bool:
-    return bool(breaks(step, run.variant, run.expected.get(step.key, {}), outcome))
+    return step.key in run.expected and difference(step, run.variant, run.expected[step.key], outcome) is not None
 
 
 def run_steps(run: Run) -> dict[str, Outcome]:

@@ -2,7 +2,7 @@
 
 import unittest
 
-from replay_compare import Outcome, breaks, fields, mismatches, summarize, vanished
+from replay_compare import Outcome, difference, fields, mismatches, summarize, vanished
 from replay_corpus import Recorded, format_recording, load_recording, load_scenarios, parse_recording, parse_scenario
 from replay_manual import lacking
 from replay_run import with_flags
@@ -11,8 +11,8 @@ STEP = parse_scenario("test", "perennial list\n  except 5: a reason\n  opaque /p
 JOBS = '{"jobs": [{"id": 1, "tasks": {"running": 2}}], "leader": null}'
 
 
-def is_compatible(then: int, now: int | None, variant: str = "plain") -> bool:
-    return not breaks(STEP, variant, {"0.1.0": Recorded({variant: then})}, Outcome(now))
+def is_compatible(then: int, now: int | None) -> bool:
+    return difference(STEP, "plain", Recorded({"plain": then}), Outcome(now)) is None
 
 
 class Codes(unittest.TestCase):
@@ -27,21 +27,14 @@ class Codes(unittest.TestCase):
     def test_an_exception_accepts_only_its_code(self) -> None:
         self.assertEqual([is_compatible(0, now) for now in (5, 6)], [True, False])
 
-    def test_a_command_with_rejected_flags_only_has_to_end(self) -> None:
-        self.assertEqual([is_compatible(2, 6, "after"), is_compatible(2, None, "after"), is_compatible(2, 6)], [True, False, False])
-
-    def test_a_later_release_does_not_excuse_a_break(self) -> None:
-        releases = {"0.1.2": Recorded({"after": 0}), "0.1.3": Recorded({"after": 0}), "0.1.4": Recorded({"after": 2})}
-        self.assertEqual(breaks(STEP, "after", releases, Outcome(2)), ["ends with 2 instead of 0 (0.1.2, 0.1.3)"])
-
 
 class Fields(unittest.TestCase):
     def test_fields_may_be_added(self) -> None:
         self.assertEqual(vanished(fields(JOBS), JOBS.replace("null", '{"id": 1}, "epoch": 2')), [])
 
     def test_a_renamed_field_is_a_break(self) -> None:
-        found = breaks(STEP, "plain", {"0.1.0": Recorded({"plain": 0}, fields(JOBS))}, Outcome(0, JOBS.replace("tasks", "subtasks")))
-        self.assertEqual(found, ["lacks the fields /jobs/[]/tasks (0.1.0)"])
+        found = difference(STEP, "plain", Recorded({"plain": 0}, fields(JOBS)), Outcome(0, JOBS.replace("tasks", "subtasks")))
+        self.assertEqual(found, "lacks the fields /jobs/[]/tasks")
 
     def test_a_table_lacks_all_fields(self) -> None:
         self.assertEqual(vanished(fields(JOBS), "ID  NAME"), ["/jobs", "/leader"])
@@ -55,25 +48,24 @@ class Fields(unittest.TestCase):
         self.assertEqual(fields('{"a/b c": 1}\n{"' + "0f" * 16 + '": 2}'), {"/a%2Fb%20c", "/ID"})
 
     def test_transient_and_opaque_fields_are_not_recorded(self) -> None:
-        outcomes = {"plain": Outcome(0, '{"paths": {"a": 1}, "lag": 1}'), "before": Outcome(0, '{"paths": {"a": 1}}'), "after": Outcome(2)}
-        self.assertEqual(summarize(STEP, outcomes), Recorded({"plain": 0, "before": 0, "after": 2}, {"/paths"}))
+        outcomes = {"plain": Outcome(0, '{"paths": {"a": 1}, "lag": 1}'), "before": Outcome(0, '{"paths": {"a": 1}}')}
+        self.assertEqual(summarize(STEP, outcomes), Recorded({"plain": 0, "before": 0}, {"/paths"}))
 
 
 class Corpus(unittest.TestCase):
-    def test_a_recording_has_shared_fields_once(self) -> None:
-        recording = {"list": {"0.1.9": Recorded({"plain": 0}, fields(JOBS)), "0.1.10": Recorded({"plain": 9}, fields(JOBS) | {"/new"})}}
-        text = format_recording(recording)
-        self.assertEqual((parse_recording(text), text.count("running")), (recording, 1))
+    def test_a_recording_is_read_as_it_was_written(self) -> None:
+        recording = {"list": Recorded({"plain": 0, "before": 0, "after": 9}, fields(JOBS)), "stop": Recorded({"plain": 5})}
+        self.assertEqual(parse_recording(format_recording(recording)), recording)
 
-    def test_a_release_has_the_steps_of_earlier_ones(self) -> None:
-        scenario = parse_scenario("test", "a [-o json]\n0.1.10+ b\nsince 0.1.2\na")
-        self.assertEqual([step.key for step in scenario.steps_of("0.1.9")], ["a", "a -o json", "a #2"])
+    def test_each_form_and_repetition_of_a_line_is_a_step(self) -> None:
+        scenario = parse_scenario("test", "a [-o json]\na")
+        self.assertEqual([step.key for step in scenario.steps], ["a", "a -o json", "a #2"])
 
     def test_an_exception_needs_a_reason(self) -> None:
         self.assertRaises(ValueError, parse_scenario, "test", "a\n  except 5:")
 
     def test_an_edited_step_is_reported(self) -> None:
-        found = mismatches(parse_scenario("test", "variants plain\nnew"), parse_recording("old\n  0.1.0 0 plain"))
+        found = mismatches(parse_scenario("test", "variants plain\nnew"), parse_recording("old\n  0 plain"))
         self.assertEqual(found, ["test (plain): `new` is not recorded", "test (plain): `old` is recorded, but no longer runs"])
 
     def test_every_step_is_recorded(self) -> None:
