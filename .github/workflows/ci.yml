@@ -46,7 +46,7 @@ jobs:
 
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # tests/released/compile reads the sources of earlier releases
+          fetch-depth: 0 # tests/released/compile reads the sources of the last release
           persist-credentials: false
 
       # .ci/run builds in a second checkout below ~/.cache, where unchanged files keep their modification times.
