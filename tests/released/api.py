@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the public interface with that of the last release, which api.txt lists.
 
-    tests/released/api.py check BINARY     fails if something released is removed or changed
+    tests/released/api.py check BINARY     fails if something released is removed or changed, and the changelog does not name it
     tests/released/api.py record BINARY    rewrites api.txt, for a new release
 
 BINARY is `perennial`, built from this checkout.
@@ -21,10 +21,10 @@ from rust_api import Api
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 BASELINE = HERE / "api.txt"
-PUBLIC_CRATES = ["perennial", "perennial_client", "perennial_connectors", "perennial_formats"]
+PUBLIC_CRATES = ["perennial", "perennial_connectors", "perennial_formats"]
 # The crates that define what the public ones re-export. A missing one is a KeyError with its name.
-REEXPORTED_CRATES = [f"perennial_{name}" for name in ("diagnosis", "kafka", "rpc", "runtime", "state", "types")]
-PACKAGES_WITH_BINARIES = ["perennial-chaos", "perennial-cli", "perennial-stress"]
+REEXPORTED_CRATES = [f"perennial_{name}" for name in ("kafka", "rpc", "runtime", "state", "types")]
+PACKAGES_WITH_BINARIES = ["perennial-cli"]
 
 
 def output(*command: str | Path) -> str:
@@ -91,10 +91,30 @@ def paths_of(lines: set[str], *kinds: str) -> set[str]:
     return {line.split()[1] for line in lines if line.split()[0] in kinds}
 
 
-def breaks(released: set[str], current: set[str]) -> list[str]:
-    """Returns a message for each incompatible difference."""
+def announced_names(changelog: str) -> set[str]:
+    """Returns what the changelog has in backticks before its first released section, whose heading names a commit."""
+    return set(re.findall(r"`([^`\n]+)`", re.split(r"^## .*\(", changelog, maxsplit=1, flags=re.MULTILINE)[0]))
+
+
+def is_announced(line: str, names: set[str], kept_paths: set[str]) -> bool:
+    """A Rust item is named without its crate, and a member with its type. The name of a removed type also covers its members."""
+    kind, subject = line.split(" ", 1)
+    if kind in ("binary", "cli", "feature", "option", "route"):
+        return subject in names
+    path = subject.split()[0]
+    parent, _, item = path.rpartition("::")
+    is_member = parent.rpartition("::")[2][:1].isupper()
+    if any(f"::{path}".endswith(f"::{name}") and (name != item or not is_member) for name in names):
+        return True
+    return "::" in parent and parent not in kept_paths and is_announced(f"{kind} {parent}", names, kept_paths)
+
+
+def breaks(released: set[str], current: set[str], announced: set[str]) -> list[str]:
+    """Returns a message for each incompatible difference. A removed or changed line is accepted if it is announced."""
+    kept_paths = {line.split()[1] for line in current}
     # A required trait item may get a default.
-    found = [f"removed or changed: {line}" for line in released - current if not line.startswith("required ")]
+    lost = (line for line in released - current if not line.startswith("required "))
+    found = [f"removed or changed: {line}" for line in lost if not is_announced(line, announced, kept_paths)]
     exhaustive, traits = paths_of(released, "exhaustive"), paths_of(released, "trait")
     for path in paths_of(current, "field", "variant") - paths_of(released, "field", "variant"):
         if path.rpartition("::")[0] in exhaustive:
@@ -121,7 +141,7 @@ def main() -> int:
         BASELINE.write_text("".join(f"{line}\n" for line in sorted(current, key=lambda line: (line.split()[1:], line))))
         return 0
     released = set(BASELINE.read_text().splitlines())
-    if found := breaks(released, current):
+    if found := breaks(released, current, announced_names((ROOT / "CHANGELOG.md").read_text())):
         print(*found, "CONTRIBUTING.md says under 'Compatibility checks' what to do about these", sep="\n", file=sys.stderr)
         return 1
     print(f"compatible with the last release: {len(released)} lines checked, {len(current - released)} new")
