@@ -1,25 +1,18 @@
 //! A JobManager of a release stores a checkpoint with sorted runs. Release 0.1.4 compacted its checkpoints into a run, with deltas on top;
 //! later releases write the changes as runs too. The job has counted the numbers up to 120 twice, and the others up to 1500 once.
 
-use std::collections::BTreeSet;
 use std::fs;
 
-use anyhow::{Result, ensure};
-use perennial_tests::wait_for;
+use anyhow::Result;
 
-use super::sql_job::{printed_changes, write_input};
+use super::sql_job::{wait_counts_updated, write_input};
 use super::{cluster_in, releases_with, text_at};
-use crate::LIMIT;
 use crate::programs::binary;
 
 /// Each number arrives once more, so the job prints every restored count. The parallelism rises from 1 to 2.
 #[test]
 #[ignore = "slow: real processes"]
 fn a_job_continues_from_sorted_runs_in_the_store_of_a_release() -> Result<()> {
-    let expected = BTreeSet::from_iter((1..=1500).flat_map(|number| {
-        let count = if number <= 120 { 2 } else { 1 };
-        [format!("-U[{number}, {count}]"), format!("+U[{number}, {}]", count + 1)]
-    }));
     for release in releases_with("compacted.tar.gz")? {
         let data = release.unpacked("compacted")?;
         let cluster = cluster_in(data.path()).artifact(binary()).start()?;
@@ -30,12 +23,7 @@ fn a_job_continues_from_sorted_runs_in_the_store_of_a_release() -> Result<()> {
         fs::copy(release.0.join("compacted.sql"), &script)?;
         let flags = ["--fromSavepoint", &checkpoint, "--files", &script];
         let job = cluster.submit_with("sql", 2, &flags, &["--file", "restored.sql"])?;
-        wait_for("an update of each count", LIMIT, || {
-            let printed = BTreeSet::from_iter(printed_changes(&cluster, &job.job)?);
-            let difference = printed.symmetric_difference(&expected).next();
-            ensure!(difference.is_none(), "{difference:?} is missing or unexpected");
-            Ok(())
-        })?;
+        wait_counts_updated(&cluster, &job.job, 1500, 120)?;
     }
     Ok(())
 }

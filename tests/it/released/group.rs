@@ -1,7 +1,6 @@
 //! Three JobManagers of a release were killed under two jobs. The autoscaler had rescaled one. The other had counted the numbers up to 20
 //! twice and the others up to 100 once, and the replica of its checkpoint on jm-3 is in quarantine.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -9,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use perennial_tests::{Cluster, ClusterBuilder, Endpoint, Submission, free_ports, wait_for};
 use serde_json::Value;
 
-use super::sql_job::{printed_changes, write_input};
+use super::sql_job::{wait_counts_updated, write_input};
 use super::{ensure_kept, items, releases_with, text_at};
 use crate::programs::binary;
 use crate::{LIMIT, cluster};
@@ -65,10 +64,6 @@ fn start_with_quarantine(cluster: &mut Cluster) -> Result<()> {
 #[test]
 #[ignore = "slow: real processes"]
 fn a_group_of_a_release_restarts_at_other_addresses_and_survives_its_leader() -> Result<()> {
-    let expected = BTreeSet::from_iter((1..=100).flat_map(|number| {
-        let count = if number <= 20 { 2 } else { 1 };
-        [format!("-U[{number}, {count}]"), format!("+U[{number}, {}]", count + 1)]
-    }));
     for release in releases_with("group.tar.gz")? {
         let (files, recorded) = (release.unpacked("group")?, release.said("group")?);
         let mut cluster = group_in(files.path()).prepare()?;
@@ -102,12 +97,7 @@ fn a_group_of_a_release_restarts_at_other_addresses_and_survives_its_leader() ->
         write_input(&files.path().join("tm-1"), 1..=100)?;
         let flags = ["--fromSavepoint", &text_at(&recorded, "/checkpoint")?, "--files", "job.sql"];
         let job = cluster.submit_with("sql", 2, &flags, &["--file", "job.sql"])?;
-        wait_for("an update of each count", LIMIT, || {
-            let printed = BTreeSet::from_iter(printed_changes(&cluster, &job.job)?);
-            let difference = printed.symmetric_difference(&expected).next();
-            ensure!(difference.is_none(), "{difference:?} is missing or unexpected");
-            Ok(())
-        })?;
+        wait_counts_updated(&cluster, &job.job, 100, 20)?;
     }
     Ok(())
 }

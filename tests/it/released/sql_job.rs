@@ -1,11 +1,12 @@
 //! Runs the SQL jobs of fixtures. Their paths begin with `/proc/self/cwd`, so their files belong in the working directory of the process.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use perennial_tests::{Cluster, Process};
+use perennial_tests::{Cluster, Process, wait_for};
 
 use crate::LIMIT;
 use crate::programs::binary;
@@ -43,4 +44,18 @@ pub(super) fn printed_changes(cluster: &Cluster, job: &str) -> Result<Vec<String
     let printed = fs::read_to_string(cluster.dir().join(format!("tm-1/executors/{job}/stdout")))?;
     let changes = printed.lines().filter(|line| line.ends_with(']'));
     Ok(changes.map(|line| line.split_once("> ").map_or(line, |(_, change)| change).to_owned()).collect())
+}
+
+/// Waits until a job has raised the restored count of each number up to `last` by one. Those up to `last_twice` had the count 2, the others 1.
+pub(super) fn wait_counts_updated(cluster: &Cluster, job: &str, last: u32, last_twice: u32) -> Result<()> {
+    let expected = BTreeSet::from_iter((1..=last).flat_map(|number| {
+        let count = if number <= last_twice { 2 } else { 1 };
+        [format!("-U[{number}, {count}]"), format!("+U[{number}, {}]", count + 1)]
+    }));
+    wait_for("an update of each count", LIMIT, || {
+        let printed = BTreeSet::from_iter(printed_changes(cluster, job)?);
+        let difference = printed.symmetric_difference(&expected).next();
+        ensure!(difference.is_none(), "{difference:?} is missing or unexpected");
+        Ok(())
+    })
 }
