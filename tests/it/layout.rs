@@ -7,6 +7,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::root;
+
 /// Everything but dotfiles.
 const TOP_LEVEL: [&str; 12] = [
     "CHANGELOG.md",
@@ -41,7 +43,7 @@ fn entries(root: &Path) -> Result<BTreeSet<String>> {
 
 #[test]
 fn the_top_level_has_the_required_entries_and_no_others() -> Result<()> {
-    let mut found = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))?;
+    let mut found = entries(&root())?;
     found.retain(|name| !name.starts_with('.'));
     assert_eq!(found, BTreeSet::from(TOP_LEVEL.map(str::to_owned)));
     Ok(())
@@ -50,10 +52,9 @@ fn the_top_level_has_the_required_entries_and_no_others() -> Result<()> {
 /// Cargo reads the manifest of every member, also of those that it does not build.
 #[test]
 fn the_build_stage_of_the_image_copies_each_member_of_the_workspace() -> Result<()> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
+    let manifest = fs::read_to_string(root().join("Cargo.toml"))?;
     let members = manifest.lines().find_map(|line| line.strip_prefix("members = ")).context("there are no members")?;
-    let dockerfile = fs::read_to_string(root.join("deploy/docker/Dockerfile.source"))?;
+    let dockerfile = fs::read_to_string(root().join("deploy/docker/Dockerfile.source"))?;
     let copied = Vec::from_iter(dockerfile.lines().filter_map(|line| line.strip_prefix("COPY ")?.split(' ').next()));
     for member in serde_json::from_str::<Vec<String>>(members)? {
         let manifest = Path::new(&member).join("Cargo.toml");

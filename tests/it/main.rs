@@ -68,6 +68,7 @@ mod taskmanagers;
 mod unfit;
 mod wordcount;
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use perennial_tests::ClusterBuilder;
@@ -81,4 +82,9 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// A cluster of the binary under test.
 fn cluster() -> ClusterBuilder {
     ClusterBuilder::new(binary()).artifact(artifact())
+}
+
+/// The top directory of the repository.
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }

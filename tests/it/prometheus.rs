@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use perennial_tests::{Endpoint, free_ports, wait_for};
 use serde_json::Value;
 
 use crate::security::certificates;
-use crate::{LIMIT, cluster};
+use crate::{LIMIT, cluster, root};
 
 /// One line with a value.
 #[derive(Debug)]
@@ -73,10 +72,6 @@ fn parse(text: &str) -> Result<BTreeMap<String, Vec<Sample>>> {
     }
     ensure!(all.values().all(|samples| !samples.is_empty()), "a metric has no samples");
     Ok(all)
-}
-
-fn root() -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 /// The metrics of `docs/metrics.md`, under the names that Prometheus sees.

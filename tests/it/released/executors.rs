@@ -237,10 +237,10 @@ fn the_commands_of_a_release_and_the_reports_of_its_executor_are_read() -> Resul
     Ok(())
 }
 
-type Conversation = (mpsc::Sender<ToTaskManager>, Incoming<FromTaskManager>);
+type Streams = (mpsc::Sender<ToTaskManager>, Incoming<FromTaskManager>);
 
 /// A JobManager that hands each TaskManager's stream to the test.
-struct Gateway(mpsc::UnboundedSender<Conversation>);
+struct Gateway(mpsc::UnboundedSender<Streams>);
 
 impl TaskManagerGateway for Gateway {
     fn attach(&self, _: Option<SocketAddr>, from: Incoming<FromTaskManager>) -> mpsc::Receiver<ToTaskManager> {
@@ -298,12 +298,7 @@ fn start_taskmanager(directory: &Path, jobmanager: &str) -> Result<Process> {
 }
 
 /// Plays the leader of a TaskManager that has started in the release's working directory.
-async fn check_adoption(
-    recording: &Recording,
-    (to, mut from): Conversation,
-    leader: &str,
-    hello: &Hello,
-) -> Result<()> {
+async fn check_adoption(recording: &Recording, (to, mut from): Streams, leader: &str, hello: &Hello) -> Result<()> {
     let starts = recording.leader_messages().await?.into_iter().filter_map(|message| match message {
         ToTaskManager::Command(command) if matches!(command.action, Action::StartExecutor(_)) => Some(command),
         _ => None,
@@ -369,14 +364,14 @@ async fn a_taskmanager_adopts_the_executor_in_the_working_directory_of_a_release
             tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
         });
 
-        let (gateway, mut conversations) = mpsc::unbounded_channel();
+        let (gateway, mut streams) = mpsc::unbounded_channel();
         let mut routes = RoutesBuilder::default();
         TaskManagerServer::new(Gateway(gateway)).add_to(&mut routes);
         let leader = serve(routes.routes()).await?;
         let taskmanager = start_taskmanager(directory.path(), &leader)?;
         let check = async {
-            let conversation = conversations.recv().await.context("the gateway is gone")?;
-            check_adoption(&recording, conversation, &leader, &hello).await
+            let stream = streams.recv().await.context("the gateway is gone")?;
+            check_adoption(&recording, stream, &leader, &hello).await
         };
         let checked = timeout(LIMIT, check).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
         checked.with_context(|| taskmanager.end_of_log(20))?;

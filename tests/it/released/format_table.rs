@@ -3,21 +3,18 @@
 //! A released format names fixtures. A format of the next release has none yet, so it names a golden test, which fixes its bytes.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 
 use super::releases;
+use crate::root;
 
 const NEXT_VERSION: &str = env!("CARGO_PKG_VERSION");
 const HEADER: &str = "| Data | Location | Version | Fixture | Code |";
 
 /// The version and the fixture directory of each release, newest first.
 type Recorded = Vec<(String, PathBuf)>;
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
 
 /// Fails if a section of the changelog, other than that of the next release, has no fixtures.
 fn recorded(changelog: &str) -> Result<Recorded> {
