@@ -94,7 +94,7 @@
 # How at-least-once sinks are stopped when their task has been replaced. `auto`: sinks that write by key are fenced by
 # the database, or else need a lease from the leader. `lease`: all need a lease, and so wait while the JobManagers have
 # no quorum. `best-effort`: none needs a lease, and late writes can overwrite newer rows. Set it per job: jobs built
-# with 0.1.4 or older refuse it.
+# with 0.1.4 refuse it.
 # Takes `auto`, `lease` or `best-effort`.
 # execution.sink.fencing: auto
 

@@ -34,6 +34,5 @@ steps:
   - do perennial tm drain tm-2
   - stop tm-2 for 0s
   - heal
-  - until perennial job get -o json $FILES_JOB | grep cluster:/
   - sh perennial checkpoint $FILES_JOB
 expect: {restarts: 0..1}

@@ -1,7 +1,6 @@
 //! What shortens the pause after a TaskManager is lost. The heartbeat timeout is so long here that it cannot be the cause.
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::fake_taskmanager::FakeTaskManager;
 use perennial_tests::{Cluster, ClusterBuilder, Submission, send_signal, wait_for};
 use rustix::process::Signal;
 
@@ -88,20 +87,6 @@ fn tasks_move_from_a_silent_taskmanager_to_a_spare_that_has_the_program() -> Res
     })?;
     more(&mut cluster, 2)?;
     judge(&mut cluster, &job, &out)
-}
-
-#[test]
-#[ignore = "slow: real processes"]
-fn no_task_moves_on_suspicion_while_a_taskmanager_without_leases_is_registered() -> Result<()> {
-    let mut cluster = with_suspicion().taskmanagers(1, 1).start()?;
-    cluster.submit_with("idle", 1, &INTERVAL, &[])?;
-    more(&mut cluster, 2)?;
-    let runtime = tokio::runtime::Runtime::new()?;
-    let _context = runtime.enter();
-    // Like release 0.1.4, the fake reports no version.
-    let _attached = FakeTaskManager::new("old-spare", 1).with_heartbeats().attach(cluster.rpc_address(0)?);
-    cluster.jobmanager(0)?.wait_said(&["TaskManager registered", "old-spare"], LIMIT)?;
-    expect_suspicion_without_move(&mut cluster)
 }
 
 #[test]

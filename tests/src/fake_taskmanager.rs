@@ -23,6 +23,8 @@ pub enum Manner {
     Runs,
     /// Every deployment is refused.
     RefusesDeployments,
+    /// Every executable is too old to be started.
+    RefusesArtifacts,
     /// Commands are noted and not answered.
     Ignores,
 }
@@ -70,7 +72,7 @@ pub struct FakeTaskManager {
     heartbeats: bool,
     reports_metrics: bool,
     tasks: Option<Arc<dyn Tasks>>,
-    is_released: bool,
+    version: Option<String>,
     /// Where its executors say that they listen.
     data_address: String,
     /// The cluster it says it belongs to.
@@ -103,7 +105,7 @@ impl FakeTaskManager {
             heartbeats: false,
             reports_metrics: false,
             tasks: None,
-            is_released: false,
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             data_address: format!("{name}:4000"),
             cluster: None,
             incarnation: Incarnation::random(),
@@ -137,9 +139,9 @@ impl FakeTaskManager {
         Self { tasks: Some(tasks), ..self }
     }
 
-    /// The same as the releases have it that write checkpoints to directories only.
-    pub fn of_a_release(self) -> Self {
-        Self { is_released: true, ..self }
+    /// The same as releases before 0.1.5, which report no version.
+    pub fn without_version(self) -> Self {
+        Self { version: None, ..self }
     }
 
     /// The same with executors that say that they listen there.
@@ -330,9 +332,7 @@ impl FakeTaskManager {
             hardware: Hardware::default(),
             drained: false,
             unfit: None,
-            carries_checkpoints: !self.is_released,
-            reads_compact_deploy: !self.is_released,
-            version: None,
+            version: self.version.clone(),
             probe_port: None,
         }
     }
@@ -349,12 +349,15 @@ impl FakeTaskManager {
         let mut said = Vec::new();
         match (action, self.manner) {
             (_, Manner::Ignores) => {}
+            (Action::StartExecutor(_), Manner::RefusesArtifacts) => {
+                said.push(answer(Err(CommandError::ArtifactTooOld)))
+            }
             (Action::StartExecutor(_), _) => {
                 state.executors.entry(job).or_default();
                 let data_address = self.data_address.clone();
                 said.push(answer(Ok(CommandDone::ExecutorReady { data_address })));
             }
-            (Action::Deploy(_), Manner::RefusesDeployments) => {
+            (Action::Deploy(_), Manner::RefusesDeployments | Manner::RefusesArtifacts) => {
                 said.push(answer(Err(CommandError::Failed("the artifact does not start".to_owned()))));
             }
             (Action::Deploy(deploy), Manner::Runs) => {

@@ -37,6 +37,15 @@ pub enum PrepareError {
     /// It did not answer in one of its roles.
     #[error(transparent)]
     Role(#[from] RoleError),
+    /// It was built with a release whose jobs no longer run.
+    #[error(
+        "artifact {path} was built with a release before {}, whose jobs no longer run",
+        perennial_types::OLDEST_JOB
+    )]
+    TooOld {
+        /// The file.
+        path: String,
+    },
     /// It was built with another version of the library.
     #[error("artifact {path} supports protocol versions {} to {} (library {library}), but this version of Perennial \
          supports {} to {}", theirs.min, theirs.max, ProtocolRange::OURS.min, ProtocolRange::OURS.max)]
@@ -195,6 +204,9 @@ pub fn examine(path: &Path, limit: Duration) -> BoxFuture<'_, Result<(Artifact, 
 }
 
 fn check_protocol(path: &str, manifest: &ArtifactManifest) -> Result<(), PrepareError> {
+    if manifest.is_too_old() {
+        return Err(PrepareError::TooOld { path: path.to_owned() });
+    }
     if manifest.protocol.overlaps(ProtocolRange::OURS) {
         return Ok(());
     }

@@ -274,7 +274,7 @@ impl From<PrepareError> for Failure {
                  directly"
                     .to_owned()
             }
-            PrepareError::Protocol { .. } => {
+            PrepareError::TooOld { .. } | PrepareError::Protocol { .. } => {
                 format!(
                     "rebuild the artifact with version {} of the Rust library \
                     `perennial`",

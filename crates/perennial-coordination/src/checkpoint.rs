@@ -33,6 +33,7 @@ mod declarations;
 mod fit;
 mod message;
 mod metadata;
+mod migrate;
 mod pending;
 mod reason;
 mod requests;
@@ -51,11 +52,12 @@ use perennial_types::{
 };
 
 pub use assign::StateAssigner;
-pub use changes::{Difference, Severity, differences, older_plan};
+pub use changes::{Difference, Severity, differences};
 pub use fit::{CannotRestore, OperatorFit, Taken, Values, adapt, compare, dropped_transactions};
 pub use message::{Effect, Event, Participant, Snapshot, Timer};
 pub use metadata::StoredCheckpoint;
 pub(crate) use metadata::by_vertex;
+pub use migrate::older_plan;
 pub use pending::Progress;
 use pending::{Pending, Stage};
 pub use reason::Reason;

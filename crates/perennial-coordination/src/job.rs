@@ -51,6 +51,7 @@ mod relocate;
 mod report;
 mod rescale;
 mod restart;
+mod startability;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -81,6 +82,7 @@ pub use message::{
 use regions::{Regions, Step};
 use relocate::Relocation;
 use rescale::Rescaling;
+use startability::Startability;
 
 /// What a job waits for after a change of leader, for people.
 const RECONCILING: &str = "its TaskManagers to register with the new leader";
@@ -179,6 +181,7 @@ pub struct Job {
     checkpoints: Coordinator,
     /// Whether it may run as far as the directory of its checkpoints is concerned.
     access: Access,
+    startability: Startability,
     exceptions: Exceptions,
     /// Why every task has to run again, other than for its own failure, until something is done about it.
     exhausted: Option<String>,
@@ -241,6 +244,7 @@ impl Job {
             strategy,
             checkpoints,
             access: Access::Granted,
+            startability: Startability::Unproven,
             exceptions: Exceptions::new(),
             exhausted: None,
             held: vec![None; slots.len()],
@@ -325,7 +329,7 @@ impl Job {
         match event {
             Event::Start => {
                 // First of all: before anything is placed, it is decided what an earlier leader has left.
-                if self.has_directory() {
+                if self.may_run() {
                     self.coordinate(checkpoint::Event::Started, out);
                 }
                 self.start(now_ms, out);
@@ -372,10 +376,14 @@ impl Job {
                     self.lose_taskmanager(&taskmanager, ExceptionKind::TaskManagerDrained, &cause, now_ms, out);
                 }
             }
+            Event::ArtifactTooOld { taskmanager } => self.on_artifact_too_old(&taskmanager, now_ms, out),
             Event::TaskManagerWithdrawn { taskmanager } => self.note_fault(Fault::TaskManager(taskmanager), now_ms),
             Event::TaskManagerDrained { taskmanager } => self.on_drained(taskmanager, now_ms, out),
             Event::TaskManagerHere { taskmanager, executor } => {
                 let has_executor = executor.is_some();
+                if has_executor {
+                    self.note_startability(Startability::Proven);
+                }
                 // Before it is heard what has become of its tasks: one that gave a checkpoint up without a leader may have finished.
                 self.checkpoints_without(&taskmanager, out);
                 self.compare(&taskmanager, executor, now_ms, out);
@@ -510,7 +518,7 @@ impl Job {
         match self.regions.step(region) {
             Step::Restarting { .. } if self.is_stopped_for_rescale() => {}
             Step::Restarting { waits: false, .. }
-                if self.has_directory() && self.all_in(region, ExecutionState::is_terminal) =>
+                if self.may_run() && self.all_in(region, ExecutionState::is_terminal) =>
             {
                 for task in self.regions.tasks(region).to_vec() {
                     self.executions.renew(task, now_ms);

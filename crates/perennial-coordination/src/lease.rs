@@ -55,22 +55,12 @@ pub struct Holder {
     needed: Option<Duration>,
     /// The running time for which a grant has been needed.
     unanswered: Duration,
-    is_waived: bool,
 }
 
 impl Holder {
     /// A lease that has not been requested yet.
     pub fn new(kind: Kind, now: Duration) -> Self {
-        Self {
-            kind,
-            created: now,
-            now,
-            confirmed: None,
-            begins: None,
-            needed: None,
-            unanswered: Duration::ZERO,
-            is_waived: false,
-        }
+        Self { kind, created: now, now, confirmed: None, begins: None, needed: None, unanswered: Duration::ZERO }
     }
 
     /// Its kind.
@@ -92,15 +82,7 @@ impl Holder {
 
     /// Clears [`is_confirmed`](Self::is_confirmed) until a new request is granted.
     pub fn require_confirmation(&mut self) {
-        self.needed = (!self.is_waived).then_some(self.now);
-    }
-
-    /// Leases are waived while the leader or the TaskManager is of a release that grants none.
-    pub fn set_waived(&mut self, is_waived: bool) {
-        self.is_waived = is_waived;
-        if is_waived {
-            (self.begins, self.needed, self.unanswered) = (Some(self.now), None, Duration::ZERO);
-        }
+        self.needed = Some(self.now);
     }
 
     /// The request from the time `sent` was granted, with the leader's [`Grants::delay`].
@@ -136,7 +118,7 @@ impl Holder {
 
     fn is_granted_within(&self, age: Duration) -> bool {
         let has_begun = self.begins.is_some_and(|begins| begins <= self.now);
-        self.is_waived || (has_begun && self.confirmed.is_some_and(|sent| self.now < sent + age))
+        has_begun && self.confirmed.is_some_and(|sent| self.now < sent + age)
     }
 }
 

@@ -10,7 +10,6 @@
 //!
 //! Where nobody has named a directory, the cluster keeps the checkpoints itself, at `cluster:/{job}/chk-{number}`: see [`in_cluster`].
 
-mod cluster_places;
 mod correction;
 pub(crate) mod final_checkpoint;
 mod in_cluster;
@@ -27,7 +26,7 @@ use std::time::Duration;
 use perennial_coordination::checkpoint::{
     CannotRestore, CheckpointRecord, OperatorFit, StoredCheckpoint, Taken, adapt, compare, differences,
 };
-use perennial_meta::{CompletedCheckpoint, MetaStore, ReadError, RequestedSnapshot, StateReader};
+use perennial_meta::{CompletedCheckpoint, ReadError, RequestedSnapshot, StateReader};
 use perennial_state::{
     EncodedMetadata, METADATA_FILE, MetadataError, Places, StateHeader, as_savepoint, check_files, copy_as_savepoint,
     encode_metadata, read_metadata, write_metadata,
@@ -37,9 +36,6 @@ use perennial_types::{
     SnapshotRequest,
 };
 
-use crate::failure_detector::member_status;
-
-pub(crate) use cluster_places::ClusterPlaces;
 pub(crate) use correction::{Look, newest_complete};
 pub(crate) use in_cluster::InCluster;
 pub(crate) use owner::{CannotClaim, check, claim, take_over};
@@ -50,9 +46,6 @@ pub(crate) use sweep::{JobDirectory, clean_up, sweep, sweep_elsewhere};
 
 /// Time a storage has to say whose checkpoints lie there, before a job is accepted without that.
 pub(crate) const STORAGE_DEADLINE: Duration = Duration::from_secs(5);
-
-/// Time another member has to say what it reads.
-const MEMBER_DEADLINE: Duration = Duration::from_secs(1);
 
 /// Largest metadata of a checkpoint that is kept in the log, too: an entry has an end, and every JobManager holds it. Larger
 /// metadata is read from its file by the next leader.
@@ -188,18 +181,6 @@ fn stored(places: &Places, completed: CompletedCheckpoint) -> Result<StoredCheck
     }
     let metadata = serde_json::from_slice(&encoded).map_err(|error| damaged(error.to_string()))?;
     Ok(StoredCheckpoint { id, metadata, kind, started_ms, encoded, crc, location })
-}
-
-/// A member that says that it reads fewer `commands`: until it is upgraded, nothing may be written that needs them. One that does not answer may be
-/// older too; it stops at the entry, and reads on when it is upgraded.
-pub(crate) async fn outdated_member(meta: &MetaStore, commands: u32) -> Option<String> {
-    for member in meta.members().into_iter().filter(|member| member.id != meta.this()) {
-        let said = member_status(&member.address, MEMBER_DEADLINE).await;
-        if said.is_ok_and(|said| said.commands_read < commands) {
-            return Some(member.name);
-        }
-    }
-    None
 }
 
 /// Why a job's checkpoints are not known. It must not go on without them: it would do again what it has done.

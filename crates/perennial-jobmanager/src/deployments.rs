@@ -17,7 +17,7 @@ use perennial_coordination::checkpoint::{OperatorFit, Values, older_plan};
 use perennial_coordination::deployment::{self, JobState};
 use perennial_coordination::{replication_slots, validate};
 use perennial_diagnosis::undoes_scale_up;
-use perennial_meta::{Command, DEPLOYMENTS, MetaStore, Outcome, REVISIONS, ReadError};
+use perennial_meta::{Command, MetaStore, Outcome, ReadError};
 use perennial_rpc::dispatcher::{
     ApplyDeployment, DeploymentError, PlannedRestore, RequestSnapshotError, RollBackDeployment, SubmitJob, Unavailable,
 };
@@ -45,7 +45,7 @@ use crate::takeover::Takeover;
 use crate::tasks::to_the_end;
 use idle_slots::IdleSlots;
 
-pub(crate) use catalog::{applied_change, check_sql};
+pub(crate) use catalog::applied_change;
 pub(crate) use observe::{deployment_states, unverified_jobs};
 pub(crate) use reconciler::supervise;
 pub(crate) use successor::{FollowError, OnUnreadable};
@@ -110,8 +110,6 @@ impl Deployments {
         let this = Arc::clone(self);
         to_the_end(boxed(async move {
             this.meta.read_barrier().await.map_err(unwritten)?;
-            let level = if apply.from_savepoint.is_some() { REVISIONS } else { DEPLOYMENTS };
-            check_members(&this.leadership, level).await?;
             if apply.from_savepoint.is_none() && apply.spec.upgrade_mode != UpgradeMode::Stateless {
                 let followed = this.follow_ended_job(&apply.name).await;
                 followed.map_err(|error| DeploymentError::CannotRestore { reason: error.to_string() })?;
@@ -134,7 +132,6 @@ impl Deployments {
         roll_back: RollBackDeployment,
     ) -> Result<DeploymentPlan, DeploymentError> {
         self.meta.read_barrier().await.map_err(unwritten)?;
-        check_members(&self.leadership, REVISIONS).await?;
         let name = roll_back.name;
         let known = self.meta.state().deployment(&name).map_err(unreadable)?;
         let known = known.ok_or_else(|| refused(format!("deployment {name} does not exist")))?;
@@ -385,11 +382,6 @@ impl Deployments {
         self.settings.checkpointing(&spec.plan, &spec.graph).when.interval
     }
 
-    /// Whether all members store earlier versions and superseded jobs.
-    fn stores_revisions(&self) -> bool {
-        self.meta.state().level().is_ok_and(|level| level >= REVISIONS)
-    }
-
     fn can_rescale(&self, job: Option<&JobState>, target: &Version) -> Result<bool, Unavailable> {
         let record = job.map(|job| self.meta.state().job(job.id)).transpose().map_err(unreadable)?.flatten();
         let wanted = Parallelism::Vertices(target.parallelism.iter().copied().collect());
@@ -498,15 +490,10 @@ impl Deployments {
     /// Returns false if the deployment has changed since it was read.
     async fn store(
         &self,
-        mut deployment: Box<Deployment>,
+        deployment: Box<Deployment>,
         submit: Option<Box<Command>>,
-        mut retain_checkpoints: bool,
+        retain_checkpoints: bool,
     ) -> Result<bool, DeploymentError> {
-        if !self.stores_revisions() {
-            // The superseded job cannot stay pinned, so its checkpoint becomes the user's.
-            retain_checkpoints |= deployment.superseded.is_some();
-            deployment.remove_newer_fields();
-        }
         let phase = deployment.rollout.as_ref().map_or_else(|| "done".to_owned(), |rollout| rollout.phase.to_string());
         let written = self.leadership.write(Command::StoreDeployment { deployment, submit, retain_checkpoints }).await;
         self.changed.notify_one();
@@ -520,19 +507,6 @@ impl Deployments {
             outcome => Err(unexpected(&outcome).into()),
         }
     }
-}
-
-/// Refuses unless all members support a level of the metadata.
-async fn check_members(leadership: &Leadership, level: u32) -> Result<(), DeploymentError> {
-    leadership.cluster_places.known().await;
-    if leadership.meta.state().level().map_err(unreadable)? >= level {
-        return Ok(());
-    }
-    if let Some(member) = checkpoints::outdated_member(&leadership.meta, level).await {
-        return Err(DeploymentError::Unsupported { reason: format!("{member} runs an older version") });
-    }
-    let reason = "not every JobManager has confirmed that it supports this change; is one down?".to_owned();
-    Err(Unavailable::Store { reason }.into())
 }
 
 fn changed_concurrently(name: &str) -> DeploymentError {

@@ -129,8 +129,6 @@ impl Dispatcher {
         };
         self.settings.drop_cluster_directory(&mut submit.plan);
         self.settings.default_to_checkpoints(&submit.plan, &mut submit.graph, sql_defaults::Origin::Submission);
-        // Its first checkpoint may be due before a member that is down has failed to answer.
-        self.leadership.cluster_places.known().await;
         let job = submit.job.unwrap_or_else(JobId::random);
         self.check_checkpoint_directory(job, &submit).await?;
         Ok(Command::SubmitJob {

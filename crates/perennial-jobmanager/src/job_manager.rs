@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use perennial_base::{BoxFuture, OnError, TaskGroup};
+use perennial_base::{BoxFuture, OnError, TaskFailure, TaskGroup};
 use perennial_blobs::{BlobHandle, BlobStore, Repair};
 use perennial_meta::{Command, ConfigError, LeadershipView, MetaConfig, MetaStore, OpenError, rpc_port};
 use perennial_rpc::artifact::ArtifactServer;
@@ -43,6 +43,7 @@ use crate::resource_manager::connection::Attachments;
 use crate::role::{Role, Standby, while_leading};
 use crate::room::Room;
 use crate::settings::Settings;
+use crate::upgrade::{self, OutdatedMembers};
 
 /// Time streams and requests have to end at a shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
@@ -66,6 +67,9 @@ pub enum StartError {
     /// The options of provisioning contradict each other.
     #[error(transparent)]
     Provisioning(#[from] ProvisioningError),
+    /// Other members run a release that cannot work with this one.
+    #[error(transparent)]
+    Outdated(#[from] OutdatedMembers),
     /// The metadata store did not open.
     #[error(transparent)]
     Meta(#[from] OpenError),
@@ -95,6 +99,7 @@ impl JobManager {
     pub fn start(config: &Configuration) -> BoxFuture<'_, Result<JobManagerHandle, StartError>> {
         Box::pin(async move {
             let provisioning = Provisioning::new(config)?;
+            check_peers(config).await?;
             let listener = bind(config).await?;
             let rpc_address =
                 listener.local_addr().map_err(|reason| StartError::Bind { address: String::new(), reason })?;
@@ -241,6 +246,13 @@ impl JobManager {
     }
 }
 
+/// Runs before the port is bound, or members that start together would wait for each other's answers.
+async fn check_peers(config: &Configuration) -> Result<(), StartError> {
+    let meta = MetaConfig::from_configuration(config, rpc_port(config))?;
+    let others = meta.peers.iter().filter(|peer| peer.name != meta.name).map(|peer| peer.address.clone());
+    Ok(upgrade::check_members(others.collect(), meta.stored_cluster()).await?)
+}
+
 async fn bind(config: &Configuration) -> Result<TcpListener, StartError> {
     let host = config.get(&options::JOBMANAGER_BIND_HOST);
     let port = config.get(&options::JOBMANAGER_RPC_BIND_PORT).unwrap_or_else(|| rpc_port(config));
@@ -256,7 +268,7 @@ async fn play_roles(
     settings: Arc<Settings>,
     ended: EndedJobs,
     tasks: TaskGroup,
-) -> Result<(), perennial_base::TaskFailure> {
+) -> Result<(), TaskFailure> {
     let mut leadership = meta.leadership();
     let mut leading: Option<Arc<Leader>> = None;
     let mut served = None;
@@ -274,6 +286,13 @@ async fn play_roles(
                             () = apply_earlier_proposals(&meta) => {}
                             Ok(()) = leadership.changed() => continue,
                         }
+                    }
+                    tokio::select! {
+                        biased;
+                        reached = upgrade::reach_base_level(&meta) => {
+                            reached.map_err(|error| TaskFailure { task: "upgrade", reason: error.to_string() })?;
+                        }
+                        Ok(()) = leadership.changed() => continue,
                     }
                     match Leader::start(epoch, meta.clone(), Arc::clone(&settings), ended.clone()).await {
                         Ok(leader) => {

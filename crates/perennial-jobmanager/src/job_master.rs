@@ -8,6 +8,7 @@ mod log_writer;
 pub(crate) mod masters;
 mod statistics;
 mod storage;
+mod too_old;
 mod triggers;
 mod view;
 pub(crate) mod wire;
@@ -422,6 +423,10 @@ impl JobMaster {
         let (ended, first) = (self.ended_ms, self.first_checkpoint);
         let mut view = view::of(&self.about, &self.job, &self.places, ended, first, Some(&before));
         view.checkpoints = self.statistics.shown();
+        if self.job.is_artifact_too_old() {
+            let checkpoint = view.newest_checkpoint.as_ref().map(|newest| newest.location.as_str());
+            view.summary.waiting_for = too_old::advice(&self.meta.state(), self.about.job, &view.graph, checkpoint);
+        }
         if self.job.checkpoints().are_taken() {
             view.checkpoint_directory = self.job_directory().path;
         }

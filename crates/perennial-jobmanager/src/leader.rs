@@ -23,6 +23,7 @@ use crate::settings::Settings;
 use crate::sql_gateway::SqlGateway;
 use crate::takeover::Takeover;
 use crate::takeover::coordinator::TakeoverCoordinator;
+use crate::upgrade;
 use history::FailoverTimer;
 
 pub(crate) use history::Awaited;
@@ -75,6 +76,7 @@ impl Leader {
         let deployments = Deployments::new(&leadership, &settings, &dispatcher, &taskmanagers, &takeover);
         let sql_gateway = SqlGateway::new(&leadership, &settings, &dispatcher, &masters, &taskmanagers);
         let restore = TakeoverCoordinator::new(&leadership, &settings, &masters, &deployments, &takeover);
+        leadership.spawn("upgrade", upgrade::finish_upgrade(leadership.meta.clone()));
         leadership.spawn("autoscaler", Arc::clone(&autoscalers).run());
         leadership.spawn("retention", retention::run(Arc::clone(&dispatcher)));
 

@@ -11,7 +11,6 @@ use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::checkpoints::ClusterPlaces;
 use crate::error::unwritten;
 
 /// Time the tasks of a deposed leader have to end. They await nothing that takes long, so this is not reached.
@@ -28,8 +27,6 @@ pub(crate) struct Leadership {
     pub(crate) index: u64,
     pub(crate) started: Instant,
     pub(crate) meta: MetaStore,
-    /// Whether all members know checkpoints that the cluster keeps itself.
-    pub(crate) cluster_places: ClusterPlaces,
     pub(crate) tasks: TaskGroup,
     /// Shared by the writes of requests, which may outlive `tasks`, so that [`stop`](Self::stop) can wait for them.
     writes: RwLock<()>,
@@ -40,9 +37,8 @@ pub(crate) struct Leadership {
 impl Leadership {
     pub(crate) fn new(epoch: LeaderEpoch, cluster: ClusterId, index: u64, meta: MetaStore) -> Self {
         let tasks = TaskGroup::new();
-        let cluster_places = ClusterPlaces::watch(&tasks, meta.clone());
         let (writes, unsure) = Default::default();
-        Self { epoch, cluster, index, started: Instant::now(), meta, cluster_places, tasks, writes, unsure }
+        Self { epoch, cluster, index, started: Instant::now(), meta, tasks, writes, unsure }
     }
 
     /// Cancelled when this leadership is over.

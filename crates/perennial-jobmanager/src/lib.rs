@@ -58,6 +58,7 @@ mod settings;
 mod sql_gateway;
 mod takeover;
 mod tasks;
+mod upgrade;
 
 pub use artifacts::ArtifactHandle;
 pub use blobs::owner::OwnerError;
@@ -68,3 +69,4 @@ pub use metrics::JobManagerMetrics;
 pub use perennial_blobs::BlobHandle;
 pub use provisioning::ProvisioningError;
 pub use sql_gateway::runner as sql;
+pub use upgrade::OutdatedMembers;

@@ -341,11 +341,9 @@ impl ResourceManager {
         }
         self.ledger.lose(taskmanager);
         let held = self.ledger.jobs_on(taskmanager).filter_map(|job| self.masters.get(job));
-        // Releases that report no version have no leases either. A successor on such a TaskManager would not wait for the old lease to end.
-        let are_all_upgraded = self.known.values().all(|known| known.session.version.is_some());
         let candidates = held.filter(|master| {
             let age = master.view.borrow().checkpoint_age(perennial_base::unix_ms());
-            let has_leases = are_all_upgraded && jobs_with_leases.contains(&master.about.job);
+            let has_leases = jobs_with_leases.contains(&master.about.job);
             should_move(has_leases, master.about.checkpointing.when.interval, age, self.heartbeat_timeout)
         });
         let by_age: BTreeSet<(u64, JobId)> =

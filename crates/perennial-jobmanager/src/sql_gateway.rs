@@ -21,10 +21,9 @@ use perennial_types::{RequestId, lock};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-use crate::deployments::check_sql;
 use crate::dispatcher::Dispatcher;
 use crate::dispatcher::snapshots::result_vertex;
-use crate::error::unreadable;
+use crate::error::{unreadable, unwritten};
 use crate::job_master::masters::Masters;
 use crate::leadership::Leadership;
 use crate::resource_manager::taskmanagers::TaskManagers;
@@ -99,7 +98,7 @@ impl SqlGateway {
 
     async fn act_on_session(&self, request: SessionRequest) -> Result<SessionResponse, RequestError> {
         let SessionRequest { session: id, owner, action } = request;
-        check_sql(&self.leadership).await?;
+        self.leadership.meta.read_barrier().await.map_err(unwritten)?;
         let owned = self.owned_session(id, &owner);
         match action {
             SessionAction::Open { properties, is_read_only } => self.open(id, owner, properties, is_read_only).await?,

@@ -126,16 +126,16 @@ pub(crate) fn apply(view: &impl View, entry: EntryId, command: Command) -> Appli
             on_live_job(view, job, |_| checkpoint::correct(view, job, counter, found))
         }
         Command::DisposeCheckpoint { job, checkpoint } => checkpoint::dispose(view, job, checkpoint),
-        Command::Raise { level } => raise(view, level),
-        Command::EnablePacks => raise(view, crate::PACKED_FILES),
-        Command::EnableDeployments => raise(view, crate::DEPLOYMENTS),
+        Command::Raise { level } | Command::RequireLevel { level } => raise(view, level),
+        Command::EnablePacks => raise(view, 3),
+        Command::EnableDeployments => raise(view, 4),
         Command::StoreDeployment { deployment, submit, retain_checkpoints } => {
             deployment::store(view, entry, *deployment, submit, retain_checkpoints)
         }
         Command::RemoveDeployment { name, index } => deployment::remove(view, &name, index),
-        Command::EnableRevisions => raise(view, crate::REVISIONS),
-        Command::EnableSql => raise(view, crate::SQL),
-        Command::EnableRebuilds => raise(view, crate::REBUILDS),
+        Command::EnableRevisions => raise(view, 5),
+        Command::EnableSql => raise(view, 6),
+        Command::EnableRebuilds => raise(view, crate::BASE_LEVEL),
         Command::ChangeCatalog { version, request, write } => sql::change_catalog(view, entry, version, request, write),
         Command::StoreSqlSession { id, index, json } => sql::store_session(view, entry, id, index, json),
         Command::RetirePredecessor { cluster } => match read::<kv::predecessor::Predecessors>(view, &cluster)? {

@@ -22,33 +22,11 @@ const VERSION: u8 = 1;
 /// Largest encoded command in bytes: a JobGraph of some thousand vertices, or the end of 200,000 executions.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
-/// Which commands this build reads: one more with each that was added since the first release, whose number is 0. Members tell each other, because
-/// nobody may write a command that another member cannot read.
-pub const COMMANDS_READ: u32 = 7;
+/// The highest level of the log that this build reads. A release raises it when it writes something that the previous one cannot read.
+pub const COMMANDS_READ: u32 = 8;
 
-/// Members that read so many commands understand [`Command::CorrectCheckpoints`] and [`Command::MeetPredecessor`].
-pub const CORRECTIONS: u32 = 1;
-
-/// Members that read so many commands know checkpoints that the cluster keeps itself, which lie at `cluster:/{job}/chk-42`, and
-/// [`Command::DisposeCheckpoint`] and [`Command::Raise`].
-pub const CLUSTER_PLACES: u32 = 2;
-
-/// Members of this level understand checkpoints whose small files are packed, and [`Command::EnablePacks`].
-pub const PACKED_FILES: u32 = 3;
-
-/// Members of this level understand [`Command::EnableDeployments`], [`Command::StoreDeployment`] and [`Command::RemoveDeployment`].
-pub const DEPLOYMENTS: u32 = 4;
-
-/// Members of this level understand [`Command::EnableRevisions`], [`Command::RetirePredecessor`], and deployments that store earlier
-/// versions or restore a savepoint.
-pub const REVISIONS: u32 = 5;
-
-/// Members of this level understand [`Command::EnableSql`], [`Command::ChangeCatalog`], [`Command::StoreSqlSession`], and deployments of
-/// materialized tables.
-pub const SQL: u32 = 6;
-
-/// Members of this level understand [`Command::EnableRebuilds`], [`CatalogWrite::Deployments`], and rollouts that rebuild a table.
-pub const REBUILDS: u32 = 7;
+/// The level of release 0.1.5, the oldest whose members work with this one. A leader raises the log to it before anything else.
+pub const BASE_LEVEL: u32 = 7;
 
 /// One entry of the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -256,8 +234,7 @@ pub enum Command {
         upload: RequestId,
     },
     /// The metadata went back in time, and the directory of a job's checkpoints did not. Numbers go on behind those used there, and what was
-    /// found takes the place of what is known. Without effect when the job has used such a number already. See
-    /// [`CORRECTIONS`].
+    /// found takes the place of what is known. Without effect when the job has used such a number already.
     CorrectCheckpoints {
         /// The job.
         job: JobId,
@@ -266,27 +243,26 @@ pub enum Command {
         /// Complete checkpoints in the directory; if there are none, those known stay.
         found: Vec<CompletedCheckpoint>,
     },
-    /// A cluster whose metadata this one began with was seen alive. Without effect for others. See [`CORRECTIONS`].
+    /// A cluster whose metadata this one began with was seen alive. Without effect for others.
     MeetPredecessor {
         /// Which.
         cluster: ClusterId,
     },
-    /// Nobody wants a checkpoint or savepoint any more that the cluster keeps. Without effect when it is not known. See [`CLUSTER_PLACES`].
+    /// Nobody wants a checkpoint or savepoint any more that the cluster keeps. Without effect when it is not known.
     DisposeCheckpoint {
         /// The job.
         job: JobId,
         /// Its number.
         checkpoint: CheckpointId,
     },
-    /// Every member has to read so many commands from here on. An older member stops at this entry, so it never leads a cluster that relies on
-    /// what they mean. Without effect when as many are asked for already. See [`CLUSTER_PLACES`].
+    /// Only in logs of older releases: raises the level.
     Raise {
         /// As [`COMMANDS_READ`] counts them.
         level: u32,
     },
-    /// Raises the level to [`PACKED_FILES`]. Members of the level before would apply any [`Command::Raise`], but stop at this entry.
+    /// Only in logs of older releases: raises the level to 3.
     EnablePacks,
-    /// Raises the level to [`DEPLOYMENTS`]. Older members stop at this entry.
+    /// Only in logs of older releases: raises the level to 4.
     EnableDeployments,
     /// Creates or replaces a deployment. Without effect unless its `index` is that of the stored one.
     ///
@@ -307,14 +283,14 @@ pub enum Command {
         /// Without effect unless this is the index of the stored one.
         index: u64,
     },
-    /// Raises the level to [`REVISIONS`]. Older members stop at this entry.
+    /// Only in logs of older releases: raises the level to 5.
     EnableRevisions,
     /// This cluster takes over the jobs of a cluster that it was restored from, for good. Without effect for other clusters.
     RetirePredecessor {
         /// The predecessor.
         cluster: ClusterId,
     },
-    /// Raises the level to [`SQL`]. Older members stop at this entry.
+    /// Only in logs of older releases: raises the level to 6.
     EnableSql,
     /// Changes the SQL catalog. Without effect unless the catalog has this version.
     ChangeCatalog {
@@ -334,8 +310,14 @@ pub enum Command {
         /// The session as JSON; `None` removes it.
         json: Option<String>,
     },
-    /// Raises the level to [`REBUILDS`]. Older members stop at this entry.
+    /// Raises the level to [`BASE_LEVEL`]. Members of releases before 0.1.5 stop at this entry.
     EnableRebuilds,
+    /// Raises the level. A member that reads a lower one stops at this entry, or at a snapshot that includes it. Members of 0.1.5 stop
+    /// at the entry too, whereas they would apply any [`Command::Raise`].
+    RequireLevel {
+        /// As [`COMMANDS_READ`] counts.
+        level: u32,
+    },
 }
 
 /// A change of the SQL catalog.
@@ -464,6 +446,7 @@ impl Command {
             Self::RetirePredecessor { .. } => "RetirePredecessor",
             Self::EnableSql => "EnableSql",
             Self::EnableRebuilds => "EnableRebuilds",
+            Self::RequireLevel { .. } => "RequireLevel",
             Self::ChangeCatalog { .. } => "ChangeCatalog",
             Self::StoreSqlSession { .. } => "StoreSqlSession",
         }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use perennial_types::config::options;
-use perennial_types::{Configuration, JobManagerId, with_port};
+use perennial_types::{ClusterId, Configuration, JobManagerId, with_port};
 
 /// A member of the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -133,6 +133,11 @@ impl MetaConfig {
             snapshot_entries: config.get(&options::JOBMANAGER_RAFT_SNAPSHOT_ENTRIES).max(1),
             log_entries_kept: config.get(&options::JOBMANAGER_RAFT_LOG_ENTRIES_KEPT),
         })
+    }
+
+    /// The cluster that the data directory belongs to, if its marker says so. Changes nothing there.
+    pub fn stored_cluster(&self) -> Option<ClusterId> {
+        crate::marker::MarkerFile::open(&self.data_dir.join("meta/marker")).ok()??.cluster()
     }
 
     /// This process as a founding member, if it is one.

@@ -49,6 +49,7 @@ mod machine;
 mod marker;
 mod members;
 mod meters;
+mod migrate;
 mod network;
 mod offline;
 mod owner;
@@ -71,10 +72,7 @@ mod succession;
 mod trim;
 mod wire;
 
-pub use command::{
-    CLUSTER_PLACES, COMMAND_BYTES_MAX, COMMANDS_READ, CORRECTIONS, CatalogWrite, Command, DEPLOYMENTS,
-    DecodeCommandError, Outcome, PACKED_FILES, REBUILDS, REVISIONS, SQL,
-};
+pub use command::{BASE_LEVEL, COMMAND_BYTES_MAX, COMMANDS_READ, CatalogWrite, Command, DecodeCommandError, Outcome};
 pub use config::{ConfigError, MetaConfig, Peer, rpc_port};
 pub use error::{OpenError, WriteError};
 pub use inventory::{Inventory, JobInventory};

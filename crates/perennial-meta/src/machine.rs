@@ -10,7 +10,7 @@ use perennial_types::{JobManagerId, LeaderEpoch};
 use tokio::sync::watch;
 
 use crate::apply::{EntryId, apply};
-use crate::command::{Command, Outcome};
+use crate::command::{COMMANDS_READ, Command, Outcome};
 use crate::ground;
 use crate::kv::{self, StateError, list, put, read};
 use crate::marker::MarkerFile;
@@ -52,7 +52,8 @@ impl Machine {
         marker: Arc<MarkerFile>,
         progress: watch::Sender<Progress>,
         index: watch::Sender<u64>,
-    ) -> Result<Self, StateError> {
+    ) -> Result<Self, io::Error> {
+        check_level(read::<kv::level::Level>(&state, &())?.unwrap_or_default())?;
         let (applied, membership) = (state.applied()?, state.membership()?);
         let ended_jobs = watch::Sender::new(());
         let machine = Self { state, snapshots, marker, applied, membership, progress, index, ended_jobs };
@@ -90,6 +91,7 @@ impl Machine {
                     match &command {
                         Command::Lead { leader, .. } => lead = Some((entry.epoch, *leader)),
                         Command::Bootstrap { .. } => named = true,
+                        Command::RequireLevel { level } => check_level(*level)?,
                         _ => {}
                     }
                     apply(&pending, entry, command)?
@@ -139,6 +141,7 @@ impl Machine {
             ));
         }
         self.state.install(meta.last_log_id.as_ref(), || reader.next_pair())?;
+        check_level(read::<kv::level::Level>(&self.state, &())?.unwrap_or_default())?;
         (self.applied, self.membership) = (self.state.applied()?, self.state.membership()?);
         if let Some(cluster) = read::<kv::cluster::Cluster>(&self.state, &())? {
             self.marker.update(|marker| marker.cluster = Some(cluster))?;
@@ -156,6 +159,17 @@ impl Machine {
         }
         result
     }
+}
+
+/// Fails if the metadata relies on what a later release has added. This member could not lead it.
+fn check_level(level: u32) -> io::Result<()> {
+    if level <= COMMANDS_READ {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "the cluster was upgraded to a later release: its metadata has level {level}, and this JobManager reads up to \
+         {COMMANDS_READ}; start it with the release of the other JobManagers"
+    )))
 }
 
 impl RaftStateMachine<TypeConfig> for Machine {

@@ -19,7 +19,7 @@ use perennial_types::{ClusterId, lock};
 use serde::{Deserialize, Serialize};
 
 use crate::error::OpenError;
-use crate::files;
+use crate::{files, migrate};
 
 const MAGIC: &[u8; 4] = b"PMRK";
 const VERSION: u8 = 3;
@@ -77,45 +77,6 @@ pub(crate) struct Marker {
     pub(crate) start: u64,
 }
 
-/// Content of version 2: without the start.
-#[derive(Deserialize)]
-struct MarkerV2 {
-    cluster: Option<ClusterId>,
-    member: u64,
-    group: u64,
-    directory: [u8; 16],
-    admitted: bool,
-    floor: Floor,
-    members: BTreeMap<u64, KnownMember>,
-    name: String,
-}
-
-impl From<MarkerV2> for Marker {
-    fn from(old: MarkerV2) -> Self {
-        let MarkerV2 { cluster, member, group, directory, admitted, floor, members, name } = old;
-        Self { cluster, member, group, directory, admitted, floor, members, name, start: 0 }
-    }
-}
-
-/// Content of version 1: without the name, too.
-#[derive(Deserialize)]
-struct MarkerV1 {
-    cluster: Option<ClusterId>,
-    member: u64,
-    group: u64,
-    directory: [u8; 16],
-    admitted: bool,
-    floor: Floor,
-    members: BTreeMap<u64, KnownMember>,
-}
-
-impl From<MarkerV1> for Marker {
-    fn from(old: MarkerV1) -> Self {
-        let MarkerV1 { cluster, member, group, directory, admitted, floor, members } = old;
-        Self { cluster, member, group, directory, admitted, floor, members, name: String::new(), start: 0 }
-    }
-}
-
 impl Marker {
     /// Whether this member has never taken part: nobody counts on anything in its directory.
     pub(crate) fn is_blank(&self) -> bool {
@@ -141,8 +102,7 @@ impl Marker {
             .ok_or("the file is not the marker file that identifies a JobManager's data directory")?;
         match body {
             [VERSION, body @ ..] => postcard::from_bytes(body).map_err(|error| error.to_string()),
-            [2, body @ ..] => postcard::from_bytes::<MarkerV2>(body).map(Self::from).map_err(|error| error.to_string()),
-            [1, body @ ..] => postcard::from_bytes::<MarkerV1>(body).map(Self::from).map_err(|error| error.to_string()),
+            [version @ (1 | 2), body @ ..] => migrate::marker(*version, body).map_err(|error| error.to_string()),
             [version, ..] => Err(format!(
                 "the data directory's marker file has version {version}, but this Perennial \
                 version reads only versions 1 to {VERSION}"

@@ -41,7 +41,7 @@ impl StateReader {
         Ok(read::<kv::cluster::Cluster>(&Shared(&self.state), &())?)
     }
 
-    /// Which commands every member has to read: see [`Command::Raise`](crate::Command::Raise).
+    /// Which commands every member has to read: see [`Command::RequireLevel`](crate::Command::RequireLevel).
     pub fn level(&self) -> Result<u32, ReadError> {
         Ok(read::<kv::level::Level>(&Shared(&self.state), &())?.unwrap_or_default())
     }

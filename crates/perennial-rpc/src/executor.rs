@@ -50,7 +50,7 @@ pub enum FromExecutor {
 /// Who an executor is and what it runs.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Hello {
-    /// Newest version of the artifact protocol it speaks.
+    /// Newest version of the artifact protocol it speaks; 0 for a job that was built before [`OLDEST_JOB`](perennial_types::OLDEST_JOB).
     pub protocol: u32,
     /// The job it runs.
     pub job: JobId,
@@ -66,16 +66,10 @@ pub struct Hello {
     pub stale_commands: u64,
     /// What its job is called: the TaskManager does not know the job's plan.
     pub names: JobNames,
-    /// Whether it says something once a second. One of a library up to 0459bb9 is silent when it runs nothing.
-    pub beats: bool,
     /// Whether it reads runs through the [`relay`]. Any other executor needs all files on its machine before a task begins.
     pub uses_relay: bool,
-    /// Whether its tasks share the download of a run that several of them start from.
-    pub shares_downloads: bool,
     /// Whether leases keep its sinks from overwriting the output of a later attempt.
     pub has_leases: bool,
-    /// Whether it reads the [compact encoding](Deploy::compact) of deployments.
-    pub reads_compact_deploy: bool,
 }
 
 /// What people call a job and its parts.
@@ -136,8 +130,6 @@ pub enum ExecutorAction {
     Heartbeat {
         /// Whether it is registered at no leader.
         leaderless: bool,
-        /// Whether it has a leader that answers lease requests.
-        grants_leases: bool,
     },
     /// Answers the report of an alignment group with the minimum watermark of all other executors.
     GroupWatermark(GroupWatermark),

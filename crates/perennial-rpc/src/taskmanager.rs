@@ -116,11 +116,7 @@ pub struct Registration {
     pub drained: bool,
     /// Why it cannot start executors: it offers no slots until it can. What runs there goes on.
     pub unfit: Option<String>,
-    /// Whether it carries checkpoints between its executors and the JobManagers, who keep them.
-    pub carries_checkpoints: bool,
-    /// Whether it reads the [compact encoding](Deploy::compact) of deployments.
-    pub reads_compact_deploy: bool,
-    /// Its release and commit; `None` from older releases.
+    /// Its release and commit; `None` from releases before 0.1.5, which the leader refuses.
     pub version: Option<String>,
     /// `None` if it takes no part in link probes.
     pub probe_port: Option<ProbePort>,
@@ -199,7 +195,7 @@ pub enum ToTaskManager {
     Registered {
         /// The cluster; a TaskManager of another cluster refuses it.
         cluster: ClusterId,
-        /// Whether the leader answers lease requests. Releases up to 0.1.4 do not.
+        /// Whether the leader answers lease requests. Releases before 0.1.5 do not, and TaskManagers refuse them.
         grants_leases: bool,
     },
     /// The registration was refused, for a reason only a person can mend.
@@ -332,9 +328,6 @@ pub struct Deploy {
     /// How many subtasks and key groups the vertices have; those not named as planned. Another number comes from a savepoint,
     /// or from a change of the parallelism of a running job.
     pub vertices: Vec<VertexShape>,
-    /// Whether to send it in the compact encoding, which has shared state only once. The sender sets it if the receiver has announced
-    /// that encoding. False in a received deployment.
-    pub compact: bool,
 }
 
 /// How finely a vertex is divided.
@@ -425,4 +418,7 @@ pub enum CommandError {
     /// This TaskManager cannot, whatever the job.
     #[error("{0}")]
     Unfit(String),
+    /// No TaskManager of this release can run the job's executable.
+    #[error("the job's executable was built with a release before {}", perennial_types::OLDEST_JOB)]
+    ArtifactTooOld,
 }

@@ -356,21 +356,17 @@ impl Executor<'_> {
             executions: self.tasks.executions.reports().collect(),
             stale_commands: self.stale_commands,
             names: JobNames::from(&*self.tasks.about.job.graph),
-            beats: true,
             uses_relay: self.spec.relay.is_some(),
-            shares_downloads: true,
             has_leases: self.leases.are_enforced(),
-            reads_compact_deploy: true,
         }));
     }
 
     fn on_command(&mut self, ToExecutor { fence, id, action }: ToExecutor) {
         self.last_contact = Instant::now();
-        if let ExecutorAction::Heartbeat { leaderless, grants_leases } = action {
+        if let ExecutorAction::Heartbeat { leaderless } = action {
             if leaderless {
                 return self.leadership.lost();
             }
-            self.leases.set_waived(!grants_leases);
             return self.leadership.found();
         }
         // Needs no fence: a new leader respects the grants of earlier ones.

@@ -174,7 +174,6 @@ pub(crate) struct Leases {
 #[derive(Default)]
 struct State {
     entries: Vec<Arc<Entry>>,
-    is_waived: bool,
     /// Whether an exclusive lease was dropped since the last request.
     has_released: bool,
 }
@@ -214,24 +213,13 @@ impl Leases {
         }
     }
 
-    /// See [`Holder::set_waived`].
-    pub(crate) fn set_waived(&self, is_waived: bool) {
-        let mut state = lock(&self.state);
-        state.is_waived = is_waived;
-        for entry in &state.entries {
-            self.observe(entry).set_waived(is_waived);
-            entry.changed.notify_all();
-        }
-    }
-
     fn add(&self, attempt: ExecutionAttemptId, mode: WriteMode) -> Arc<Entry> {
         let kind = match (self.fencing, mode) {
             (SinkFencing::Lease, _) | (SinkFencing::Auto, WriteMode::Upsert) => Kind::Exclusive,
             _ => Kind::Advisory,
         };
         let mut state = lock(&self.state);
-        let mut holder = Holder::new(kind, self.started.elapsed());
-        holder.set_waived(state.is_waived);
+        let holder = Holder::new(kind, self.started.elapsed());
         let entry =
             Arc::new(Entry { attempt, holder: Mutex::new(holder), changed: Condvar::new(), sockets: Mutex::default() });
         state.entries.push(Arc::clone(&entry));
@@ -296,11 +284,12 @@ mod tests {
         let socket = Arc::new(TcpStream::connect(listener.local_addr().unwrap()).unwrap());
         let lease = context.lease(WriteMode::Upsert);
         lease.watch(&socket);
-        for (may_write, timeout_ms) in [(false, 1), (true, 0)] {
-            leases.set_waived(may_write);
-            leases.poll(context.task().job);
-            assert_eq!(rustix::net::sockopt::tcp_user_timeout(&*socket).unwrap(), timeout_ms);
-        }
+        let (job, timeout_ms) = (context.task().job, || rustix::net::sockopt::tcp_user_timeout(&*socket).unwrap());
+        let LeaseRequest { sent, exclusive: attempts, .. } = leases.poll(job).0.unwrap();
+        assert_eq!(timeout_ms(), 1);
+        leases.grant(&LeaseGrant { job, sent, attempts, delay: Duration::ZERO });
+        leases.poll(job);
+        assert_eq!(timeout_ms(), 0);
     }
 
     #[test]
@@ -317,13 +306,10 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_ends_with_the_task_or_when_leases_are_waived() {
-        let (leases, context) = context(SinkFencing::Lease);
+    fn a_wait_ends_with_the_task() {
+        let (_leases, context) = context(SinkFencing::Lease);
         let ended = context.clone().ending_with(Arc::new(AtomicBool::new(true)));
         assert_eq!(ended.lease(WriteMode::Append).wait(), Err(LeaseError::TaskEnded));
-        let earlier = context.lease(WriteMode::Upsert);
-        leases.set_waived(true);
-        assert_eq!((earlier.wait(), context.lease(WriteMode::Upsert).confirm()), (Ok(()), Ok(())));
     }
 
     #[test]

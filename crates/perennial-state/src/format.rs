@@ -31,7 +31,6 @@
 //! runs and pages is written in version 1 or 3.
 
 pub(crate) mod packing;
-mod plain;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -46,7 +45,6 @@ use perennial_types::{
 };
 use serde::{Deserialize, Serialize};
 
-pub(crate) use plain::PlainFileWriter;
 pub use read::{Block, StateFileReader};
 pub use write::{EntryOrder, KeyedState, WrittenFile, write_state_file};
 

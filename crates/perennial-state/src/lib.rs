@@ -7,7 +7,6 @@
 mod background;
 mod budget;
 mod copy;
-mod downgrade;
 mod entries;
 mod format;
 mod frozen;
@@ -30,7 +29,6 @@ mod time_queue;
 pub use background::concurrently;
 pub use budget::{Budget, StateHome, StateMeter};
 pub use copy::{as_savepoint, copy_as_savepoint, copy_files, note_output, stand_alone};
-pub use downgrade::{Downgrade, DowngradeError, LegacyFormat};
 pub use entries::{Entries, EntryBuffer};
 pub use format::{
     Block, EntryOrder, KeyedState, QueueHeader, RunHeader, STATE_FILE_VERSION, StateFileError, StateFileHeader,

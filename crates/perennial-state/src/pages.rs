@@ -46,11 +46,6 @@ impl Pages {
         name.starts_with(NAME)
     }
 
-    /// Whether [`name`](Self::name) returns this name for some type.
-    pub(crate) fn is_name_for_collections(name: &str) -> bool {
-        name.strip_prefix(NAME).is_some_and(|count| count.parse::<usize>().is_ok())
-    }
-
     /// All pages of a window's or join's list, in order. `list` has the first page of each extent, and `notes` start with their lengths.
     pub fn record_ids(list: &PageList, mut notes: &[u8]) -> Result<Vec<PageId>, DecodeError> {
         let mut ids = Vec::new();

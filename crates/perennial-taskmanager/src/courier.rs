@@ -5,7 +5,6 @@
 //!            /chk-<number>/<name>    as an executor has written it, or as it was fetched for one
 //!            /shared/<name>
 //!            /offered/<digest>       files of a job that this one may replace
-//!            /downgraded-<number>/   a checkpoint, rewritten for an executor of an older release
 //! <dir>/prefetched.removed/<digest>  runs of subtasks that may move here
 //!                         /<digest>.index  the index and filter of such a run
 //! ```
@@ -14,7 +13,6 @@
 
 mod batch;
 mod damage;
-mod downgrade;
 mod extract;
 mod handover;
 mod index_prefetch;
@@ -46,7 +44,6 @@ use tokio_stream::StreamExt;
 use tracing::{info, warn};
 
 use self::batch::Batches;
-pub(crate) use self::downgrade::legacy_format;
 use self::extract::Member;
 pub(crate) use self::index_prefetch::IndexPrefetcher;
 use self::index_prefetch::PrefetchedIndexes;
@@ -403,12 +400,11 @@ impl Courier {
         job: JobId,
         cluster: ClusterId,
         mut deploy: Deploy,
-        lazy_runs: LazyRuns,
+        uses_relay: bool,
         jobmanagers: Vec<String>,
     ) -> Result<Deploy, String> {
         let (jobmanagers, mut wanted, mut fetching): (Arc<[String]>, _, _) =
             (jobmanagers.into(), HashSet::new(), JoinSet::new());
-        let shared = if lazy_runs == LazyRuns::All { HashSet::new() } else { named_by_several(&deploy) };
         let (mut relayed, mut has_place) = (HashSet::new(), false);
         let mut packs = HashMap::<FileDigest, Vec<Member>>::new();
         for restore in deploy.tasks.iter_mut().flat_map(|task| &mut task.restore) {
@@ -420,7 +416,7 @@ impl Courier {
                 let path = self.path(job, checkpoint, file);
                 let way = match wanted.contains(&path) {
                     true => Way::Here,
-                    false => self.way_of(job, checkpoint, &path, file, lazy_runs != LazyRuns::None, &shared)?,
+                    false => self.way_of(job, checkpoint, &path, file, uses_relay)?,
                 };
                 if matches!(way, Way::Relayed) {
                     relayed.insert(path);
@@ -460,7 +456,7 @@ impl Courier {
         Ok(deploy)
     }
 
-    /// How a file gets to its path. `shared` has the names of the files that several tasks start from.
+    /// How a file gets to its path.
     fn way_of(
         &self,
         job: JobId,
@@ -468,7 +464,6 @@ impl Courier {
         path: &Path,
         file: &StateFile,
         uses_relay: bool,
-        shared: &HashSet<String>,
     ) -> Result<Way, String> {
         let was_offered = self.take_offered(job, path, file);
         self.check_local_copy(job, path, file);
@@ -486,7 +481,7 @@ impl Courier {
                 self.record_restored_run(job, checkpoint, path, digest);
                 Ok(Way::Here)
             }
-            _ if may_come_later && !shared.contains(&file.name) => Ok(Way::Relayed),
+            _ if may_come_later => Ok(Way::Relayed),
             (None, Some(digest)) => Ok(Way::Fetched(Blob { digest, bytes: file.bytes }, check)),
             (None, None) => Err(format!(
                 "the checkpoint's metadata has no digest for the state file {}, so the file \
@@ -564,8 +559,7 @@ impl Courier {
         // Nobody waits for it, and what is left is looked at again with the next checkpoint.
         drop(spawn_blocking(move || {
             for name in names(&of_job) {
-                let number = name.strip_prefix("chk-").or_else(|| name.strip_prefix(downgrade::DIRECTORY_PREFIX));
-                let number = number.and_then(|number| number.parse().ok()).map(CheckpointId);
+                let number = name.strip_prefix("chk-").and_then(|number| number.parse().ok()).map(CheckpointId);
                 if number.is_some_and(|number| number < newest) {
                     remove(&of_job.join(name));
                 }
@@ -639,15 +633,6 @@ enum Purpose {
     },
 }
 
-/// Which runs an executor downloads by itself, through the [`Relay`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LazyRuns {
-    None,
-    /// Those that only one task starts from. Each task would download a copy of its own.
-    Unshared,
-    All,
-}
-
 /// How a file gets to the tasks that start from it.
 enum Way {
     /// It lies on this machine.
@@ -719,16 +704,6 @@ fn has_files(snapshot: &TaskSnapshot) -> bool {
 
 fn is_retryable(declined: &Declined) -> bool {
     matches!(declined, Declined::Failed(_))
-}
-
-/// Names of the files that several tasks of a deployment start from. Each task would fetch a copy of its own through the relay.
-fn named_by_several(deploy: &Deploy) -> HashSet<String> {
-    let of_tasks = deploy.tasks.iter().flat_map(|task| &task.restore).flat_map(|restore| {
-        let files = restore.operators.iter().flat_map(|operator| &operator.keyed);
-        files.map(|(_, file)| &file.name).collect::<HashSet<_>>()
-    });
-    let mut seen = HashSet::new();
-    of_tasks.filter(|name| !seen.insert(*name)).cloned().collect()
 }
 
 /// Names of the files that ride in a report which names these. The oldest of an incremental checkpoint come first, so each file stays where it is

@@ -27,7 +27,6 @@ use perennial_rpc::executor::{ExecutorAction, ExecutorSpec, Hello, JobNames};
 use perennial_rpc::taskmanager::{
     CheckpointReport, CommandError, ExecutionReport, GroupWatermark, LeaseRequest, StartExecutor, TaskProgress,
 };
-use perennial_state::LegacyFormat;
 use perennial_types::config::{Origin as ConfigOrigin, options};
 use perennial_types::planted::Bug;
 use perennial_types::{ClusterId, Configuration, Fence, JobId, ProtocolRange, TaskManagerId};
@@ -38,7 +37,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::artifacts::{Artifact, ArtifactCache, FetchError};
-use crate::courier::LazyRuns;
 use crate::settings::Settings;
 pub(crate) use files::{ExecutorFiles, Record};
 use link::Link;
@@ -94,10 +92,8 @@ pub(crate) enum ExecutorEvent {
         pid: u32,
         /// What its job is called.
         names: JobNames,
-        /// Which runs it fetches by itself.
-        lazy_runs: LazyRuns,
-        /// Which state it can read; none if it reads all.
-        legacy_format: Option<LegacyFormat>,
+        /// Whether it downloads runs through the relay while its tasks work.
+        uses_relay: bool,
         /// Whether its sinks have leases.
         has_leases: bool,
     },
@@ -186,12 +182,6 @@ impl ExecutorHandle {
     }
 }
 
-/// What executors are told about the leader that has accepted their TaskManager.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct LeaderFeatures {
-    pub(crate) grants_leases: bool,
-}
-
 /// What the executors of a TaskManager have in common.
 #[derive(Debug)]
 pub(crate) struct Surroundings {
@@ -205,8 +195,8 @@ pub(crate) struct Surroundings {
     pub(crate) carried: PathBuf,
     /// Where its relay listens, if it does.
     pub(crate) relay: Option<PathBuf>,
-    /// Its leader, if it has one.
-    pub(crate) leader: watch::Receiver<Option<LeaderFeatures>>,
+    /// Whether a leader has accepted it.
+    pub(crate) has_leader: watch::Receiver<bool>,
     /// Ends the tasks of executors and leaves their processes alone.
     pub(crate) leave: CancellationToken,
 }
@@ -223,8 +213,8 @@ pub(crate) struct Supervisor<S> {
     files: ExecutorFiles,
     events: S,
     orders: mpsc::Receiver<Order>,
-    /// The TaskManager's leader, if it has one.
-    leader: watch::Receiver<Option<LeaderFeatures>>,
+    /// Whether a leader has accepted the TaskManager.
+    has_leader: watch::Receiver<bool>,
     /// Ends this task and leaves the process alone.
     leave: CancellationToken,
 }
@@ -234,6 +224,7 @@ enum StartEnd {
     /// Another TaskManager may be able to start it.
     Unfit(String),
     Failed(String),
+    ArtifactTooOld,
     Stopped,
     Left,
 }
@@ -257,10 +248,10 @@ impl<S: Sink> Supervisor<S> {
         files: ExecutorFiles,
         events: S,
     ) -> (Self, ExecutorHandle) {
-        let Surroundings { taskmanager, settings, cache, carried, relay, leader, leave } = surroundings;
+        let Surroundings { taskmanager, settings, cache, carried, relay, has_leader, leave } = surroundings;
         let (sender, orders) = mpsc::channel(ORDERS_MAX);
         let supervisor =
-            Self { job, taskmanager, settings, cache, carried, relay, files, events, orders, leader, leave };
+            Self { job, taskmanager, settings, cache, carried, relay, files, events, orders, has_leader, leave };
         (supervisor, ExecutorHandle { orders: sender })
     }
 
@@ -282,6 +273,10 @@ impl<S: Sink> Supervisor<S> {
                     .tell(match end {
                         StartEnd::Failed(cause) if adopted => ExecutorEvent::Lost { cause, own_doing: false },
                         StartEnd::Failed(cause) => ExecutorEvent::NotStarted { error: CommandError::Failed(cause) },
+                        StartEnd::ArtifactTooOld if adopted => {
+                            ExecutorEvent::Lost { cause: CommandError::ArtifactTooOld.to_string(), own_doing: false }
+                        }
+                        StartEnd::ArtifactTooOld => ExecutorEvent::NotStarted { error: CommandError::ArtifactTooOld },
                         StartEnd::Unfit(cause) => ExecutorEvent::NotStarted { error: CommandError::Unfit(cause) },
                         StartEnd::Stopped | StartEnd::Left => ExecutorEvent::Gone,
                     })
@@ -375,6 +370,7 @@ impl<S: Sink> Supervisor<S> {
     ) -> Result<Running, StartEnd> {
         let failure = tokio::select! {
             linked = Link::open(&record.socket, limit) => match linked {
+                Ok((_, hello)) if hello.protocol < ProtocolRange::OURS.min => StartEnd::ArtifactTooOld,
                 Ok((link, hello)) => match check(&hello, &record) {
                     Ok(()) => {
                         let output = Output::follow(self.job, self.files.stdout(), begin);
@@ -442,14 +438,6 @@ async fn end(mut process: Process) {
 
 /// Whether the one who said hello is the executor that was started.
 fn check(hello: &Hello, record: &Record) -> Result<(), String> {
-    let ours = ProtocolRange::OURS;
-    if hello.protocol < ours.min {
-        return Err(format!(
-            "the job's process uses protocol version {}, but this TaskManager supports versions {} to {}; build the \
-             job with a newer library (the `perennial` crate)",
-            hello.protocol, ours.min, ours.max
-        ));
-    }
     if hello.job != record.job {
         return Err(format!("the process runs job {} instead of job {}", hello.job, record.job));
     }

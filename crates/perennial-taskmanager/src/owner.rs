@@ -18,6 +18,7 @@ use perennial_rpc::taskmanager::{
     CheckpointReport, Decision, Deploy, FromTaskManager, LeaseRequest, LogLevel, Program, Pulse, Registrar,
     Registration, STREAM_CAPACITY, StoredRun, StreamId, ToTaskManager, look,
 };
+use perennial_types::OLDEST_PEER;
 use perennial_types::{ClusterId, Fence, Incarnation, JobId, JobManagerId, LeaderEpoch, ProcessMetrics};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Duration, Instant, MissedTickBehavior};
@@ -27,7 +28,7 @@ use tracing::{debug, error, info, warn};
 use crate::artifacts::ArtifactCache;
 use crate::attachment::{self, Pulsing, Stream};
 use crate::courier::{Courier, IndexPrefetcher, RunPrefetcher, WantedRuns};
-use crate::executor::{ExecutorEvent, LeaderFeatures, Sink};
+use crate::executor::{ExecutorEvent, Sink};
 use crate::fitness::Fitness;
 use crate::ledger::Ledger;
 use crate::links::Prober;
@@ -137,6 +138,15 @@ pub enum Fatal {
         /// Where.
         tried: Vec<String>,
     },
+    /// The leader grants no leases, so sinks could not write.
+    #[error(
+        "the JobManager at {address} runs a release before {OLDEST_PEER}, which this TaskManager cannot work with; upgrade the \
+         JobManagers first"
+    )]
+    LeaderTooOld {
+        /// Where it was reached.
+        address: String,
+    },
 }
 
 /// A JobManager that is listening.
@@ -146,8 +156,6 @@ struct Peer {
     /// When it last said something.
     heard: Instant,
     knows_leader: bool,
-    /// As announced when it accepted a registration.
-    features: LeaderFeatures,
 }
 
 /// The owner's state.
@@ -167,10 +175,10 @@ pub(crate) struct Owner {
     events: Events,
     inbox: mpsc::Receiver<Event>,
     status: watch::Sender<TaskManagerStatus>,
-    /// The leader at which this TaskManager is registered, for its executors.
-    led_by: watch::Sender<Option<LeaderFeatures>>,
-    /// Whether the last leader granted leases. Otherwise sinks may be writing without them.
-    are_leases_in_force: bool,
+    /// Whether this TaskManager is registered at a leader, for its executors.
+    has_leader: watch::Sender<bool>,
+    /// Why it has to end.
+    fatal: Option<Fatal>,
     pulse: watch::Sender<Pulsing>,
     /// The programs that are downloaded in advance.
     prefetched: watch::Sender<prefetch::Wanted>,
@@ -233,8 +241,8 @@ impl Owner {
             events: events.clone(),
             inbox,
             status,
-            led_by: watch::Sender::new(None),
-            are_leases_in_force: false,
+            has_leader: watch::Sender::new(false),
+            fatal: None,
             pulse: watch::Sender::new(Pulsing {
                 pulse: Pulse { from: dir.id().clone(), executors: None, jobs_with_leases: Vec::new() },
                 until: Instant::now(),
@@ -299,6 +307,7 @@ impl Owner {
                 }
                 () = stop.cancelled() => return Ok(()),
             }
+            self.fatal.take().map_or(Ok(()), Err)?;
             self.publish();
         }
     }
@@ -306,10 +315,7 @@ impl Owner {
     fn apply(&mut self, event: Event) {
         match event {
             Event::Attached(id, stream) => {
-                self.peers.insert(
-                    id,
-                    Peer { stream, heard: Instant::now(), knows_leader: false, features: LeaderFeatures::default() },
-                );
+                self.peers.insert(id, Peer { stream, heard: Instant::now(), knows_leader: false });
             }
             Event::Heard(id, message) => self.heard(id, message),
             Event::Detached(id) => self.detached(id),
@@ -353,9 +359,9 @@ impl Owner {
                 }
                 self.decided(decision);
             }
-            ToTaskManager::Registered { cluster, grants_leases } => {
-                peer.features = LeaderFeatures { grants_leases };
-                self.registered(id, cluster);
+            ToTaskManager::Registered { cluster, grants_leases: true } => self.registered(id, cluster),
+            ToTaskManager::Registered { grants_leases: false, .. } => {
+                self.fatal = Some(Fatal::LeaderTooOld { address: peer.stream.address.clone() });
             }
             ToTaskManager::Refused { reason } => {
                 let jobmanager = &peer.stream.address;
@@ -408,7 +414,7 @@ impl Owner {
     fn update_pulse(&self) {
         let addresses =
             self.executors.keys().filter_map(|job| Some((*job, self.ledger.data_address(*job)?.to_owned())));
-        let with_leases = self.executors.iter().filter(|(_, executor)| self.are_leases_in_force && executor.has_leases);
+        let with_leases = self.executors.iter().filter(|(_, executor)| executor.has_leases);
         self.pulse.send_modify(|pulsing| {
             pulsing.pulse.executors = Some(addresses.collect());
             pulsing.pulse.jobs_with_leases = with_leases.map(|(job, _)| *job).collect();
@@ -514,8 +520,6 @@ impl Owner {
             hardware: hardware::describe(self.settings.managed_bytes),
             drained: self.is_drained,
             unfit: self.fitness.problem().map(str::to_owned),
-            carries_checkpoints: true,
-            reads_compact_deploy: true,
             version: Some(perennial_base::version::full().to_owned()),
             probe_port: self.prober.as_ref().map(|prober| prober.port),
         };
@@ -695,13 +699,8 @@ impl Owner {
 
     fn publish(&mut self) {
         let leader = self.registrar.leader();
-        let features = leader.and_then(|(stream, _)| Some(self.peers.get(&stream)?.features));
-        self.led_by.send_if_modified(|known| std::mem::replace(known, features) != features);
-        if let Some(LeaderFeatures { grants_leases }) = features
-            && std::mem::replace(&mut self.are_leases_in_force, grants_leases) != grants_leases
-        {
-            self.update_pulse();
-        }
+        let has_leader = leader.is_some_and(|(stream, _)| self.peers.contains_key(&stream));
+        self.has_leader.send_if_modified(|known| std::mem::replace(known, has_leader) != has_leader);
         let status = TaskManagerStatus {
             leader: leader.and_then(|(stream, epoch)| Some((self.registrar.jobmanager(stream)?, epoch))),
             cluster: self.registrar.cluster(),

@@ -73,7 +73,9 @@ pub use key_group::{KeyGroup, KeyGroupRange, MaxParallelism, key_group, murmur, 
 pub use location::{Home, local_path};
 #[doc(hidden)]
 pub use lock::lock;
-pub use manifest::{ARTIFACT_PROTOCOL, ArtifactManifest, MANIFEST_MAGIC, PlanRequest, ProtocolRange};
+pub use manifest::{
+    ARTIFACT_PROTOCOL, ArtifactManifest, MANIFEST_MAGIC, OLDEST_JOB, OLDEST_PEER, PlanRequest, ProtocolRange,
+};
 pub use metrics::{MetricValue, NamedMetrics, OperatorMetrics, ProcessMetrics, TaskCounts, TaskMetrics};
 #[cfg(feature = "serde")]
 pub use record::Serde;

@@ -5,7 +5,14 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// Version of the contract between an artifact and a cluster: manifest, plan, JobGraph, executor control.
-pub const ARTIFACT_PROTOCOL: u32 = 1;
+pub const ARTIFACT_PROTOCOL: u32 = 2;
+
+/// The oldest release whose jobs this one runs. Raise it, with [`ProtocolRange::OURS`], only when the contract changes: users have to rebuild
+/// every older job and redeploy every older table.
+pub const OLDEST_JOB: &str = "0.1.4";
+
+/// The oldest release whose JobManagers and TaskManagers work with this one.
+pub const OLDEST_PEER: &str = "0.1.5";
 
 /// Bytes that every artifact contains, so that a file can be refused without being run.
 pub const MANIFEST_MAGIC: &[u8] = b"\x00perennial-artifact/1\x00";
@@ -21,7 +28,7 @@ pub struct ProtocolRange {
 
 impl ProtocolRange {
     /// What this build speaks.
-    pub const OURS: ProtocolRange = ProtocolRange { min: ARTIFACT_PROTOCOL, max: ARTIFACT_PROTOCOL };
+    pub const OURS: ProtocolRange = ProtocolRange { min: 1, max: ARTIFACT_PROTOCOL };
 
     /// Whether two ranges have a version in common.
     pub fn overlaps(self, other: ProtocolRange) -> bool {
@@ -40,6 +47,13 @@ pub struct ArtifactManifest {
     pub target: String,
     /// Names of the jobs it registers, in order of registration.
     pub jobs: Vec<String>,
+}
+
+impl ArtifactManifest {
+    /// Whether it was built with a release before [`OLDEST_JOB`]. Those all report the same version, and the protocol of 0.1.4.
+    pub fn is_too_old(&self) -> bool {
+        self.library_version == "0.1.0" || self.protocol.max < ProtocolRange::OURS.min
+    }
 }
 
 /// What a JobGraph is made from besides the artifact's code. The same request gives the same graph.

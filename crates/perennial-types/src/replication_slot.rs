@@ -54,7 +54,7 @@ impl ReplicationSlot {
         )
     }
 
-    /// A state without contents that carries it, because [`OperatorInfo`](crate::OperatorInfo) is released and cannot gain a field.
+    /// A state without contents that carries it, which is its stored form.
     pub fn to_state(&self) -> StateLayout {
         let json = serde_json::to_string(self).unwrap_or_default();
         StateLayout { types: (String::new(), json), ..StateLayout::opaque(STATE) }

@@ -194,8 +194,7 @@ fn the_commands_of_a_release_and_the_reports_of_its_executor_are_read() -> Resul
         let said = recording.messages("from-started-executor", read_from_executor)?;
         let hello = hello_of(&said)?;
         assert_eq!((hello.protocol, hello.job, hello.names.job.as_str()), (1, recording.spec.job, "broadcast_rules"));
-        let Hello { beats, uses_relay, shares_downloads, has_leases, reads_compact_deploy, .. } = *hello;
-        assert_eq!([beats, uses_relay, shares_downloads, has_leases, reads_compact_deploy], [true; 5]);
+        assert!(hello.uses_relay && hello.has_leases);
 
         let deployments = commands.iter().filter_map(|command| match &command.action {
             ExecutorAction::Deploy(deploy) => Some((command.id, deploy)),
@@ -335,7 +334,7 @@ async fn check_adoption(recording: &Recording, (to, mut from): Streams, leader: 
     assert_eq!(in_state(ExecutionState::Running, &executor.executions), recording.executions());
 
     // A repeated start succeeds only if the record has the same artifact and structural hash, because no artifact can be downloaded.
-    to.send(ToTaskManager::Registered { cluster, grants_leases: false }).await?;
+    to.send(ToTaskManager::Registered { cluster, grants_leases: true }).await?;
     to.send(ToTaskManager::Command(start)).await?;
     let answer = next_matching(&mut from, |message| match message {
         FromTaskManager::Answer(answer) => Some(answer.result),

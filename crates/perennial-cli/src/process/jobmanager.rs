@@ -72,6 +72,9 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
                 "jobmanager.raft.peers must list all JobManagers as name=host:port, and \
                 jobmanager.resource-id must be one of these names"
             }
+            StartError::Outdated(_) => {
+                "this JobManager has changed nothing, and can be started with its old release again"
+            }
             StartError::Provisioning(_) => "perennial config show --origin shows where each option is set",
             StartError::Owner(_) => {
                 "check that the volume of jobmanager.data-dir is mounted. Each JobManager needs a \

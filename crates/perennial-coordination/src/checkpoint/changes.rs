@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use perennial_types::layout::{Definition, DefinitionPart, Layout, OlderPlan, TypeLayout};
+use perennial_types::layout::{Definition, DefinitionPart};
 use perennial_types::{CheckpointMetadata, JobGraph, OperatorId, OperatorInfo};
 
-use super::declarations;
 use super::fit::Taken;
+use super::{declarations, migrate};
 
 /// The operators that have another uid than in the checkpoint, such as those of swapped branches.
 #[derive(Debug, Default)]
@@ -20,11 +20,11 @@ pub(super) struct Moves {
     displaced: BTreeSet<OperatorId>,
 }
 
-fn stored(metadata: &CheckpointMetadata) -> BTreeMap<OperatorId, &OperatorInfo> {
+pub(super) fn stored(metadata: &CheckpointMetadata) -> BTreeMap<OperatorId, &OperatorInfo> {
     metadata.vertices.iter().flat_map(|vertex| &vertex.operators).map(|operator| (operator.id, operator)).collect()
 }
 
-fn defined(graph: &JobGraph) -> impl Iterator<Item = &OperatorInfo> {
+pub(super) fn defined(graph: &JobGraph) -> impl Iterator<Item = &OperatorInfo> {
     graph.vertices.iter().flat_map(|vertex| &vertex.operators).filter(|operator| operator.definition_text().is_some())
 }
 
@@ -35,37 +35,6 @@ fn is_keyed(operator: &OperatorInfo) -> bool {
 pub(super) fn compute_the_same(one: &OperatorInfo, other: &OperatorInfo) -> bool {
     one.definition_text() == other.definition_text()
         || one.definition().zip(other.definition()).is_some_and(|(one, other)| one.computes_the_same(&other))
-}
-
-/// The plan that the state in a checkpoint needs, if the job has a newer one. A job that is planned with it may need a second one too.
-pub fn older_plan(metadata: &CheckpointMetadata, graph: &JobGraph) -> Option<OlderPlan> {
-    if needs_truncated_times(metadata, graph) {
-        return Some(OlderPlan::TruncatedTimes);
-    }
-    needs_first_planner(metadata, graph).then_some(OlderPlan::FirstPlanner)
-}
-
-/// Whether the checkpoint has the state of a plan that the job gets only from the first version of the SQL planner.
-fn needs_first_planner(metadata: &CheckpointMetadata, graph: &JobGraph) -> bool {
-    let mark = DefinitionPart::PlannerVersion.to_string();
-    let is_marked = |operator: &OperatorInfo| operator.definition().is_some_and(|it| it.parts.contains_key(&mark));
-    // Release 0.1.4 has marked only the plans that differ, so its other state may be of either version.
-    let is_of_later_version = |operator: &OperatorInfo| {
-        is_marked(operator) || operator.definition().is_some_and(|it| it.planner_version > Some(1))
-    };
-    let stored = stored(metadata);
-    defined(graph).any(|operator| is_marked(operator) && stored.contains_key(&operator.id))
-        && !stored.into_values().any(is_of_later_version)
-}
-
-/// Whether the checkpoint has parsed times in milliseconds, where the job would parse more digits. Release 0.1.3, which stored no
-/// definitions, always truncated them.
-fn needs_truncated_times(metadata: &CheckpointMetadata, graph: &JobGraph) -> bool {
-    let stored = stored(metadata);
-    let keeps_digits =
-        |now: &&OperatorInfo| now.definition().is_some_and(|it| it.truncates_parsed_times == Some(false));
-    let mut restored = defined(graph).filter(keeps_digits).filter_map(|now| stored.get(&now.id));
-    restored.any(|before| before.definition().is_none_or(|it| it.truncates_parsed_times == Some(true)))
 }
 
 /// The producer of an updating stream knows its consumers by their uids.
@@ -198,21 +167,7 @@ fn changes(taken: &Taken<'_>, before: &OperatorInfo, operator: &OperatorInfo, no
     if let Some(old) = before.definition() {
         return describe_changes(&old.parts, &now.parts);
     }
-    // Release 0.1.3 stored no definitions, but the layouts in its files name the aggregates.
-    let written = taken.keyed.iter().filter(|state| state.operator == before.id);
-    let old = accumulators(written.filter_map(|state| Some(state.layout?.1)));
-    if old.is_empty() {
-        return Vec::new();
-    }
-    describe_changes(&old, &accumulators(operator.states.iter().map(|state| &state.value)))
-}
-
-fn accumulators<'a>(layouts: impl Iterator<Item = &'a Layout>) -> BTreeMap<String, String> {
-    let records = layouts.flat_map(|layout| &layout.types).filter_map(|layout| match layout {
-        TypeLayout::Struct { name, fields } if name == "DynamicRecord" => Some(fields),
-        _ => None,
-    });
-    records.flatten().map(|field| (format!("aggregate {}", field.name), String::new())).collect()
+    migrate::aggregates(taken, before, operator).map_or_else(Vec::new, |[old, new]| describe_changes(&old, &new))
 }
 
 fn describe_changes(old: &BTreeMap<String, String>, new: &BTreeMap<String, String>) -> Vec<String> {

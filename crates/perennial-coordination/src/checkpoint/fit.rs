@@ -14,7 +14,8 @@ use perennial_types::{
 };
 
 use super::assign::taken_with;
-use super::changes::{Moves, Severity, compute_the_same, differences, older_plan};
+use super::changes::{Moves, Severity, compute_the_same, differences};
+use super::migrate::{has_same_numbered_uids, older_plan, own_id};
 
 /// Why a checkpoint cannot be restored into a job.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -282,16 +283,6 @@ pub(super) fn taken_as(metadata: &CheckpointMetadata, moves: &Moves, operator: &
     moves.origin(own_id(metadata, operator))
 }
 
-/// The id of an operator in the release that wrote the checkpoint.
-fn own_id(metadata: &CheckpointMetadata, operator: &OperatorInfo) -> OperatorId {
-    match operator.numbered_id() {
-        Some(numbered) if taken_with(metadata, operator.id).is_none() && taken_with(metadata, numbered).is_some() => {
-            numbered
-        }
-        _ => operator.id,
-    }
-}
-
 /// Operators without uid are those of the checkpoint, or none of them is.
 fn check_uids(taken: &Taken<'_>, graph: &JobGraph, allow_non_restored: bool) -> Result<(), CannotRestore> {
     let operators = || graph.vertices.iter().flat_map(|vertex| &vertex.operators);
@@ -301,16 +292,10 @@ fn check_uids(taken: &Taken<'_>, graph: &JobGraph, allow_non_restored: bool) -> 
         let now = without_uid().map(|operator| operator.uid.clone()).collect();
         Err(CannotRestore::OtherGraph { taken, now })
     };
-    // Of a release that numbered them: names are all that it has kept of the graph.
     let numbered = without_uid().filter(|operator| own_id(taken.metadata, operator) != operator.id);
     let numbered: Vec<String> = numbered.filter_map(|operator| operator.numbered_uid.clone()).collect();
     if !numbered.is_empty() {
-        let mut before: Vec<&String> = infos().map(|info| &info.uid).collect();
-        let mut now: Vec<&String> =
-            operators().map(|operator| operator.numbered_uid.as_ref().unwrap_or(&operator.uid)).collect();
-        before.sort_unstable();
-        now.sort_unstable();
-        return if before == now { Ok(()) } else { other_graph(numbered) };
+        return if has_same_numbered_uids(taken.metadata, graph) { Ok(()) } else { other_graph(numbered) };
     }
     let with_state = taken.operators().into_values().filter_map(|(_, info)| info);
     let before: Vec<&OperatorInfo> = with_state.filter(|info| info.numbered_uid.is_some()).collect();

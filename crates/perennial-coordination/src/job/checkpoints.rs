@@ -154,7 +154,7 @@ impl Job {
     /// Whether every task runs, or has finished, and every TaskManager is connected.
     pub(super) fn can_checkpoint(&self) -> bool {
         let all_there = self.regions.all_running() && !self.hosts.values().any(|host| host.detached);
-        self.phase == Phase::Active && self.has_directory() && all_there
+        self.phase == Phase::Active && self.may_run() && all_there
     }
 
     pub(super) fn on_reserved(&mut self, checkpoint: CheckpointId, out: &mut Vec<Effect>) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use perennial_types::{CheckpointId, ExceptionKind, ExecutionAttemptId, ExecutionState, TaskManagerId};
 
+use super::startability::Startability;
 use super::{Command, CommandKind, Effect, Job, Phase, Stage, Step};
 use crate::checkpoint::{self, StoredCheckpoint};
 use crate::execution_graph::Placement;
@@ -24,7 +25,7 @@ impl Job {
     ///
     /// What a region waits for is told once: an execution leaves SCHEDULED when it is sent, an executor its stage.
     pub(super) fn deploy(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
-        if !self.has_directory() || self.regions.deploying().is_empty() {
+        if !self.may_run() || self.regions.deploying().is_empty() {
             return;
         }
         let mut ready = Vec::new();
@@ -143,6 +144,7 @@ impl Job {
         match command {
             CommandKind::StartExecutor => {
                 if self.stage(taskmanager) == Some(&Stage::Starting) {
+                    self.note_startability(Startability::Unproven);
                     self.set_stage(taskmanager, Stage::Empty);
                     self.note_fault(Fault::TaskManager(taskmanager.clone()), now_ms);
                     let cause =

@@ -30,8 +30,7 @@ pub enum Directory {
     Ours(Option<CheckpointRecord>),
     /// It belongs to another cluster, for this reason: the job must not run.
     Denied(String),
-    /// The job comes from a backup and must not start yet, for this reason. Tasks that already run are not stopped: an older release
-    /// has started them in this cluster.
+    /// The job comes from a backup and must not start yet, for this reason.
     Awaited(String),
     /// Checkpoints go to another one from now on. The newest one stays where it is until there is another.
     Moved,
@@ -48,8 +47,8 @@ pub(super) enum Access {
 
 impl Job {
     /// Whether tasks may be told to run, and checkpoints be begun.
-    pub(super) fn has_directory(&self) -> bool {
-        self.access == Access::Granted
+    pub(super) fn may_run(&self) -> bool {
+        self.access == Access::Granted && !self.is_artifact_too_old()
     }
 
     pub(super) fn on_directory(&mut self, directory: Directory, now_ms: u64, out: &mut Vec<Effect>) {
@@ -90,8 +89,8 @@ impl Job {
         }
     }
 
-    /// Every task that runs or is about to ends. They run again when the directory is this cluster's.
-    fn stop_regions(&mut self, reason: &str, now_ms: u64, out: &mut Vec<Effect>) {
+    /// Every task that runs or is about to ends. They run again when the job [may run](Self::may_run).
+    pub(super) fn stop_regions(&mut self, reason: &str, now_ms: u64, out: &mut Vec<Effect>) {
         let stops = |region: &usize| !matches!(self.regions.step(*region), Step::Unplaced | Step::Restarting { .. });
         let regions: Vec<usize> = self.regions.all().filter(stops).collect();
         if !regions.is_empty() {

@@ -156,6 +156,11 @@ pub enum Event {
         /// Why.
         reason: String,
     },
+    /// A TaskManager has refused to start the job's executable, because it was built with a release that is no longer supported.
+    ArtifactTooOld {
+        /// Which.
+        taskmanager: TaskManagerId,
+    },
     /// A TaskManager has become unfit and offers no slots. What runs there continues, but should not restart there.
     TaskManagerWithdrawn {
         /// Which.

@@ -24,8 +24,9 @@ impl Job {
 
     /// Places every region that has all its slots, and asks for those that others lack.
     pub(super) fn place(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
+        self.release_slots_if_too_old();
         self.release_replaced_slots(out);
-        if self.regions.unplaced().is_empty() || self.is_stopping_for_rescale() || !self.has_directory() {
+        if self.regions.unplaced().is_empty() || self.is_stopping_for_rescale() || !self.may_run() {
             self.want_slots(self.slots_for_rescale(), true, out);
             return;
         }

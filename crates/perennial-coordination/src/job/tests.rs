@@ -11,5 +11,6 @@ mod progress;
 mod relocate;
 mod rescale;
 mod restart;
+mod startability;
 mod takeover;
 mod world;

@@ -17,10 +17,9 @@ enum Event {
     Pause(u64),
     /// With the time of the request, and the delay.
     Grant(u64, u64),
-    Waived(bool),
 }
 
-use Event::{Grant, Pause, Run, Waived};
+use Event::{Grant, Pause, Run};
 
 /// Each row has an event, whether the sink may write after it, and whether a request is due. The lease is created at 1,000 ms.
 fn check(kind: Kind, rows: &[(Event, bool, bool)]) {
@@ -30,7 +29,6 @@ fn check(kind: Kind, rows: &[(Event, bool, bool)]) {
             Run(time) => (0..time / 100).for_each(|_| holder.observe(holder.now + TICK)),
             Pause(time) => holder.observe(holder.now + ms(time)),
             Grant(sent, delay) => holder.grant(ms(sent), ms(delay)),
-            Waived(is_waived) => holder.set_waived(is_waived),
         }
         assert_eq!((holder.may_write(), holder.is_due()), (may_write, is_due), "row {index}: {event:?}");
     }
@@ -71,21 +69,6 @@ fn an_advisory_lease_waits_only_after_a_pause_and_only_once_without_a_quorum() {
         (Pause(300), false, true),
     ];
     check(Kind::Advisory, &rows);
-}
-
-#[test]
-fn no_sink_waits_for_a_leader_that_grants_no_leases() {
-    for kind in [Kind::Advisory, Kind::Exclusive] {
-        let is_advisory = kind == Kind::Advisory;
-        let rows = [
-            (Pause(1000), false, true),
-            (Waived(true), true, false),
-            (Pause(8000), true, false),
-            (Waived(false), is_advisory, !is_advisory),
-            (Grant(10_000, 3000), true, false),
-        ];
-        check(kind, &rows);
-    }
 }
 
 fn attempt(number: usize) -> ExecutionAttemptId {

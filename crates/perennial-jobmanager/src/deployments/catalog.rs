@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use perennial_base::boxed;
-use perennial_meta::{CatalogWrite, Command, Outcome, ReadError, SQL, StateReader};
+use perennial_meta::{CatalogWrite, Command, Outcome, ReadError, StateReader};
 use perennial_rpc::dispatcher::sql::{CatalogChange, CatalogOutcome};
 use perennial_rpc::dispatcher::{ApplyDeployment, DeploymentError, ErrorCode, RequestError};
 use perennial_types::config::options::PIPELINE_SQL_CONNECTIONS;
@@ -13,10 +13,9 @@ use perennial_types::deployment::{DeploymentPlan, DeploymentSpec, DeploymentStat
 use perennial_types::sql_catalog::{Catalog, Change, Entry, Kind, Name};
 use perennial_types::{JobId, RequestId};
 
-use super::{Deployments, check_members, refused, secrets};
+use super::{Deployments, refused, secrets};
 use crate::dispatcher::snapshots::savepoint_at;
 use crate::error::{unexpected, unreadable, unwritten};
-use crate::leadership::Leadership;
 use crate::settings::sql_defaults;
 use crate::tasks::to_the_end;
 
@@ -31,7 +30,7 @@ pub(super) type Decision = (CatalogOutcome, Option<CatalogWrite>);
 impl Deployments {
     /// The catalog with its secrets.
     pub(crate) async fn catalog(&self) -> Result<Catalog, RequestError> {
-        check_sql(&self.leadership).await?;
+        self.meta.read_barrier().await.map_err(unwritten)?;
         Ok(self.meta.state().catalog().map_err(unreadable)?)
     }
 
@@ -160,12 +159,6 @@ impl Deployments {
     }
 }
 
-/// Confirms the leadership, and refuses unless all members support the catalog and the gateway.
-pub(crate) async fn check_sql(leadership: &Leadership) -> Result<(), RequestError> {
-    leadership.meta.read_barrier().await.map_err(unwritten)?;
-    boxed(check_members(leadership, SQL)).await.map_err(request_error)
-}
-
 /// The response to a change that is in the log.
 pub(crate) fn applied_change(state: &StateReader, request: RequestId) -> Result<Option<CatalogOutcome>, ReadError> {
     if !state.has_changed_catalog(request)? {
@@ -245,11 +238,6 @@ pub(super) fn check_entry(catalog: &Catalog, entry: &Entry) -> Result<(), Deploy
 fn request_error(error: DeploymentError) -> RequestError {
     match error {
         DeploymentError::Unavailable(error) => error.into(),
-        // `ErrorCode::Unsupported` would say that this leader is the old one.
-        DeploymentError::Unsupported { reason } => RequestError::refused(
-            ErrorCode::Other,
-            format!("the SQL catalog and gateway need all JobManagers to be upgraded: {reason}"),
-        ),
         DeploymentError::CannotRestore { reason } => RequestError::refused(ErrorCode::Other, reason),
         error => RequestError::refused(ErrorCode::Other, error),
     }

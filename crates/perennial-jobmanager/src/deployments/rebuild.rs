@@ -2,7 +2,7 @@
 //! neither its client nor this leader afterwards.
 
 use perennial_base::boxed;
-use perennial_meta::{CatalogWrite, REBUILDS};
+use perennial_meta::CatalogWrite;
 use perennial_rpc::dispatcher::sql::CatalogOutcome;
 use perennial_rpc::dispatcher::{ApplyDeployment, DeploymentError};
 use perennial_types::RequestId;
@@ -11,7 +11,7 @@ use perennial_types::deployment::{DeploymentPlan, DeploymentSpec, UpgradeMode};
 use perennial_types::sql_catalog::Catalog;
 
 use super::catalog::{Decision, changed_options, check_entry};
-use super::{Deployments, check_members, refused};
+use super::{Deployments, refused};
 use crate::settings::sql_defaults;
 
 impl Deployments {
@@ -22,12 +22,6 @@ impl Deployments {
         specs: Vec<DeploymentSpec>,
         is_forced: bool,
     ) -> Result<Decision, DeploymentError> {
-        boxed(check_members(&self.leadership, REBUILDS)).await.map_err(|error| match error {
-            DeploymentError::Unsupported { reason } => {
-                refused(format!("REBUILD needs all JobManagers to be upgraded: {reason}"))
-            }
-            error => error,
-        })?;
         let mut outcome = None;
         let mut deployments = Vec::<Deployment>::new();
         let mut rebuilt = Vec::new();

@@ -182,7 +182,7 @@ impl Dispatcher {
         let seed = u64::from_le_bytes(*job_id.as_bytes().first_chunk().unwrap_or(&[0; 8]));
         let policy = restart_policy(&config, checkpointing.when.interval.is_some());
         let strategy = RestartStrategy::new(policy, exceptions.memory, seed)
-            .with_attempts_without_progress(sql_defaults::attempts_without_progress(&config, &record.graph));
+            .with_attempts_without_progress(sql_defaults::attempts_without_progress(&config));
         let job = Job::recover(record.graph, self.settings.patience, strategy, checkpointing.when, known);
         let mut job = job.with_exceptions(exceptions.entries, self.settings.exceptions_kept as usize);
         if unverified.contains(&job_id) {
@@ -207,7 +207,6 @@ impl Dispatcher {
             blobs: self.settings.blobs.clone(),
             moves_from,
             has_directory: is_named,
-            cluster_places: self.leadership.cluster_places.clone(),
             checkpoints_shown: self.settings.checkpoints_shown,
             is_found: !is_new,
             in_use: Arc::clone(&self.in_use),

@@ -65,6 +65,11 @@ impl Dispatcher {
 
     async fn request_of(self: &Arc<Self>, take: TakeSnapshot) -> Result<SnapshotRequest, RequestSnapshotError> {
         let TakeSnapshot { job, request, kind, directory } = take;
+        let view = self.masters.get(job).map(|master| Arc::clone(&master.view.borrow()));
+        if let Some(view) = view.filter(|view| view.is_artifact_too_old) {
+            let reason = format!("job {job} does not run: it waits for {}", view.summary.waiting_for);
+            return Err(RequestSnapshotError::InvalidDirectory { reason });
+        }
         let directory = match kind.is_savepoint() {
             true => Some(self.savepoint_directory(job, directory).await?),
             false => None,
@@ -108,9 +113,7 @@ impl Dispatcher {
             return Err(RequestSnapshotError::InvalidDirectory { reason });
         }
         let configured = || master.about.checkpointing.savepoint_directory.clone();
-        // A new leader learns in its first moments whether the cluster keeps snapshots itself.
-        self.leadership.cluster_places.known().await;
-        let is_kept = master.about.is_for_cluster(&self.taskmanagers.sessions);
+        let is_kept = !master.about.has_directory;
         let in_cluster = || is_kept.then(|| Home::CLUSTER.to_owned());
         let directory =
             wanted.or_else(configured).or_else(in_cluster).ok_or(RequestSnapshotError::NoDirectory { job })?;

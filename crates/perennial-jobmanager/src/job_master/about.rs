@@ -8,8 +8,7 @@ use perennial_meta::ArtifactRecord;
 use perennial_state::Places;
 use perennial_types::{CheckpointId, ClusterId, JobId, JobOrigin, PlanRequest};
 
-use crate::checkpoints::{self, ClusterPlaces, InUse};
-use crate::resource_manager::session::Sessions;
+use crate::checkpoints::{self, InUse};
 use crate::settings::Checkpointing;
 use crate::takeover::Takeover;
 
@@ -32,10 +31,8 @@ pub(crate) struct About {
     pub(crate) blobs: BlobHandle,
     /// Directory of all jobs' checkpoints in which the newest one of this job lies, if they go to another one now.
     pub(crate) moves_from: Option<String>,
-    /// Whether somebody has named the directory; else the cluster keeps the checkpoints itself as soon as it can.
+    /// Whether somebody has named the directory; else the cluster keeps the checkpoints itself.
     pub(crate) has_directory: bool,
-    /// Whether all members know such checkpoints.
-    pub(crate) cluster_places: ClusterPlaces,
     /// Checkpoints of it that are shown after their end.
     pub(crate) checkpoints_shown: u32,
     /// Whether this leader has found it in the log, and was not given it by a user.
@@ -47,11 +44,6 @@ pub(crate) struct About {
 }
 
 impl About {
-    /// Whether the cluster keeps the checkpoints of the job itself: nobody has named a directory, and all members and TaskManagers know how.
-    pub(crate) fn is_for_cluster(&self, sessions: &Sessions) -> bool {
-        !self.has_directory && self.cluster_places.are_known() && sessions.carry_checkpoints()
-    }
-
     /// Directory of a checkpoint below that of all jobs; a savepoint has one of its own.
     pub(super) fn location(&self, all: &str, checkpoint: CheckpointId, own: Option<String>) -> String {
         own.unwrap_or_else(|| checkpoints::location(all, self.job, checkpoint))

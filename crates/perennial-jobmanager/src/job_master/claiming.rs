@@ -1,19 +1,15 @@
 //! How a job comes to the directory of its checkpoints: whose it is, the mark, and what the log has to learn from it.
 
 use std::io;
-use std::time::Duration;
 
 use perennial_coordination::checkpoint::CheckpointRecord;
-use perennial_meta::{CORRECTIONS, MetaStore};
+use perennial_meta::MetaStore;
 use perennial_types::{CheckpointId, Home};
 use tracing::warn;
 
 use super::record;
 use crate::checkpoints::{self, CannotClaim, JobDirectory, Look};
 use crate::takeover::Takeover;
-
-/// Pause before it is asked again whether all members can read the correction of the log.
-const UPGRADE_PAUSE: Duration = Duration::from_secs(1);
 
 /// What has to be known for it.
 pub(super) struct Claiming {
@@ -49,14 +45,6 @@ impl Claiming {
         let look = Look { job, path, submitted_ms, retained, first, logged, told, is_inherited };
         let places = self.at.places.clone();
         let Some(correction) = blocking(move || look.correction(&places)).await?? else { return Ok(None) };
-        while let Some(jobmanager) = checkpoints::outdated_member(&self.meta, CORRECTIONS).await {
-            warn!(
-                jobmanager,
-                "a JobManager runs an older version of Perennial; upgrade that JobManager so that the job can resume \
-                 from the newer checkpoints found in its checkpoint directory"
-            );
-            tokio::time::sleep(UPGRADE_PAUSE).await;
-        }
         // Refused when the job has ended meanwhile.
         record(&self.meta, job, correction).await.map_err(io::Error::other)?;
         let (record, _) = checkpoints::recovered(&self.at.places, &state, job).map_err(io::Error::other)?;

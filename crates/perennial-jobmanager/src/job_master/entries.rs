@@ -102,8 +102,9 @@ impl JobMaster {
             }
             Intent::FinishExecutions { attempts } => Command::FinishExecutions { job, attempts },
             Intent::End { status, failure } => {
-                let retain_checkpoints =
-                    self.about.checkpointing.externalized.keeps(status) || self.leaves_uncommitted_output();
+                let retain_checkpoints = self.about.checkpointing.externalized.keeps(status)
+                    || self.job.ends_unstarted()
+                    || self.leaves_uncommitted_output();
                 Command::EndJob { job, status, at_ms: self.ended_ms.unwrap_or(at_ms), failure, retain_checkpoints }
             }
             Intent::ReserveCheckpoint(Snapshot { checkpoint, kind, request, location }) => Command::ReserveCheckpoint {

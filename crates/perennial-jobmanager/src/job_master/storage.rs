@@ -147,13 +147,7 @@ impl JobMaster {
         let is_free = self.claim.is_settled()
             && self.awaited_takeover.is_none()
             && self.job.checkpoints().pending().next().is_none();
-        if Home::of(&self.claim.directory) == Home::Cluster || !is_free || !self.about.is_for_cluster(&self.sessions) {
-            return None;
-        }
-        // After a change of leader TaskManagers come one by one, and an older one may be among them.
-        let mut hosts =
-            self.job.executions().executions().filter_map(|(_, execution)| execution.assignment()).peekable();
-        if hosts.peek().is_none() || !hosts.all(|at| self.sessions.get(&at.taskmanager).is_some()) {
+        if Home::of(&self.claim.directory) == Home::Cluster || !is_free || self.about.has_directory {
             return None;
         }
         let has_begun = self.job.checkpoints().counter() > CheckpointId(0);

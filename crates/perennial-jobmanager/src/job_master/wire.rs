@@ -39,7 +39,6 @@ pub(super) fn action(
                 .map(|(taskmanager, data_address)| ExecutorAddress { taskmanager, data_address })
                 .collect(),
             vertices: graph.vertices.iter().map(VertexShape::from).collect(),
-            compact: false,
         }),
         Command::Cancel { attempts } => Action::Cancel { attempts },
         Command::TriggerCheckpoint { checkpoint, kind, location } => Action::TriggerCheckpoint(TriggerCheckpoint {
@@ -49,7 +48,7 @@ pub(super) fn action(
             directory: about.location(checkpoints, checkpoint, location),
             at_ms: unix_ms(),
             // The other kinds become savepoints, which would pin the garbage in their packs indefinitely.
-            pack_files: kind == SnapshotKind::Checkpoint && about.cluster_places.supports_packs(),
+            pack_files: kind == SnapshotKind::Checkpoint,
         }),
         Command::NotifyCheckpoint { completed, aborted } => {
             Action::NotifyCheckpoint(NotifyCheckpoint { completed, aborted })

@@ -48,9 +48,6 @@ pub(crate) struct Session {
     pub(crate) slots: u32,
     /// Why it cannot.
     pub(crate) unfit: Option<String>,
-    /// Whether it carries checkpoints that the cluster keeps itself.
-    pub(crate) carries_checkpoints: bool,
-    reads_compact_deploy: bool,
     pub(crate) pid: u32,
     pub(crate) hardware: Hardware,
     pub(crate) version: Option<String>,
@@ -110,8 +107,6 @@ impl Session {
             host: registration.host.clone(),
             slots: if registration.drained || registration.unfit.is_some() { 0 } else { registration.slots },
             unfit: registration.unfit.clone(),
-            carries_checkpoints: registration.carries_checkpoints,
-            reads_compact_deploy: registration.reads_compact_deploy,
             pid: registration.pid,
             hardware: registration.hardware,
             version: registration.version.clone(),
@@ -244,12 +239,6 @@ impl Sessions {
         self.by_name.read().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
     }
 
-    /// Whether every TaskManager here carries checkpoints that the cluster keeps itself: a job may go on at any of them.
-    pub(crate) fn carry_checkpoints(&self) -> bool {
-        let sessions = self.by_name.read().unwrap_or_else(PoisonError::into_inner);
-        sessions.values().all(|session| session.carries_checkpoints)
-    }
-
     /// Whether another process has taken the place of this life of a TaskManager.
     pub(crate) fn is_replaced(&self, taskmanager: &TaskManagerId, life: Incarnation) -> bool {
         let lives = self.lives.lock().unwrap_or_else(PoisonError::into_inner);
@@ -327,17 +316,14 @@ impl Sessions {
         index: u64,
         job: JobId,
         kind: Option<CommandKind>,
-        mut action: Action,
+        action: Action,
         caller: Option<Caller>,
     ) {
         if to.is_superseded() {
             return;
         }
-        if let Action::Deploy(deploy) = &mut action {
-            deploy.compact = to.reads_compact_deploy;
-            if deploy.tasks.iter().any(|task| task.restore.is_some()) {
-                self.pause_transfers();
-            }
+        if matches!(&action, Action::Deploy(deploy) if deploy.tasks.iter().any(|task| task.restore.is_some())) {
+            self.pause_transfers();
         }
         let id = NEXT_COMMAND.fetch_add(1, Ordering::Relaxed);
         let pending = Pending { job, kind, due: Instant::now() + self.command_deadline + fetch_time(&action), caller };
@@ -349,7 +335,7 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
-    use perennial_rpc::taskmanager::{Deploy, Registration};
+    use perennial_rpc::taskmanager::Registration;
 
     use super::*;
 
@@ -366,25 +352,8 @@ mod tests {
             hardware: Hardware::default(),
             drained: false,
             unfit: None,
-            carries_checkpoints: true,
-            reads_compact_deploy: true,
             version: None,
             probe_port: None,
-        }
-    }
-
-    #[test]
-    fn deployments_are_compact_only_for_taskmanagers_that_announce_it() {
-        let sessions = Sessions::new(LeaderEpoch(1), Duration::from_secs(30), TransferPause::default());
-        let deploy = |compact| {
-            Action::Deploy(Deploy { tasks: vec![], placement: vec![], executors: vec![], vertices: vec![], compact })
-        };
-        for reads_compact_deploy in [false, true] {
-            let (stream, mut sent) = mpsc::channel(1);
-            let session = Session::new(1, &Registration { reads_compact_deploy, ..registration() }, stream);
-            sessions.command(&session, 1, JobId::random(), None, deploy(false));
-            let Ok(ToTaskManager::Command(command)) = sent.try_recv() else { panic!("no command was sent") };
-            assert_eq!(command.action, deploy(reads_compact_deploy));
         }
     }
 

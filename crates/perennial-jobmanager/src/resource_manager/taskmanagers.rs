@@ -14,6 +14,7 @@ use perennial_rpc::taskmanager::{
     Action, CheckpointReport, CommandAnswer, CommandDone, CommandError, ExecutionReport, ExecutorReport, Finding,
     FromTaskManager, Inquiry, Registration, TaskProgress, ToTaskManager,
 };
+use perennial_types::OLDEST_PEER;
 use perennial_types::frozen_text::FailureCause;
 use perennial_types::{CheckpointId, Fence, JobId, TaskManagerId};
 use tokio::sync::{mpsc, watch};
@@ -115,6 +116,13 @@ impl TaskManagers {
                 "TaskManager {} belongs to cluster {theirs}, but tried to register with cluster {}; correct \
                  taskmanager.jobmanagers, or give the TaskManager an empty process.working-dir to join this cluster",
                 registration.id, self.leadership.cluster
+            )));
+        }
+        if registration.version.is_none() {
+            return Err(NotRegistered::Refused(format!(
+                "TaskManager {} runs a release before {OLDEST_PEER}, which this JobManager cannot work with; stop that TaskManager, \
+                 and start it with the JobManagers' release",
+                registration.id
             )));
         }
         if let Some(refusal) = self.is_name_taken(&registration).await {
@@ -388,6 +396,7 @@ impl TaskManagers {
             (Some(CommandKind::StartExecutor), Err(CommandError::Unfit(reason))) => {
                 Event::TaskManagerUnfit { taskmanager, reason }
             }
+            (Some(_), Err(CommandError::ArtifactTooOld)) => Event::ArtifactTooOld { taskmanager },
             (Some(command), Err(CommandError::Failed(reason) | CommandError::Unfit(reason))) => {
                 Event::CommandFailed { taskmanager, command, reason }
             }

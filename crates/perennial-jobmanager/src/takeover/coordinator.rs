@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use perennial_base::{boxed, spawn_blocking, unix_ms};
 use perennial_coordination::replication_slots::check_retained;
-use perennial_meta::{CORRECTIONS, Command, JobRecord, MetaStore, Predecessor, REVISIONS, ReadError};
+use perennial_meta::{Command, JobRecord, MetaStore, Predecessor, ReadError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::group::GroupError;
 use perennial_types::deployment::record::Deployment;
@@ -123,7 +123,7 @@ impl TakeoverCoordinator {
                 }
             }
             match this.complete_takeover(OnUnreadable::Suspend).await {
-                Ok(_) => Ok(()),
+                Ok(()) => Ok(()),
                 Err(TakeoverError::Unavailable(error)) => Err(error.into()),
                 Err(error) => refused(error.to_string()),
             }
@@ -134,7 +134,7 @@ impl TakeoverCoordinator {
     /// Looks at the predecessors once. Returns whether the log has the takeover.
     async fn advance_takeover(&self, observers: &mut BTreeMap<ClusterId, Observer>) -> Result<bool, TakeoverError> {
         if self.takeover.obstacle().is_none() {
-            return self.record_takeover().await;
+            return self.complete_takeover(OnUnreadable::Fail).await.map(|()| true);
         }
         let (deployments, mut directories) = (Arc::clone(&self.deployments), self.inherited_directories()?);
         // A predecessor that has moved its jobs to another storage writes its heartbeat only there.
@@ -161,7 +161,7 @@ impl TakeoverCoordinator {
                     ));
                 }
                 Verdict::Lives => {
-                    if !known.was_met && checkpoints::outdated_member(&self.meta, CORRECTIONS).await.is_none() {
+                    if !known.was_met {
                         self.leadership.write(Command::MeetPredecessor { cluster }).await?;
                         info!(%cluster, "the cluster that this one was restored from is alive, so its jobs do not run here");
                     }
@@ -172,32 +172,23 @@ impl TakeoverCoordinator {
                 }
             }
         }
-        let Some(obstacle) = obstacle else { return self.complete_takeover(OnUnreadable::Fail).await };
+        let Some(obstacle) = obstacle else { return self.complete_takeover(OnUnreadable::Fail).await.map(|()| true) };
         self.takeover.enter(Phase::Pending(obstacle));
         Ok(false)
     }
 
-    /// Lets the inherited jobs start. Returns whether the log has the takeover.
-    async fn complete_takeover(&self, on_unreadable: OnUnreadable) -> Result<bool, TakeoverError> {
+    /// Lets the inherited jobs start.
+    async fn complete_takeover(&self, on_unreadable: OnUnreadable) -> Result<(), TakeoverError> {
         let _completing = self.completing.lock().await;
         if self.takeover.obstacle().is_some() {
             self.deployments.follow_successors(on_unreadable).await?;
         }
-        let is_recorded = self.record_takeover().await?;
-        self.takeover.enter(Phase::Done);
-        Ok(is_recorded)
-    }
-
-    /// Returns false while a member may be too old for the entry. Jobs that have resumed do not wait again under another leader even then.
-    async fn record_takeover(&self) -> Result<bool, TakeoverError> {
         for Predecessor { cluster, .. } in self.meta.state().pending_predecessors()? {
-            if self.meta.state().level()? < REVISIONS {
-                return Ok(false);
-            }
             self.leadership.write(Command::RetirePredecessor { cluster }).await?;
             info!(%cluster, "the jobs of the cluster that this one was restored from are taken over");
         }
-        Ok(true)
+        self.takeover.enter(Phase::Done);
+        Ok(())
     }
 
     /// The inherited jobs that have yet to resume, or whose state a deployment needs.

@@ -6,10 +6,10 @@ mod deployments;
 mod group;
 mod jobs;
 mod life;
-mod places;
 mod restart;
 mod retention;
 mod support;
 mod takeover;
+mod upgrade;
 
 use perennial_tests::fake_taskmanager;

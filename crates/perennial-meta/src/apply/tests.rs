@@ -335,6 +335,11 @@ fn the_level_of_commands_only_rises() {
 }
 
 #[test]
+fn the_entry_of_the_feature_gate_keeps_its_bytes() {
+    assert_eq!(Command::RequireLevel { level: 8 }.encode(), [1, 35, 8]);
+}
+
+#[test]
 fn commands_keep_their_bytes() {
     let hex = |command: Command| command.encode().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let cluster = ClusterId::from_bytes([1; 16]);

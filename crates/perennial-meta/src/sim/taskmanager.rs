@@ -97,8 +97,6 @@ impl TaskManager {
             hardware: Default::default(),
             drained: false,
             unfit: None,
-            carries_checkpoints: false,
-            reads_compact_deploy: true,
             version: None,
             probe_port: None,
         };

@@ -7,6 +7,8 @@ mod harness;
 #[cfg(test)]
 mod identity;
 #[cfg(test)]
+mod level;
+#[cfg(test)]
 mod members;
 #[cfg(test)]
 mod serving;

@@ -31,11 +31,8 @@ fn from_executor() -> impl Strategy<Value = FromExecutor> {
             executions,
             stale_commands,
             names,
-            beats: stale_commands % 2 == 0,
             uses_relay: stale_commands % 3 == 0,
-            shares_downloads: stale_commands % 7 == 0,
             has_leases: stale_commands % 11 < 5,
-            reads_compact_deploy: stale_commands % 5 == 0,
         },
     );
     let result = prop_oneof![Just(Ok(())), command_error().prop_map(Err)];
@@ -57,8 +54,7 @@ fn to_executor() -> impl Strategy<Value = ToExecutor> {
         Just(ExecutorAction::Stop),
         group_watermark().prop_map(ExecutorAction::GroupWatermark),
         lease_grant().prop_map(ExecutorAction::Lease),
-        any::<(bool, bool)>()
-            .prop_map(|(leaderless, grants_leases)| ExecutorAction::Heartbeat { leaderless, grants_leases }),
+        any::<bool>().prop_map(|leaderless| ExecutorAction::Heartbeat { leaderless }),
         trigger().prop_map(ExecutorAction::TriggerCheckpoint),
         notify().prop_map(ExecutorAction::NotifyCheckpoint),
     ];

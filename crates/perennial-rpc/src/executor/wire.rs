@@ -63,11 +63,13 @@ impl From<Hello> for pb::ExecutorHello {
             executions: all(hello.executions),
             stale_commands: hello.stale_commands,
             names: Some(hello.names.into()),
-            beats: hello.beats,
+            // TaskManagers of 0.1.5 read these flags, `grants_leases` below, and those of a registration. The release after 0.2.0 can
+            // stop sending them.
+            beats: true,
             uses_relay: hello.uses_relay,
-            shares_downloads: hello.shares_downloads,
+            shares_downloads: true,
             has_leases: hello.has_leases,
-            reads_compact_deploy: hello.reads_compact_deploy,
+            reads_compact_deploy: true,
         }
     }
 }
@@ -77,7 +79,8 @@ impl TryFrom<pb::ExecutorHello> for Hello {
 
     fn try_from(hello: pb::ExecutorHello) -> Result<Self, WireError> {
         Ok(Self {
-            protocol: hello.protocol,
+            // Releases up to 0.1.5 all say 1. This flag came with 0.1.4.
+            protocol: if hello.protocol > 1 || hello.shares_downloads { hello.protocol } else { 0 },
             job: id(&hello.job, "hello.job")?,
             pid: hello.pid,
             data_port: u16::try_from(hello.data_port).map_err(|_| {
@@ -87,11 +90,8 @@ impl TryFrom<pb::ExecutorHello> for Hello {
             executions: each(hello.executions)?,
             stale_commands: hello.stale_commands,
             names: hello.names.map(TryInto::try_into).transpose()?.unwrap_or_default(),
-            beats: hello.beats,
             uses_relay: hello.uses_relay,
-            shares_downloads: hello.shares_downloads,
             has_leases: hello.has_leases,
-            reads_compact_deploy: hello.reads_compact_deploy,
         })
     }
 }
@@ -129,8 +129,8 @@ impl From<ToExecutor> for pb::ExecutorCommand {
             ExecutorAction::Deploy(deploy) => Wire::Deploy(deploy.into()),
             ExecutorAction::Cancel { attempts } => Wire::Cancel(pb::CancelExecutions { attempts: all(attempts) }),
             ExecutorAction::Stop => Wire::Stop(pb::StopAll {}),
-            ExecutorAction::Heartbeat { leaderless, grants_leases } => {
-                Wire::Heartbeat(pb::ExecutorHeartbeat { leaderless, grants_leases, ..Default::default() })
+            ExecutorAction::Heartbeat { leaderless } => {
+                Wire::Heartbeat(pb::ExecutorHeartbeat { leaderless, grants_leases: !leaderless, ..Default::default() })
             }
             ExecutorAction::GroupWatermark(answer) => {
                 Wire::Heartbeat(pb::ExecutorHeartbeat { group_watermark: Some(answer.into()), ..Default::default() })
@@ -160,9 +160,7 @@ impl TryFrom<pb::ExecutorCommand> for ToExecutor {
             Wire::Heartbeat(pb::ExecutorHeartbeat { lease: Some(grant), .. }) => {
                 ExecutorAction::Lease(grant.try_into()?)
             }
-            Wire::Heartbeat(pb::ExecutorHeartbeat { leaderless, grants_leases, .. }) => {
-                ExecutorAction::Heartbeat { leaderless, grants_leases }
-            }
+            Wire::Heartbeat(pb::ExecutorHeartbeat { leaderless, .. }) => ExecutorAction::Heartbeat { leaderless },
             Wire::TriggerCheckpoint(trigger) => ExecutorAction::TriggerCheckpoint(trigger.try_into()?),
             Wire::NotifyCheckpoint(notice) => ExecutorAction::NotifyCheckpoint(notice.try_into()?),
         };

@@ -281,7 +281,8 @@ pub(crate) fn command_error() -> impl Strategy<Value = CommandError> {
     prop_oneof![
         fence().prop_map(|seen| CommandError::Stale { seen }),
         any::<String>().prop_map(CommandError::Failed),
-        any::<String>().prop_map(CommandError::Unfit)
+        any::<String>().prop_map(CommandError::Unfit),
+        Just(CommandError::ArtifactTooOld)
     ]
 }
 
@@ -304,8 +305,6 @@ fn registration() -> impl Strategy<Value = Registration> {
             hardware,
             drained,
             unfit: drained.then(|| "full".to_owned()),
-            carries_checkpoints: !drained,
-            reads_compact_deploy: pid % 2 == 0,
             version: drained.then(|| pid.to_string()),
             probe_port: (pid % 3 > 0).then_some(ProbePort { port: slots as u16, is_data_port: drained }),
         },
@@ -408,7 +407,6 @@ pub(crate) fn deploy() -> impl Strategy<Value = Deploy> {
             placement,
             executors: executors.clone(),
             vertices,
-            compact: false,
         })
     })
 }

@@ -67,9 +67,9 @@ fn refusals_name_the_field() {
     assert_eq!(text, "malformed message: `execution.attempt` is missing");
 
     let deploy = pb::Deploy {
-        placement: vec![pb::TaskPlacement {
-            attempt: Some(pb::ExecutionAttemptId { vertex: vec![0; 16].into(), subtask: 0, attempt: 0 }),
-            executor: 2,
+        placement_runs: vec![pb::PlacementRun {
+            first: Some(pb::ExecutionAttemptId { vertex: vec![0; 16].into(), subtask: 0, attempt: 0 }),
+            executors: vec![2],
         }],
         executors: vec![pb::ExecutorAddress::default()],
         ..Default::default()

@@ -9,8 +9,8 @@ use perennial_types::{CheckpointId, JobManagerId, LeaderEpoch, MaxParallelism, S
 
 use super::{
     Action, Command, CommandAnswer, CommandDone, CommandError, ExecutionReport, ExecutorAddress, ExecutorReport,
-    FromTaskManager, Hardware, Leadership, LogLevel, Registration, StartExecutor, TaskDeployment, TaskPlacement,
-    TaskProgress, ToTaskManager, VertexShape,
+    FromTaskManager, Hardware, Leadership, LogLevel, Registration, StartExecutor, TaskDeployment, TaskProgress,
+    ToTaskManager, VertexShape,
 };
 use crate::wire::{WireError, execution_state, id, pb};
 
@@ -135,8 +135,8 @@ impl From<Registration> for pb::Registration {
             probe_port: registration.probe_port.map(Into::into),
             drained: registration.drained,
             unfit: registration.unfit,
-            carries_checkpoints: registration.carries_checkpoints,
-            reads_compact_deploy: registration.reads_compact_deploy,
+            carries_checkpoints: true,
+            reads_compact_deploy: true,
         }
     }
 }
@@ -162,8 +162,6 @@ impl TryFrom<pb::Registration> for Registration {
             probe_port: registration.probe_port.map(TryInto::try_into).transpose()?,
             drained: registration.drained,
             unfit: registration.unfit,
-            carries_checkpoints: registration.carries_checkpoints,
-            reads_compact_deploy: registration.reads_compact_deploy,
         })
     }
 }
@@ -493,21 +491,6 @@ impl TryFrom<pb::TaskDeployment> for TaskDeployment {
     }
 }
 
-impl From<TaskPlacement> for pb::TaskPlacement {
-    fn from(place: TaskPlacement) -> Self {
-        Self { attempt: Some(place.attempt.into()), executor: place.executor }
-    }
-}
-
-impl TryFrom<pb::TaskPlacement> for TaskPlacement {
-    type Error = WireError;
-
-    fn try_from(place: pb::TaskPlacement) -> Result<Self, WireError> {
-        let attempt = required(place.attempt, "deploy.placement.attempt")?.try_into()?;
-        Ok(Self { attempt, executor: place.executor })
-    }
-}
-
 impl From<ExecutorAddress> for pb::ExecutorAddress {
     fn from(address: ExecutorAddress) -> Self {
         Self { taskmanager: address.taskmanager.0, data_address: address.data_address }
@@ -552,11 +535,13 @@ impl From<CommandError> for pb::CommandError {
     fn from(error: CommandError) -> Self {
         use pb::command_error::Error as Wire;
         let unfit = matches!(error, CommandError::Unfit(_));
+        let artifact_too_old = matches!(error, CommandError::ArtifactTooOld);
         let error = match error {
             CommandError::Stale { seen } => Wire::Stale(seen.into()),
             CommandError::Failed(reason) | CommandError::Unfit(reason) => Wire::Failed(reason),
+            CommandError::ArtifactTooOld => Wire::Failed(error.to_string()),
         };
-        Self { error: Some(error), unfit }
+        Self { error: Some(error), unfit, artifact_too_old }
     }
 }
 
@@ -567,6 +552,7 @@ impl TryFrom<pb::CommandError> for CommandError {
         use pb::command_error::Error as Wire;
         Ok(match required(error.error, "answer.error")? {
             Wire::Stale(seen) => Self::Stale { seen: seen.into() },
+            Wire::Failed(_) if error.artifact_too_old => Self::ArtifactTooOld,
             Wire::Failed(reason) if error.unfit => Self::Unfit(reason),
             Wire::Failed(reason) => Self::Failed(reason),
         })

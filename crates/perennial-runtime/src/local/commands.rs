@@ -44,7 +44,6 @@ pub(super) fn action(
                     .map(|(taskmanager, data_address)| ExecutorAddress { taskmanager, data_address })
                     .collect(),
                 vertices: graph.vertices.iter().map(VertexShape::from).collect(),
-                compact: false,
             })
         }
         Command::TriggerCheckpoint { checkpoint, kind, location } => {

@@ -83,11 +83,6 @@ impl StateFileReader {
         &self.header
     }
 
-    /// Whether its version predates runs and pages.
-    pub(crate) fn is_plain(&self) -> bool {
-        self.version <= PACKED_VERSION
-    }
-
     /// The blocks of a state of its header that have entries of these key groups, in order of key group, each read when it is its turn.
     ///
     /// A key group may have several blocks, or none, or be in blocks with others.
@@ -223,11 +218,6 @@ impl Block {
     /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.entries == 0
-    }
-
-    /// Its encoded entries, one after the other.
-    pub(crate) fn payload(&self) -> &[u8] {
-        &self.payload
     }
 
     /// Hands out each entry of the key groups that were asked for, its value converted when it was written in another layout. Bytes that are

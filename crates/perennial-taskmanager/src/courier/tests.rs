@@ -1,5 +1,4 @@
 mod batched_reads;
-mod downgrade;
 mod indexes;
 mod packs;
 mod runs;
@@ -183,7 +182,7 @@ fn deployment(report: &CheckpointReport) -> Deploy {
     };
     let (slot, allocation) = (SlotIndex(0), AllocationId::from_bytes([0; 16]));
     let tasks = vec![TaskDeployment { attempt: ATTEMPT, slot, allocation, restore: Some(restore) }];
-    Deploy { tasks, placement: Vec::new(), executors: Vec::new(), vertices: Vec::new(), compact: false }
+    Deploy { tasks, placement: Vec::new(), executors: Vec::new(), vertices: Vec::new() }
 }
 
 fn names_of(courier: &Courier) -> Vec<String> {
@@ -247,8 +246,7 @@ async fn tasks_start_from_files_that_are_here_or_are_fetched_and_checked() {
     let deploy = deployment(&report);
     assert!(Courier::has_to_fetch(&deploy));
     let bring_in = async |courier: &Courier| {
-        let deploy =
-            courier.bring_in(JOB, CLUSTER, deploy.clone(), LazyRuns::Unshared, jobmanagers.clone()).await.unwrap();
+        let deploy = courier.bring_in(JOB, CLUSTER, deploy.clone(), true, jobmanagers.clone()).await.unwrap();
         assert!(!Courier::has_to_fetch(&deploy));
         let restore = deploy.tasks[0].restore.as_ref().unwrap();
         for ((path, _), checkpoint) in restore.operators[0].keyed.iter().zip([1, 2, 1, 2]) {
@@ -276,7 +274,7 @@ async fn the_next_version_of_a_job_downloads_nothing_that_was_offered() {
     courier.offer_files(JOB, successor);
     courier.forget(JOB);
     for (job, downloads) in [(successor, 0), (JobId::from_bytes([9; 16]), 2)] {
-        courier.bring_in(job, CLUSTER, deployment(&report), LazyRuns::Unshared, jobmanagers.clone()).await.unwrap();
+        courier.bring_in(job, CLUSTER, deployment(&report), true, jobmanagers.clone()).await.unwrap();
         assert_eq!(store.asked().2, downloads);
         assert_eq!(fs::read(courier.path(job, CheckpointId(2), &file(1))).unwrap(), content(1));
     }
@@ -298,8 +296,7 @@ async fn a_run_is_local_where_it_was_written_until_its_restore_fails() {
             .into_iter()
             .enumerate()
     {
-        let lazy_runs = if uses_relay { LazyRuns::Unshared } else { LazyRuns::None };
-        let deploy = courier.bring_in(JOB, CLUSTER, deployment(&report), lazy_runs, jobmanagers.clone()).await;
+        let deploy = courier.bring_in(JOB, CLUSTER, deployment(&report), uses_relay, jobmanagers.clone()).await;
         let restore = deploy.unwrap().tasks.remove(0).restore.unwrap();
         let homes = restore.operators[0].keyed.iter().map(|(location, _)| Home::of(location) == Home::Cluster);
         assert_eq!((homes.collect::<Vec<_>>(), store.asked().2), (vec![is_left; 2], gets), "row {row}");
@@ -357,7 +354,7 @@ async fn a_small_file_reaches_another_machine_without_the_store() {
     assert_eq!(serde_json::from_str::<Vec<StateFile>>(&logged).unwrap(), files(&report));
 
     let courier = Courier::new(there.path().to_owned());
-    let deploy = courier.bring_in(JOB, CLUSTER, deployment(&report), LazyRuns::Unshared, Vec::new()).await.unwrap();
+    let deploy = courier.bring_in(JOB, CLUSTER, deployment(&report), true, Vec::new()).await.unwrap();
     for (path, file) in &deploy.tasks[0].restore.as_ref().unwrap().operators[0].keyed {
         assert_eq!((fs::read(path).unwrap(), &file.inline), (b"\x00small\xff".to_vec(), &None));
     }
@@ -468,7 +465,7 @@ async fn a_copy_that_is_damaged_after_its_download_is_restored_again() {
     let failure = "the state of operator `count` cannot be restored: a-0-0-3.state is damaged at byte 8";
     assert!(!courier.can_restore_again(JOB, 0, failure), "the checkpoint is in external storage");
     let report = courier.bring_out(take(&courier, 2, &[]), jobmanagers.clone()).await;
-    courier.bring_in(JOB, CLUSTER, deployment(&report), LazyRuns::Unshared, jobmanagers).await.unwrap();
+    courier.bring_in(JOB, CLUSTER, deployment(&report), true, jobmanagers).await.unwrap();
     assert!(!courier.can_restore_again(JOB, 1, "division by zero"));
     let retried = [1, 1, 2, 3, 4].map(|attempt| courier.can_restore_again(JOB, attempt, failure));
     assert_eq!(retried, [true, true, true, true, false]);
@@ -489,7 +486,7 @@ async fn damage_that_a_restore_or_a_task_finds_is_counted() {
         let report = courier.bring_out(take(&courier, 2, &[]), jobmanagers.clone()).await;
         courier.task_failed(JOB, "s3://bucket/input is damaged");
         damage(&courier, &courier.path(JOB, CheckpointId(2), &file(2)));
-        courier.bring_in(JOB, CLUSTER, deployment(&report), LazyRuns::Unshared, jobmanagers).await.unwrap();
+        courier.bring_in(JOB, CLUSTER, deployment(&report), true, jobmanagers).await.unwrap();
         assert_eq!(courier.damaged_count(), 1, "row {row}");
     }
 }
@@ -508,5 +505,5 @@ async fn a_file_is_not_hashed_again_by_an_upload_or_a_restore() {
     });
     let report = courier.bring_out(report(2, &[]), jobmanagers).await;
     assert_eq!(files(&report)[0].digest, Some(marker));
-    courier.bring_in(JOB, CLUSTER, deployment(&report), LazyRuns::All, Vec::new()).await.unwrap();
+    courier.bring_in(JOB, CLUSTER, deployment(&report), true, Vec::new()).await.unwrap();
 }

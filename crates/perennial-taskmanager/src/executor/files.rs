@@ -7,13 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use perennial_rpc::executor::ExecutorSpec;
-use perennial_state::Places;
-use perennial_types::config::Origin;
-use perennial_types::{ArtifactDigest, ClusterId, Configuration, JobId};
+use perennial_types::{ArtifactDigest, ClusterId, JobId};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::process::keeper_address;
 use crate::working_dir::socket_for;
 
 /// Files with the output of ended jobs that are kept.
@@ -92,16 +89,6 @@ impl ExecutorFiles {
         fs::create_dir_all(&self.dir)?;
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(self.spec())?;
         file.write_all(&serde_json::to_vec_pretty(spec)?)
-    }
-
-    /// The directories and object stores as the executor reaches them: a job may bring its own S3 options.
-    pub(crate) fn places(&self) -> io::Result<Places> {
-        let spec: ExecutorSpec = serde_json::from_slice(&fs::read(self.spec())?)?;
-        let mut config = Configuration::new();
-        for (key, value) in spec.config.iter().filter(|(key, _)| key.starts_with("s3.")) {
-            config.set(key, value, Origin::Flag(format!("job option {key}"))).map_err(io::Error::other)?;
-        }
-        Ok(Places::new(&config).with_keeper(keeper_address(&spec.config)).with_carried(spec.carried))
     }
 
     /// Says who the executor is, atomically.

@@ -4,9 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use perennial_rpc::executor::{
-    ExecutorAction, FromExecutor, Hello, ReadError, ToExecutor, receive_from_executor, send_to_executor,
-};
+use perennial_rpc::executor::{FromExecutor, Hello, ReadError, ToExecutor, receive_from_executor, send_to_executor};
 use perennial_rpc::transport::peer_timeout;
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -45,8 +43,6 @@ pub(crate) enum LinkError {
 pub(crate) struct Link {
     to: OwnedWriteHalf,
     from: mpsc::Receiver<Result<FromExecutor, ReadError>>,
-    /// A job keeps the library that it was compiled with.
-    reads_compact_deploy: bool,
     _reader: AbortOnDropHandle<()>,
 }
 
@@ -86,14 +82,11 @@ impl Link {
         };
         let (sender, from) = mpsc::channel(READ_AHEAD);
         let reader = AbortOnDropHandle::new(perennial_base::spawn(read(reader, sender)));
-        Ok((Self { to, from, reads_compact_deploy: hello.reads_compact_deploy, _reader: reader }, hello))
+        Ok((Self { to, from, _reader: reader }, hello))
     }
 
     /// Sends a message. After an error, or when the call was dropped, the link is of no use any more.
-    pub(crate) async fn send(&mut self, mut message: ToExecutor) -> Result<(), LinkError> {
-        if let ExecutorAction::Deploy(deploy) = &mut message.action {
-            deploy.compact = self.reads_compact_deploy;
-        }
+    pub(crate) async fn send(&mut self, message: ToExecutor) -> Result<(), LinkError> {
         let limit = peer_timeout(SEND_TIMEOUT);
         match timeout(limit, send_to_executor(&mut self.to, message)).await {
             Ok(sent) => sent.map_err(LinkError::Io),
@@ -119,62 +112,6 @@ async fn read(mut from: OwnedReadHalf, to: mpsc::Sender<Result<FromExecutor, Rea
         let last = message.is_err();
         if to.send(message).await.is_err() || last {
             return;
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use perennial_rpc::executor::{write_from_executor, write_to_executor};
-    use perennial_rpc::taskmanager::{Deploy, TaskPlacement};
-    use perennial_types::{ExecutionAttemptId, Fence, JobId, VertexId};
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::UnixListener;
-
-    use super::*;
-
-    fn deployment(compact: bool) -> ToExecutor {
-        let attempt = ExecutionAttemptId { vertex: VertexId::from_bytes([1; 16]), subtask: 0, attempt: 0 };
-        let placement = vec![TaskPlacement { attempt, executor: 0 }];
-        let deploy = Deploy { tasks: vec![], placement, executors: vec![], vertices: vec![], compact };
-        ToExecutor { fence: Fence::default(), id: 1, action: ExecutorAction::Deploy(deploy) }
-    }
-
-    #[tokio::test]
-    async fn deployments_are_compact_only_for_executors_that_announce_it() {
-        let dir = tempfile::tempdir().unwrap();
-        let socket = dir.path().join("socket");
-        let listener = UnixListener::bind(&socket).unwrap();
-        for reads_compact_deploy in [false, true] {
-            let hello = Hello {
-                protocol: 1,
-                job: JobId::from_bytes([1; 16]),
-                pid: 1,
-                data_port: 1,
-                fence: Fence::default(),
-                executions: Vec::new(),
-                stale_commands: 0,
-                names: Default::default(),
-                beats: true,
-                uses_relay: false,
-                shares_downloads: false,
-                has_leases: false,
-                reads_compact_deploy,
-            };
-            let [mut greeting, mut received, mut expected]: [Vec<u8>; 3] = Default::default();
-            write_from_executor(&mut greeting, &FromExecutor::Hello(hello)).unwrap();
-            let executor = async {
-                let (mut stream, _) = listener.accept().await.unwrap();
-                stream.write_all(&greeting).await.unwrap();
-                stream.read_to_end(&mut received).await.unwrap();
-            };
-            let taskmanager = async {
-                let (mut link, _) = Link::try_open(&socket).await.unwrap();
-                link.send(deployment(!reads_compact_deploy)).await.unwrap();
-            };
-            tokio::join!(executor, taskmanager);
-            write_to_executor(&mut expected, &deployment(reads_compact_deploy)).unwrap();
-            assert_eq!(received, expected);
         }
     }
 }

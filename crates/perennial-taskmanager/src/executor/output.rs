@@ -105,11 +105,11 @@ fn show(job: JobId, lines: &Lines) {
 
 /// The level of a warning or an error, and the line without time and level.
 ///
-/// Jobs log as `TIME  WARN TARGET: TEXT`. Those compiled with the first versions of the library print `WARN TEXT`.
+/// Jobs log as `TIME  WARN TARGET: TEXT`.
 fn urgency(line: &str) -> Option<(Level, &str)> {
     let is_time = |word: &str| word.ends_with('Z') && word.starts_with(|first: char| first.is_ascii_digit());
-    let line = line.split_once(' ').filter(|(time, _)| is_time(time)).map_or(line, |(_, rest)| rest.trim_start());
-    let (level, text) = line.split_once(' ')?;
+    let (_, rest) = line.split_once(' ').filter(|(time, _)| is_time(time))?;
+    let (level, text) = rest.trim_start().split_once(' ')?;
     match level {
         "ERROR" => Some((Level::ERROR, text)),
         "WARN" => Some((Level::WARN, text)),
@@ -274,8 +274,9 @@ mod tests {
             urgency("2026-12-21T10:42:07.120123Z ERROR job: it is lost"),
             Some((Level::ERROR, "job: it is lost"))
         );
-        assert_eq!(urgency("WARN of an older library"), Some((Level::WARN, "of an older library")));
-        for other in ["2026-12-21T10:42:07.120123Z  INFO job: it runs", "WARNING", "an ERROR later", "", " WARN"] {
+        for other in
+            ["2026-12-21T10:42:07.120123Z  INFO job: it runs", "WARN without a time", "an ERROR later", "", " WARN"]
+        {
             assert_eq!(urgency(other), None, "{other}");
         }
     }

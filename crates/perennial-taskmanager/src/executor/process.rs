@@ -39,7 +39,7 @@ const STORE_VARIABLES: [&str; 5] = ["AWS_", "HTTPS_PROXY", "NO_PROXY", "https_pr
 const KEEPER_VARIABLE: &str = "PERENNIAL_CHECKPOINT_KEEPER";
 
 /// The value of [`KEEPER_VARIABLE`] for a job with these options.
-pub(super) fn keeper_address(config: &BTreeMap<String, String>) -> Option<String> {
+fn keeper_address(config: &BTreeMap<String, String>) -> Option<String> {
     let port = config.get(options::REST_PORT.key).map_or(options::REST_PORT.default, String::as_str);
     config.get(options::JOBMANAGER_RPC_ADDRESS.key).map(|host| with_port(host, port))
 }

@@ -17,7 +17,6 @@ use super::output::Output;
 use super::process::{Ended, Process};
 use super::{ADOPT_TIMEOUT, ExecutorEvent, KILL_TIMEOUT, ORDERS_MAX, Order, Sink, Supervisor, check};
 use crate::artifacts::Artifact;
-use crate::courier::{LazyRuns, legacy_format};
 
 /// Shortest silence after which an executor is taken for one that stands still: it says something once a second.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
@@ -42,8 +41,6 @@ pub(super) struct Running {
     hello: Option<Hello>,
     /// Highest token it may have seen.
     fence: Fence,
-    /// Whether it says something once a second.
-    beats: bool,
     /// Heartbeats that it was sent since it said something. Counted, and not timed: when this process stood still itself, what was said meanwhile
     /// comes after the clock.
     unheard: u32,
@@ -90,7 +87,6 @@ impl Running {
             output,
             memory: MemoryWatch::start(),
             fence: hello.fence,
-            beats: false,
             unheard: 0,
             stale_commands: 0,
             link: Some(link),
@@ -123,19 +119,13 @@ impl Running {
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             if let Some(hello) = self.hello.take() {
-                let lazy_runs = match (hello.uses_relay, hello.shares_downloads) {
-                    (false, _) => LazyRuns::None,
-                    (true, false) => LazyRuns::Unshared,
-                    (true, true) => LazyRuns::All,
-                };
-                let legacy_format = legacy_format(&hello);
-                let Hello { pid, data_port, fence, executions, stale_commands, names, beats, has_leases, .. } = hello;
-                (self.beats, self.unheard) = (beats, 0);
+                let Hello { pid, data_port, fence, executions, stale_commands, names, uses_relay, has_leases, .. } =
+                    hello;
+                self.unheard = 0;
                 self.fence = self.fence.max(fence);
                 self.refused(supervisor, stale_commands).await;
                 let executions = self.ours(executions);
-                let ready =
-                    ExecutorEvent::Ready { data_port, executions, pid, names, lazy_runs, legacy_format, has_leases };
+                let ready = ExecutorEvent::Ready { data_port, executions, pid, names, uses_relay, has_leases };
                 supervisor.events.tell(ready).await;
             }
             match self.next_wake(supervisor, &mut heartbeat).await {
@@ -197,7 +187,7 @@ impl Running {
                 Wake::Heartbeat => {
                     let silence = supervisor.settings.heartbeat_interval.saturating_mul(self.unheard);
                     let is_silent = silence >= supervisor.settings.heartbeat_timeout.max(SILENCE_MIN);
-                    if self.beats && is_silent && !self.process.is_ready_to_run() {
+                    if is_silent && !self.process.is_ready_to_run() {
                         let silence = format_duration(silence);
                         let cause = format!(
                             "killed, because it was unresponsive: it sent nothing for {silence} (heartbeat.timeout)"
@@ -230,7 +220,7 @@ impl Running {
             biased;
             () = supervisor.leave.cancelled() => Wake::Leave,
             // That there is a leader comes before its orders.
-            Ok(()) = supervisor.leader.changed() => Wake::Leadership,
+            Ok(()) = supervisor.has_leader.changed() => Wake::Leadership,
             Some(order) = supervisor.orders.recv() => Wake::Ordered(order),
             () = until(deadline) => Wake::Deadline,
             said = next(link) => Wake::Said(said),
@@ -314,9 +304,8 @@ impl Running {
 
     /// Says that the TaskManager lives, and whether it has a leader.
     async fn beat<S>(&mut self, supervisor: &mut Supervisor<S>) {
-        let leader = *supervisor.leader.borrow_and_update();
-        let grants_leases = leader.is_some_and(|leader| leader.grants_leases);
-        self.send(self.fence, 0, ExecutorAction::Heartbeat { leaderless: leader.is_none(), grants_leases }).await;
+        let leaderless = !*supervisor.has_leader.borrow_and_update();
+        self.send(self.fence, 0, ExecutorAction::Heartbeat { leaderless }).await;
     }
 
     /// Sends a message now, or once the connection is up again. Heartbeats are not worth keeping.

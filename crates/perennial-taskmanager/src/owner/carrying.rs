@@ -16,7 +16,7 @@ use tracing::warn;
 use super::commands::ReplyTo;
 use super::executors::{Executor, Stage};
 use super::{Event, Owner};
-use crate::courier::{Courier, LazyRuns, Relay};
+use crate::courier::{Courier, Relay};
 use crate::executor::Order;
 
 /// Commands that wait for one deployment. A leader sends a handful.
@@ -237,23 +237,17 @@ impl Owner {
         else {
             return Some(command);
         };
-        let legacy_format = self.executors.get(&job).and_then(|executor| executor.legacy_format);
-        let restores = deploy.tasks.iter().any(|task| task.restore.is_some());
-        let legacy = legacy_format.filter(|_| restores).map(|format| (format, self.files(job)));
-        if legacy.is_none() && !Courier::has_to_fetch(deploy) {
+        if !Courier::has_to_fetch(deploy) {
             return Some(command);
         }
         let executor = self.executors.get(&job).filter(|_| self.carrying.has_relay());
-        let lazy_runs = executor.map_or(LazyRuns::None, |executor| executor.lazy_runs);
+        let uses_relay = executor.is_some_and(|executor| executor.uses_relay);
         self.update_relay();
         self.carrying.fetches += 1;
         let (number, deploy) = (self.carrying.fetches, deploy.clone());
         let (courier, keepers, events) = (self.courier.clone(), self.keepers(), self.events.clone());
         let fetching = perennial_base::spawn(async move {
-            let deploy = match (courier.bring_in(job, cluster, deploy, lazy_runs, keepers.clone()).await, legacy) {
-                (Ok(deploy), Some(legacy)) => courier.downgrade(job, cluster, deploy, legacy, keepers).await,
-                (result, _) => result,
-            };
+            let deploy = courier.bring_in(job, cluster, deploy, uses_relay, keepers).await;
             events.tell(Event::BroughtIn { job, number, deploy: deploy.map(Box::new) }).await;
         });
         let (then, task) = (VecDeque::new(), AbortOnDropHandle::new(fetching));

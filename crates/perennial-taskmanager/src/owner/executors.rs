@@ -6,7 +6,6 @@ use perennial_base::OnError;
 use perennial_rpc::taskmanager::{
     CheckpointReport, CommandDone, CommandError, ExecutionReport, FromTaskManager, Registrar, StartExecutor,
 };
-use perennial_state::LegacyFormat;
 use perennial_types::{ArtifactDigest, Declined, Fence, JobId, with_port};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -15,7 +14,6 @@ use tracing::{error, info, warn};
 use super::commands::ReplyTo;
 use super::metrics::MeasuredExecutor;
 use super::{ExecutorEvents, Owner};
-use crate::courier::LazyRuns;
 use crate::executor::{ExecutorEvent, ExecutorFiles, ExecutorHandle, Order, Origin, Process, Supervisor, Surroundings};
 
 /// Time executors have to end when the TaskManager stops them all. Shorter than what service managers and containers
@@ -33,10 +31,8 @@ pub(super) struct Executor {
     data_port: u16,
     /// What is measured of it; none before it takes commands.
     pub(super) measured: Option<MeasuredExecutor>,
-    /// Which runs it fetches by itself.
-    pub(super) lazy_runs: LazyRuns,
-    /// Which state it can read; none if it reads all.
-    pub(super) legacy_format: Option<LegacyFormat>,
+    /// Whether it downloads runs through the relay while its tasks work.
+    pub(super) uses_relay: bool,
     /// Whether its sinks have leases.
     pub(super) has_leases: bool,
     /// Whether this process has started it and has not given it tasks yet.
@@ -88,8 +84,7 @@ impl Owner {
                 stage: Stage::Starting { waiting },
                 data_port,
                 measured: None,
-                lazy_runs: LazyRuns::None,
-                legacy_format: None,
+                uses_relay: false,
                 has_leases: false,
                 is_standby: true,
             },
@@ -105,7 +100,7 @@ impl Owner {
             cache: self.cache.clone(),
             carried: self.dir.checkpoints(),
             relay: self.carrying.has_relay().then(|| self.dir.relay()),
-            leader: self.led_by.subscribe(),
+            has_leader: self.has_leader.subscribe(),
             leave: self.leave.clone(),
         };
         let (supervisor, handle) = Supervisor::new(job, surroundings, self.files(job), events);
@@ -181,8 +176,7 @@ impl Owner {
                     stage: Stage::Adopting,
                     data_port: 0,
                     measured: None,
-                    lazy_runs: LazyRuns::None,
-                    legacy_format: None,
+                    uses_relay: false,
                     has_leases: false,
                     is_standby: false,
                 },
@@ -197,11 +191,10 @@ impl Owner {
 
     pub(super) fn executor(&mut self, job: JobId, event: ExecutorEvent) {
         match event {
-            ExecutorEvent::Ready { data_port, executions, pid, names, lazy_runs, legacy_format, has_leases } => {
+            ExecutorEvent::Ready { data_port, executions, pid, names, uses_relay, has_leases } => {
                 if let Some(executor) = self.executors.get_mut(&job) {
                     executor.measured = Some(MeasuredExecutor::new(pid, names));
-                    executor.lazy_runs = lazy_runs;
-                    executor.legacy_format = legacy_format;
+                    executor.uses_relay = uses_relay;
                     executor.has_leases = has_leases;
                 }
                 self.ready(job, data_port, executions);

@@ -62,11 +62,8 @@ fn serve(mode: &str, spec: &ExecutorSpec) -> ! {
             executions: executions.values().cloned().collect(),
             stale_commands,
             names: JobNames::default(),
-            beats: false,
             uses_relay: false,
-            shares_downloads: false,
             has_leases: true,
-            reads_compact_deploy: false,
         };
         let say = |stream: &mut UnixStream, message| _ = write_from_executor(stream, &message);
         say(&mut stream, FromExecutor::Hello(hello));
@@ -112,9 +109,11 @@ fn serve(mode: &str, spec: &ExecutorSpec) -> ! {
                         std::process::exit(0);
                     }
                     ExecutorAction::TriggerCheckpoint(_) | ExecutorAction::NotifyCheckpoint(_) => {}
-                    ExecutorAction::Heartbeat { .. } | ExecutorAction::GroupWatermark(_) | ExecutorAction::Lease(_) => {
+                    ExecutorAction::Heartbeat { .. } => {
+                        say(&mut stream, FromExecutor::Progress(Vec::new()));
                         continue;
                     }
+                    ExecutorAction::GroupWatermark(_) | ExecutorAction::Lease(_) => continue,
                 }
             }
             say(&mut stream, FromExecutor::Answer { id: command.id, result });

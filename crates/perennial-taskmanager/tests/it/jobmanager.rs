@@ -188,8 +188,7 @@ impl TaskManagerGateway for JobManager {
                 match &message {
                     FromTaskManager::Heartbeat { .. } => _ = to.try_send(ToTaskManager::Heartbeat),
                     FromTaskManager::Register(_) if !jobmanager.state.lock().unwrap().hesitates => {
-                        _ = to
-                            .try_send(ToTaskManager::Registered { cluster: jobmanager.cluster, grants_leases: false });
+                        _ = to.try_send(ToTaskManager::Registered { cluster: jobmanager.cluster, grants_leases: true });
                     }
                     _ => {}
                 }

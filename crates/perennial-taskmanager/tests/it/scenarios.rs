@@ -98,7 +98,6 @@ fn deploy(slots: &[u32]) -> Action {
         placement: vec![],
         executors: vec![],
         vertices: vec![],
-        compact: false,
     })
 }
 
@@ -391,8 +390,7 @@ async fn an_executor_that_does_not_start_is_an_answer_with_its_last_words() {
     assert!(text.contains("did not accept commands within 300 ms"), "{text}");
     let text = reason(start_executor(&leader, 5, JOB, "impostor").await);
     assert!(text.contains("runs job ffff"), "{text}");
-    let text = reason(start_executor(&leader, 5, JOB, "old").await);
-    assert!(text.contains("build the job with a newer library"), "{text}");
+    assert_eq!(start_executor(&leader, 5, JOB, "old").await, Err(CommandError::ArtifactTooOld));
     let junk = b"not an executable";
     let text = reason(leader.command(5, JOB, start(leader.store(junk), junk)).await);
     assert!(text.contains("process for the executable `job` was not started"), "{text}");

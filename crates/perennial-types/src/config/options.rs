@@ -195,7 +195,7 @@ options! {
         "How at-least-once sinks are stopped when their task has been replaced. `auto`: sinks that write by key are \
          fenced by the database, or else need a lease from the leader. `lease`: all need a lease, and so wait while \
          the JobManagers have no quorum. `best-effort`: none needs a lease, and late writes can overwrite newer rows. \
-         Set it per job: jobs built with 0.1.4 or older refuse it.";
+         Set it per job: jobs built with 0.1.4 refuse it.";
     PROCESS_MEMORY_SIZE: Option<ByteSize> = "taskmanager.memory.process.size", "",
         "Total memory of a TaskManager and its job processes. It sizes the memory for state and is not a hard limit. \
          If the container or machine has less memory, that amount is used instead. 0 means unset.";

@@ -148,11 +148,6 @@ impl Deployment {
         slots
     }
 
-    /// Removes the fields that release 0.1.3 does not know. Its members would drop them, and pin other jobs and artifacts.
-    pub fn remove_newer_fields(&mut self) {
-        (self.previous, self.superseded, self.undone_scale_up) = (Vec::new(), None, None);
-    }
-
     /// What users see of it. `parallelism` is that of its job, unless the job has ended.
     pub fn into_status(self, job_status: Option<JobStatus>, parallelism: Option<u32>) -> DeploymentStatus {
         let pinned = self.pinned_jobs().filter(|job| Some(*job) != self.job);

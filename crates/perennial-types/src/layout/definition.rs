@@ -113,8 +113,8 @@ impl Definition {
 
     /// A state without contents that carries it.
     ///
-    /// [`OperatorInfo`] is released and cannot gain a field. JobManagers of release 0.1.3 store the names of a state's types in each
-    /// checkpoint, but compare only its layout.
+    /// That is its stored form. It stays encoded in an [`OperatorInfo`], because the checksum of a checkpoint's metadata is computed again
+    /// from the decoded value.
     pub fn to_state(&self) -> StateLayout {
         let json = serde_json::to_string(self).unwrap_or_default();
         StateLayout { types: (String::new(), json), ..StateLayout::opaque(STATE) }

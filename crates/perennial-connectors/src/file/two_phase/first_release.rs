@@ -52,31 +52,6 @@ mod tests {
         \0\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\0\0\0\0\x08\0\0\0bucket=0\
         \x01\0\0\0\0\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01\0\0\0\x08\0\0\0bucket=0\x1c\x02\0\0\0\0\0\0";
 
-    /// Only the feature `s3` links the crate that converts state.
-    #[cfg(feature = "s3")]
-    #[test]
-    fn a_transaction_is_downgraded_only_for_the_first_release() {
-        use perennial_state::LegacyFormat;
-        use perennial_types::layout::{StateLayout, TRANSACTIONS, encoded};
-        use perennial_types::{OperatorInfo, OperatorRestore};
-
-        let current = encoded(&transaction(WRITTEN).unwrap());
-        let mut taken = OperatorInfo::new("files", "files");
-        taken.states = vec![StateLayout::plain::<FileTransaction>(TRANSACTIONS)];
-        let mut operator = OperatorRestore {
-            operator: taken.id,
-            taken: Some(taken),
-            keyed: Vec::new(),
-            list: vec![current.clone()],
-            union_list: [].into(),
-            broadcast: None,
-        };
-        LegacyFormat::Plain.downgrade_transactions(&mut operator).unwrap();
-        assert_eq!(operator.list, [current]);
-        LegacyFormat::WithoutLayouts.downgrade_transactions(&mut operator).unwrap();
-        assert_eq!(operator.list, [WRITTEN]);
-    }
-
     #[test]
     fn a_transaction_of_the_first_release_is_read() {
         assert!(decoded::<FileTransaction>(WRITTEN).is_err());

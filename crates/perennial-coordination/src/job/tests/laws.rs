@@ -65,6 +65,7 @@ fn event(shape: Shape) -> impl Strategy<Value = Event> {
         1 => name().prop_map(|taskmanager| Event::TaskManagerLost { taskmanager, reason: "silent".to_owned() }),
         1 => name().prop_map(|taskmanager| Event::TaskManagerDrained { taskmanager }),
         1 => Just(Event::SlotsReclaimed),
+        1 => name().prop_map(|taskmanager| Event::ArtifactTooOld { taskmanager }),
         1 => (0u32..3).prop_map(|wait| Event::TimerFired(Timer::Drain(wait))),
         1 => name().prop_map(|taskmanager| Event::TaskManagerSuspected { taskmanager, silence: Duration::from_millis(400) }),
         1 => name().prop_map(|taskmanager| Event::TaskManagerAbsent { taskmanager, data_address: "x:1".to_owned() }),

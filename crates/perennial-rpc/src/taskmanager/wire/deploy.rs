@@ -1,8 +1,5 @@
-//! Deployments to and from the wire, in the plain and the compact encoding.
-//!
-//! The plain one repeats union and broadcast state for each task, and has a full id for each execution of the job. The compact one
-//! has such state once, and a byte or two for an execution. It is sent only to receivers that announce it. Any other would find no
-//! placement in it and refuse it, so no task can start without its state.
+//! Deployments to and from the wire. Union and broadcast state is sent once for all tasks that share it, and an execution takes a byte or
+//! two.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,13 +11,9 @@ use crate::taskmanager::{Deploy, TaskDeployment, TaskPlacement};
 use crate::wire::{WireError, pb};
 
 impl From<Deploy> for pb::Deploy {
-    fn from(Deploy { tasks, placement, executors, vertices, compact }: Deploy) -> Self {
-        let common = Self { executors: all(executors), vertices: all(vertices), ..Self::default() };
-        if compact {
-            Self { tasks: encode_tasks(tasks), placement_runs: encode_runs(&placement), ..common }
-        } else {
-            Self { tasks: all(tasks), placement: all(placement), ..common }
-        }
+    fn from(Deploy { tasks, placement, executors, vertices }: Deploy) -> Self {
+        let (tasks, placement_runs) = (encode_tasks(tasks), encode_runs(&placement));
+        Self { tasks, placement_runs, executors: all(executors), vertices: all(vertices) }
     }
 }
 
@@ -28,7 +21,7 @@ impl TryFrom<pb::Deploy> for Deploy {
     type Error = WireError;
 
     fn try_from(deploy: pb::Deploy) -> Result<Self, WireError> {
-        let mut placement: Vec<TaskPlacement> = each(deploy.placement)?;
+        let mut placement: Vec<TaskPlacement> = Vec::new();
         for run in deploy.placement_runs {
             let first: ExecutionAttemptId = required(run.first, "deploy.placement_runs.first")?.try_into()?;
             let attempts = (first.subtask..=u32::MAX).map(|subtask| ExecutionAttemptId { subtask, ..first });
@@ -47,8 +40,6 @@ impl TryFrom<pb::Deploy> for Deploy {
             placement,
             executors: all(deploy.executors),
             vertices: each(deploy.vertices)?,
-            // The next receiver may be older than this one.
-            compact: false,
         })
     }
 }
@@ -163,36 +154,21 @@ mod tests {
                 2
             ],
             vertices: Vec::new(),
-            compact: false,
         }
-    }
-
-    fn compact(deploy: Deploy) -> pb::Deploy {
-        Deploy { compact: true, ..deploy }.into()
     }
 
     #[test]
     fn shared_state_is_sent_once_on_each_hop() {
-        let sent = compact(wide());
+        let sent = pb::Deploy::from(wide());
         assert!(sent.encoded_len() < 4 * STATE_BYTES + 2500, "{}", sent.encoded_len());
-        assert!(sent.placement.is_empty(), "an older executor would refuse it");
         let received = Deploy::try_from(sent.clone()).unwrap();
         assert_eq!(received, wide());
-        assert_eq!(compact(received), sent);
-    }
-
-    #[test]
-    fn a_compact_deployment_is_forwarded_in_full_by_default() {
-        let mut forwarded = pb::Deploy::from(Deploy::try_from(compact(wide())).unwrap());
-        assert_eq!(forwarded.placement.len(), 1000);
-        assert!(
-            wire_operators(&mut forwarded.tasks).all(|state| state.union_list.len() == 1 && state.broadcast.is_some())
-        );
+        assert_eq!(pb::Deploy::from(received), sent);
     }
 
     #[test]
     fn a_reference_to_missing_state_is_refused() {
-        let mut sent = compact(wide());
+        let mut sent = pb::Deploy::from(wide());
         sent.tasks.remove(0);
         assert_eq!(Deploy::try_from(sent), Err(WireError::missing("restore.union_list")));
     }
@@ -201,9 +177,9 @@ mod tests {
         #![proptest_config(seeded(256))]
 
         #[test]
-        fn every_compact_deployment_round_trips(mut deploy in arbitrary::deploy()) {
+        fn every_deployment_round_trips(mut deploy in arbitrary::deploy()) {
             deploy.tasks.extend_from_within(..);
-            prop_assert_eq!(Deploy::try_from(compact(deploy.clone())), Ok(deploy));
+            prop_assert_eq!(Deploy::try_from(pb::Deploy::from(deploy.clone())), Ok(deploy));
         }
     }
 }

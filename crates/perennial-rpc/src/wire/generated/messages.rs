@@ -725,8 +725,6 @@ pub struct StartExecutor {
 pub struct Deploy {
     #[prost(message, repeated, tag = "1")]
     pub tasks: ::prost::alloc::vec::Vec<TaskDeployment>,
-    #[prost(message, repeated, tag = "2")]
-    pub placement: ::prost::alloc::vec::Vec<TaskPlacement>,
     #[prost(message, repeated, tag = "3")]
     pub executors: ::prost::alloc::vec::Vec<ExecutorAddress>,
     #[prost(message, repeated, tag = "4")]
@@ -760,13 +758,6 @@ pub struct TaskDeployment {
     pub allocation: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "4")]
     pub restore: ::core::option::Option<TaskRestore>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TaskPlacement {
-    #[prost(message, optional, tag = "1")]
-    pub attempt: ::core::option::Option<ExecutionAttemptId>,
-    #[prost(uint32, tag = "2")]
-    pub executor: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExecutorAddress {
@@ -961,6 +952,8 @@ pub struct CommandDone {}
 pub struct CommandError {
     #[prost(bool, tag = "3")]
     pub unfit: bool,
+    #[prost(bool, tag = "4")]
+    pub artifact_too_old: bool,
     #[prost(oneof = "command_error::Error", tags = "1, 2")]
     pub error: ::core::option::Option<command_error::Error>,
 }

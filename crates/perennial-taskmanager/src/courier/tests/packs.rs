@@ -79,9 +79,7 @@ impl Scene {
         self.store.asked();
         let tasks = reports.iter().flat_map(|report| deployment(report).tasks).collect();
         let deploy = Deploy { tasks, ..deployment(&reports[0]) };
-        for task in
-            courier.bring_in(JOB, CLUSTER, deploy, LazyRuns::Unshared, self.jobmanagers.clone()).await.unwrap().tasks
-        {
+        for task in courier.bring_in(JOB, CLUSTER, deploy, true, self.jobmanagers.clone()).await.unwrap().tasks {
             for (path, file) in &task.restore.unwrap().operators[0].keyed {
                 assert!(fs::read(path).unwrap() == bytes_of(&file.name, file.bytes as usize), "{path}");
             }
@@ -183,10 +181,7 @@ async fn wrong_bytes_of_a_pack_are_downloaded_from_another_jobmanager() {
     assert_eq!(scene.restore_elsewhere(&reports).await, 1);
 
     let empty = Scene::new().await;
-    let lost = empty
-        .courier
-        .bring_in(JOB, CLUSTER, deployment(&reports[0]), LazyRuns::Unshared, empty.jobmanagers.clone())
-        .await;
+    let lost = empty.courier.bring_in(JOB, CLUSTER, deployment(&reports[0]), true, empty.jobmanagers.clone()).await;
     assert!(lost.unwrap_err().ends_with(MISSING_STATE_HINT));
 }
 

@@ -68,7 +68,7 @@ impl Spare {
 
     async fn restores_locally(&self, checkpoint: u64) -> bool {
         let deploy = deployment(&inherited(checkpoint));
-        let mut deploy = self.courier.bring_in(JOB, CLUSTER, deploy, LazyRuns::All, Vec::new()).await.unwrap();
+        let mut deploy = self.courier.bring_in(JOB, CLUSTER, deploy, true, Vec::new()).await.unwrap();
         let restore = deploy.tasks.remove(0).restore.unwrap();
         let location = &restore.operators[0].keyed[0].0;
         let is_local = Home::of(location) == Home::Storage;
