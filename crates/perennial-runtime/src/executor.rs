@@ -37,7 +37,7 @@ use perennial_types::{ARTIFACT_PROTOCOL, Fence, with_port};
 
 use self::leaderless::Leadership;
 use self::output::RollingOutput;
-use self::relayed::Relayed;
+use self::relayed::{Relayed, Retries};
 use self::stuck::Watch;
 pub(crate) use self::task_executor::{About, StartSlot, TaskExecutor};
 use crate::ExecutableJob;
@@ -155,12 +155,14 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
     let settings = TaskSettings::new(&config);
     let mut places =
         Places::new(&config).with_keeper(std::env::var(KEEPER_VARIABLE).ok()).with_carried(spec.carried.clone());
+    let leadership = Leadership::default();
     if let Some(socket) = spec.relay.clone() {
+        let retries = Retries::new(Arc::clone(&leadership.is_awaited));
         if spec.uploads_runs {
             let interval = config.checkpointing_interval().unwrap_or_default();
-            places = places.with_uploader(relayed::uploader(socket.clone(), interval));
+            places = places.with_uploader(relayed::uploader(socket.clone(), interval, retries.clone()));
         }
-        places = places.with_cluster(Relayed { socket });
+        places = places.with_cluster(Relayed { socket, retries });
     }
     let data = bind_data_port(spec)?;
     let data_port = data.local_addr().map(|address| address.port()).unwrap_or_default();
@@ -198,7 +200,7 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
         fence: Fence::default(),
         stale_commands: 0,
         peer: None,
-        leadership: Leadership::default(),
+        leadership,
         leases,
         leases_due: None,
         last_contact: Instant::now(),

@@ -9,6 +9,8 @@
 //! sooner). So a task that still waits for barriers gives the checkpoint up at once. It never answers otherwise afterwards, and a
 //! snapshot it has taken before stays what it is.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::Executor;
@@ -23,6 +25,8 @@ const AGAIN: Duration = Duration::from_millis(200);
 pub(super) struct Leadership {
     /// Without one: when tasks are next to give up what they wait for.
     due: Option<Instant>,
+    /// Set while there is none and tasks wait for the next one, for the threads that transfer state.
+    pub(super) is_awaited: Arc<AtomicBool>,
 }
 
 impl Leadership {
@@ -57,6 +61,8 @@ impl Executor<'_> {
         if self.peer.is_none() {
             self.leadership.lost();
         }
+        // An executor that ends by itself must not wait for a download.
+        self.leadership.is_awaited.store(self.leadership.due.is_some() && !self.tasks.stopping, Ordering::Relaxed);
         if self.leadership.take_due(Instant::now()) {
             self.tasks.post(TaskCommand::Leaderless);
         }

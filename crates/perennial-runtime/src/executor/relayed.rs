@@ -19,8 +19,33 @@ const AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// An upload of a run may take a second for so many bytes, beyond [`PATIENCE`].
 const UPLOADED_PER_SECOND_MIN: u64 = 1 << 20;
 
+/// Decides how long a transfer is tried again.
+///
+/// Time without a leader does not count: tasks run through such an outage, and could not be restarted during it anyway. An executor whose
+/// TaskManager stays away ends after `executor.orphan-timeout`.
+#[derive(Clone)]
+pub(super) struct Retries {
+    is_leaderless: Arc<AtomicBool>,
+    timeout: Duration,
+}
+
+impl Retries {
+    pub(super) fn new(is_leaderless: Arc<AtomicBool>) -> Self {
+        Self { is_leaderless, timeout: PATIENCE }
+    }
+
+    /// Whether a transfer that has failed since `since` is tried again.
+    fn allow(&self, since: &mut Instant) -> bool {
+        let is_leaderless = self.is_leaderless.load(Ordering::Relaxed);
+        if is_leaderless {
+            *since = Instant::now();
+        }
+        is_leaderless || since.elapsed() < self.timeout
+    }
+}
+
 /// Uploads runs through the TaskManager. The store keeps each until a checkpoint names it, for which it allows two intervals.
-pub(super) fn uploader(socket: PathBuf, checkpoint_interval: Duration) -> Uploader {
+pub(super) fn uploader(socket: PathBuf, checkpoint_interval: Duration, retries: Retries) -> Uploader {
     let lease = checkpoint_interval.saturating_mul(2).saturating_add(PATIENCE);
     Arc::new(move |path: &Path, bytes, crc, is_cancelled: &AtomicBool| {
         let upload = Upload { path: path.to_owned(), bytes, crc, lease };
@@ -31,7 +56,7 @@ pub(super) fn uploader(socket: PathBuf, checkpoint_interval: Duration) -> Upload
                 Err(error) if is_cancelled.load(Ordering::Relaxed) => return Err(error),
                 // The other uploads have deadlines of their own.
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
-                Err(_) if first_failure.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {}
+                Err(_) if retries.allow(first_failure.get_or_insert_with(Instant::now)) => {}
                 result => return result,
             }
             std::thread::sleep(AGAIN_AFTER);
@@ -41,14 +66,15 @@ pub(super) fn uploader(socket: PathBuf, checkpoint_interval: Duration) -> Upload
 
 pub(super) struct Relayed {
     pub(super) socket: PathBuf,
+    pub(super) retries: Retries,
 }
 
 impl Relayed {
     fn piece(&self, digest: FileDigest, range: Range<u64>) -> io::Result<Vec<u8>> {
-        let began = Instant::now();
+        let mut began = Instant::now();
         loop {
             match ask(&self.socket, digest, range.clone(), PATIENCE) {
-                Err(_) if began.elapsed() < PATIENCE => std::thread::sleep(AGAIN_AFTER),
+                Err(_) if self.retries.allow(&mut began) => std::thread::sleep(AGAIN_AFTER),
                 Err(error) => {
                     return Err(io::Error::other(format!(
                         "cannot get the checkpoint file {digest} from the TaskManager: \
@@ -93,17 +119,38 @@ fn only_ranges() -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read;
+    use std::io::{Read, Write};
     use std::os::unix::net::UnixListener;
 
+    use perennial_rpc::executor::relay::{GIVEN, Question, REFUSED};
+
     use super::*;
+
+    #[test]
+    fn a_download_outlasts_its_timeout_only_while_there_is_no_leader() {
+        for is_leaderless in [false, true] {
+            let directory = tempfile::tempdir().unwrap();
+            let socket = directory.path().join("relay");
+            let listener = UnixListener::bind(&socket).unwrap();
+            let retries = Retries { is_leaderless: Arc::new(is_leaderless.into()), timeout: Duration::ZERO };
+            let download =
+                std::thread::spawn(|| Relayed { socket, retries }.piece(FileDigest::from_bytes([1; 32]), 0..1));
+            for kind in [REFUSED, REFUSED, GIVEN].into_iter().take(if is_leaderless { 3 } else { 1 }) {
+                let (mut connection, _) = listener.accept().unwrap();
+                connection.read_exact(&mut [0; size_of::<Question>()]).unwrap();
+                connection.write_all(&[kind, 7]).unwrap();
+            }
+            assert_eq!(download.join().unwrap().ok(), is_leaderless.then(|| vec![7]));
+        }
+    }
 
     #[test]
     fn a_cancelled_upload_closes_its_connection_and_is_not_repeated() {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("relay");
         let listener = UnixListener::bind(&socket).unwrap();
-        let (upload, is_cancelled) = (uploader(socket, Duration::ZERO), AtomicBool::new(false));
+        let (upload, is_cancelled) =
+            (uploader(socket, Duration::ZERO, Retries::new(Arc::default())), AtomicBool::new(false));
         std::thread::scope(|scope| {
             let uploaded = scope.spawn(|| upload(Path::new("run"), 1, 0, &is_cancelled));
             let (mut connection, _) = listener.accept().unwrap();
