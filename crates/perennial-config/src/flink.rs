@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use perennial_types::config::{Origin, options};
 
@@ -64,6 +65,13 @@ fn known() -> impl Iterator<Item = (&'static str, Option<&'static str>)> + Clone
     lines.map(|line| line.split_once(' ').map_or((line, None), |(old, today)| (old, Some(today))))
 }
 
+/// [`known`] by key, because a request or a file may have thousands of keys.
+static NAMES: LazyLock<BTreeMap<&str, Option<&str>>> = LazyLock::new(|| known().collect());
+
+/// The prefixes in [`known`] that stand for all keys that begin with them.
+static FAMILIES: LazyLock<Vec<&str>> =
+    LazyLock::new(|| known().filter_map(|(known, _)| known.strip_suffix('*')).collect());
+
 pub(super) fn meaning(key: &str) -> Meaning {
     if let Some(option) = options::find(key) {
         return Meaning::Option(option.key);
@@ -71,15 +79,11 @@ pub(super) fn meaning(key: &str) -> Meaning {
     if IN_FLIGHT_DATA.contains(&key) {
         return Meaning::BuiltIn(IN_FLIGHT_DATA_IS_BOUNDED);
     }
-    let mut found = known().filter(|(known, _)| match known.split_once('*') {
-        Some((family, _)) => key.starts_with(family),
-        None => *known == key,
-    });
     // A name that stands in the list goes before its family.
-    match (found.clone().find_map(|(_, today)| today), found.next()) {
-        (Some(today), _) => Meaning::Option(today),
-        (None, Some(_)) => Meaning::Nothing,
-        (None, None) => Meaning::Unknown,
+    match NAMES.get(key) {
+        Some(Some(today)) => Meaning::Option(today),
+        None if !FAMILIES.iter().any(|family| key.starts_with(family)) => Meaning::Unknown,
+        _ => Meaning::Nothing,
     }
 }
 

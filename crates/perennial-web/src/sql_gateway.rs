@@ -135,8 +135,17 @@ fn parse<T: DeserializeOwned>(body: &[u8], example: &str) -> Result<T, Refusal> 
     })
 }
 
+/// Options of one request. Flink has about a thousand in all.
+const OPTIONS_MAX: usize = 2000;
+
 /// The options of SQL and of jobs. Flink's clients send their whole configuration, including the password of a JDBC connection.
 fn known(options: Options) -> Result<Options, Refusal> {
+    if options.len() > OPTIONS_MAX {
+        return Err(Refusal::bad_request(format!(
+            "the request has {} options, but the limit is {OPTIONS_MAX}",
+            options.len()
+        )));
+    }
     let mut kept = Options::new();
     for (key, value) in options.into_iter().filter(|(key, _)| shown(key, "-") == "-") {
         if key.starts_with("table.") || key.starts_with("sql-client.") || key == "execution.runtime-mode" {
@@ -273,5 +282,12 @@ mod tests {
         ];
         let kept = known(keys.map(|key| (key.to_owned(), "2".to_owned())).into()).unwrap();
         assert_eq!(Vec::from_iter(kept.keys()), ["parallelism.default", "table.exec.state.ttl"]);
+    }
+
+    #[test]
+    fn a_request_with_too_many_options_is_refused() {
+        let options = |count: usize| (0..count).map(|number| (format!("pipeline.x{number}"), "1".to_owned())).collect();
+        assert!(known(options(OPTIONS_MAX)).is_ok_and(|kept| kept.is_empty()));
+        assert!(known(options(OPTIONS_MAX + 1)).is_err());
     }
 }
