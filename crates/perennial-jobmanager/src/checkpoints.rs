@@ -42,7 +42,7 @@ pub(crate) use owner::{CannotClaim, check, claim, take_over};
 pub(crate) use predecessors::{Observer, Verdict, answers as predecessor_answers};
 pub(crate) use sample::sample_files;
 pub(crate) use sign::{InUse, Use, leave as leave_signs};
-pub(crate) use sweep::{JobDirectory, clean_up, sweep, sweep_elsewhere};
+pub(crate) use sweep::{JobDirectory, OrphanSchedule, Orphans, clean_up, sweep, sweep_elsewhere};
 
 /// Time a storage has to say whose checkpoints lie there, before a job is accepted without that.
 pub(crate) const STORAGE_DEADLINE: Duration = Duration::from_secs(5);

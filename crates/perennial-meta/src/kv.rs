@@ -63,6 +63,9 @@ pub(crate) mod sql_session;
 pub(crate) mod take_over;
 pub(crate) mod upload;
 
+use std::collections::BTreeSet;
+
+use perennial_types::{CheckpointId, JobId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -130,6 +133,16 @@ pub(crate) trait View {
     /// Like [`View::scan`] for a prefix of [`checkpoint`] keys, but may skip those that are no recovery points.
     fn scan_recovery_points(&self, prefix: &[u8]) -> Result<Vec<Pair>, StateError> {
         self.scan(prefix)
+    }
+
+    /// The numbers of a job's completed checkpoints, without its savepoints. The state answers this without reading them.
+    fn checkpoints_without_savepoints(&self, job: JobId) -> Result<BTreeSet<CheckpointId>, StateError> {
+        let mut ids = BTreeSet::new();
+        for (_, value) in self.scan(&checkpoint::prefix(job))? {
+            let completed = checkpoint::Checkpoints::decode(&value)?;
+            ids.extend((!completed.kind.is_savepoint()).then_some(completed.id));
+        }
+        Ok(ids)
     }
 }
 

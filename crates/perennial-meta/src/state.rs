@@ -16,7 +16,7 @@
 mod checkpoint_index;
 mod tree;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -276,6 +276,18 @@ impl View for Pending<'_> {
     fn scan_recovery_points(&self, prefix: &[u8]) -> Result<Vec<Pair>, StateError> {
         Ok(overlay(prefix, &self.changes, self.state.scan_recovery_points(prefix)?))
     }
+
+    fn checkpoints_without_savepoints(&self, job: JobId) -> Result<BTreeSet<CheckpointId>, StateError> {
+        let (mut ids, prefix) = (self.state.checkpoints_without_savepoints(job)?, kv::checkpoint::prefix(job));
+        for (key, value) in self.changes.iter().filter(|(key, _)| key.starts_with(&prefix)) {
+            let Some(id) = kv::checkpoint::id_in(key) else { continue };
+            match value.as_deref().map(kv::checkpoint::Checkpoints::decode).transpose()? {
+                Some(completed) if !completed.kind.is_savepoint() => ids.insert(id),
+                _ => ids.remove(&id),
+            };
+        }
+        Ok(ids)
+    }
 }
 
 impl View for StateDb {
@@ -300,6 +312,11 @@ impl View for StateDb {
             pairs.extend(value.map(|value| (key.clone(), value)));
         }
         Ok(pairs)
+    }
+
+    fn checkpoints_without_savepoints(&self, job: JobId) -> Result<BTreeSet<CheckpointId>, StateError> {
+        let (unwritten, prefix) = (self.unwritten(), kv::checkpoint::prefix(job));
+        Ok(unwritten.checkpoints.without_savepoints(&prefix).filter_map(|key| kv::checkpoint::id_in(key)).collect())
     }
 }
 

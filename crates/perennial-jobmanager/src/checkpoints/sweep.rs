@@ -23,16 +23,50 @@ pub(crate) struct JobDirectory {
     pub(crate) places: Places,
 }
 
+/// How many retained checkpoints a sweep reads on average.
+const READS_PER_SWEEP: u32 = 4;
+
+/// Whether a sweep also looks for files that no checkpoint names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Orphans {
+    Delete,
+    Leave,
+}
+
+/// Spaces out the searches for orphans, each of which reads the metadata of all retained checkpoints.
+#[derive(Debug, Default)]
+pub(crate) struct OrphanSchedule {
+    sweeps_to_skip: u32,
+    failed_checkpoints: u64,
+}
+
+impl OrphanSchedule {
+    /// Decides for the next sweep. After a failed checkpoint it searches at once, because the storage may be full.
+    pub(crate) fn next(&mut self, retained: u32, failed_checkpoints: u64) -> Orphans {
+        let has_failed = std::mem::replace(&mut self.failed_checkpoints, failed_checkpoints) != failed_checkpoints;
+        if self.sweeps_to_skip > 0 && !has_failed {
+            self.sweeps_to_skip -= 1;
+            return Orphans::Leave;
+        }
+        self.sweeps_to_skip = retained.saturating_sub(1) / READS_PER_SWEEP;
+        Orphans::Delete
+    }
+}
+
 /// Deletes what is not needed any more in the directory of a job that has not ended. What is in the way is left for the next time. Returns
 /// the discarded checkpoints that are gone, or the error when another cluster has taken the directory. Blocks.
-pub(crate) fn sweep(state: &StateReader, at: &JobDirectory) -> Result<Vec<CheckpointId>, CannotClaim> {
+pub(crate) fn sweep(
+    state: &StateReader,
+    at: &JobDirectory,
+    orphans: Orphans,
+) -> Result<Vec<CheckpointId>, CannotClaim> {
     // Also when somebody has removed the directory meanwhile, and its tasks have made it again.
     let claimed = match owner::claim(&at.places, &at.path, at.cluster) {
         Err(taken) if taken.is_taken() => return Err(taken),
         claimed => claimed.map(|()| true),
     };
     let gone = delete(discarded(state, at, true), at, &claimed);
-    if claimed.is_ok() && Home::of(&at.path) == Home::Storage {
+    if orphans == Orphans::Delete && claimed.is_ok() && Home::of(&at.path) == Home::Storage {
         match kept(&at.places, state, at.job) {
             Ok(kept) => at.delete_orphans(&kept),
             Err(error) => warn!(%error, "cannot read the list of retained checkpoints"),

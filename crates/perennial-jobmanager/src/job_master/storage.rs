@@ -16,7 +16,7 @@ use tracing::{info, warn};
 
 use super::claiming::Claiming;
 use super::{About, JobMaster, crash_points};
-use crate::checkpoints::{self, CannotClaim, JobDirectory, STORAGE_DEADLINE, Use};
+use crate::checkpoints::{self, CannotClaim, JobDirectory, OrphanSchedule, Orphans, STORAGE_DEADLINE, Use};
 
 /// A directory that is another cluster's is looked at again after so long.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
@@ -47,6 +47,7 @@ pub(super) struct Claim {
     is_taken: bool,
     /// The newest checkpoint that a TaskManager of the job was told of.
     told: CheckpointId,
+    orphans: OrphanSchedule,
 }
 
 /// News of the directory.
@@ -341,7 +342,9 @@ impl JobMaster {
         }
         if self.cleaning.is_empty() && self.claim.held.is_some() {
             let (state, at) = (self.meta.state(), self.job_directory());
-            self.cleaning.spawn_blocking(move || checkpoints::sweep(&state, &at));
+            let orphans =
+                self.claim.orphans.next(self.about.checkpointing.retained, self.job.checkpoints().counts().failed);
+            self.cleaning.spawn_blocking(move || checkpoints::sweep(&state, &at, orphans));
         }
         if self.cleaning_elsewhere.is_empty() {
             let (meta, state, at) = (self.meta.clone(), self.meta.state(), self.job_directory());
@@ -351,7 +354,7 @@ impl JobMaster {
                 dispose_claimed(&meta, at.job);
                 let gone = checkpoints::sweep_elsewhere(&state, &at);
                 // Also what tasks have written there for checkpoints that came to nothing.
-                left.into_iter().for_each(|left| _ = checkpoints::sweep(&state, &left));
+                left.into_iter().for_each(|left| _ = checkpoints::sweep(&state, &left, Orphans::Delete));
                 gone
             });
         }

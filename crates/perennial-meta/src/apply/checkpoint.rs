@@ -60,14 +60,15 @@ pub(super) fn complete(view: &impl View, job: JobId, completed: CompletedCheckpo
         let outcome = SnapshotOutcome::Completed { checkpoint: id, location: completed.location.clone() };
         changes.extend(snapshot_request::settle(view, job, request, outcome)?);
     }
-    let mut kept = kv::checkpoint::recovery_points(view, job)?;
-    kept.push(completed.clone());
-    kept.retain(|checkpoint| !checkpoint.kind.is_savepoint());
-    kept.sort_by_key(|checkpoint| checkpoint.id);
+    let mut kept = view.checkpoints_without_savepoints(job)?;
+    kept.extend((!completed.kind.is_savepoint()).then_some(id));
     changes.push(put::<kv::checkpoint::Checkpoints>(&(job, id), &completed));
     // The newest one stays, whatever was asked for: it is what the job goes on from.
     let surplus = kept.len().saturating_sub(retained.max(1) as usize);
-    changes.extend(kept.iter().take(surplus).flat_map(|checkpoint| discard_completed(job, checkpoint)));
+    for oldest in kept.into_iter().take(surplus) {
+        let stored = read::<kv::checkpoint::Checkpoints>(view, &(job, oldest))?;
+        changes.extend(discard_completed(job, stored.as_ref().unwrap_or(&completed)));
+    }
     changes.push(put_head(job, &head));
     Ok((Outcome::Done, changes))
 }

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use perennial_types::SnapshotKind;
+
 use crate::kv::Kind;
 use crate::kv::checkpoint::Checkpoints;
 
@@ -13,6 +15,7 @@ use crate::kv::checkpoint::Checkpoints;
 pub(super) struct CheckpointIndex {
     all: BTreeSet<Vec<u8>>,
     recovery_points: BTreeSet<Vec<u8>>,
+    without_savepoints: BTreeSet<Vec<u8>>,
 }
 
 impl CheckpointIndex {
@@ -22,10 +25,12 @@ impl CheckpointIndex {
             return;
         }
         // An unreadable value is listed, so that its readers get the error.
-        let is_recovery_point = |value| Checkpoints::decode(value).map_or(true, |it| it.kind.is_recovery_point());
-        for (keys, is_listed) in
-            [(&mut self.all, value.is_some()), (&mut self.recovery_points, value.is_some_and(is_recovery_point))]
-        {
+        let kind = value.map(|value| Checkpoints::decode(value).map_or(SnapshotKind::Checkpoint, |it| it.kind));
+        for (keys, is_listed) in [
+            (&mut self.all, kind.is_some()),
+            (&mut self.recovery_points, kind.is_some_and(SnapshotKind::is_recovery_point)),
+            (&mut self.without_savepoints, kind.is_some_and(|kind| !kind.is_savepoint())),
+        ] {
             match is_listed {
                 true => keys.insert(key.to_vec()),
                 false => keys.remove(key),
@@ -39,6 +44,10 @@ impl CheckpointIndex {
 
     pub(super) fn recovery_points<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Vec<u8>> {
         within(&self.recovery_points, prefix)
+    }
+
+    pub(super) fn without_savepoints<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Vec<u8>> {
+        within(&self.without_savepoints, prefix)
     }
 }
 
@@ -82,6 +91,7 @@ mod tests {
     fn check(state: &StateDb) {
         assert_eq!(state.scan_recovery_points(&prefix(JOB)).unwrap().len(), 2, "savepoints are not read");
         assert_eq!(ids(state), [301, 302]);
+        assert_eq!(state.checkpoints_without_savepoints(JOB).unwrap(), [CheckpointId(301)].into());
         assert_eq!(Shared(state).checkpoint_ids(JOB), (1..=302).map(CheckpointId).collect::<Vec<_>>());
     }
 
@@ -98,6 +108,7 @@ mod tests {
         let stop = completed(JOB, 302, SnapshotKind::Suspend { drain: false });
         pending.add(vec![delete::<Checkpoints>(&(JOB, CheckpointId(0))), stop]);
         assert_eq!((ids(&state), ids(&pending)), (vec![0, 301], vec![301, 302]));
+        assert_eq!(pending.checkpoints_without_savepoints(JOB).unwrap(), [CheckpointId(301)].into());
         pending.write(&log_id(1, 2)).unwrap();
         check(&state);
         state.flush().unwrap();

@@ -162,3 +162,12 @@ fn a_claimed_checkpoint_takes_its_shared_files_with_it() {
     assert_eq!(delete(2), 1);
     left(&other, &[("chk-2", false), ("shared/a-1.state", false), ("shared/a-2.state", false), ("chk-4", true)]);
 }
+
+#[test]
+fn orphans_are_sought_less_often_with_many_retained_checkpoints_but_always_after_a_failure() {
+    for (retained, searches) in [(1, 100), (4, 100), (5, 50), (100, 4)] {
+        let mut schedule = OrphanSchedule::default();
+        assert_eq!((0..100).filter(|_| schedule.next(retained, 0) == Orphans::Delete).count(), searches, "{retained}");
+        assert!((1..5).all(|failed| schedule.next(retained, failed) == Orphans::Delete), "{retained}");
+    }
+}
