@@ -73,6 +73,7 @@ mod tests {
             tasks: Default::default(),
             slots_needed: 0,
             waiting_for: String::new(),
+            wait_cause: None,
             failure: String::new(),
             restarts: 0,
         }

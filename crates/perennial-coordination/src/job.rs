@@ -63,6 +63,7 @@ use std::time::Duration;
 
 use perennial_types::{
     AllocationId, ExceptionKind, ExecutionAttemptId, ExecutionState, JobGraph, JobStatus, Rescale, TaskManagerId,
+    WaitCause,
 };
 
 use crate::checkpoint::{self, CheckpointRecord, Coordinator};
@@ -83,12 +84,6 @@ use regions::{Regions, Step};
 use relocate::Relocation;
 use rescale::Rescaling;
 use startability::Startability;
-
-/// What a job waits for after a change of leader, for people.
-const RECONCILING: &str = "its TaskManagers to register with the new leader";
-
-/// What it waits for when nothing else is in its way, for people.
-const SOUGHT: &str = "a check of its checkpoint directory";
 
 /// How long a job waits for things.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -199,8 +194,8 @@ pub struct Job {
     wanted_for_rescale: bool,
     /// The TaskManagers that have or had to do with it and are not lost.
     hosts: BTreeMap<TaskManagerId, Host>,
-    /// What it waits for, for people; empty when it waits for nothing.
-    waiting_for: String,
+    /// What it waits for, with a text for people.
+    wait: Option<(WaitCause, String)>,
     /// Log index behind the next command.
     index: u64,
     /// Placements on their way into the log: regions with the attempt each is placed under.
@@ -256,7 +251,7 @@ impl Job {
             waits_for_slots: false,
             wanted_for_rescale: false,
             hosts: BTreeMap::new(),
-            waiting_for: String::new(),
+            wait: None,
             index,
             placing: VecDeque::new(),
             touched: BTreeSet::new(),
@@ -440,13 +435,21 @@ impl Job {
         self.restarts
     }
 
-    /// What the job waits for, for people; empty when it waits for nothing.
-    pub fn waiting_for(&self) -> &str {
+    /// What the job waits for, with a text for people.
+    pub fn wait(&self) -> Option<(WaitCause, &str)> {
         match &self.access {
-            Access::Denied(reason) | Access::Awaited(reason) if self.phase == Phase::Active => reason,
-            Access::Sought if self.waiting_for.is_empty() && !self.regions.all_running() => SOUGHT,
-            _ => &self.waiting_for,
+            Access::Denied(reason) if self.phase == Phase::Active => Some((WaitCause::CheckpointDirectory, reason)),
+            Access::Awaited(cause, reason) if self.phase == Phase::Active => Some((*cause, reason)),
+            Access::Sought if self.wait.is_none() && !self.regions.all_running() => {
+                Some((WaitCause::CheckpointDirectory, "a check of its checkpoint directory"))
+            }
+            _ => self.wait.as_ref().map(|(cause, text)| (*cause, text.as_str())),
         }
+    }
+
+    /// The text of the [`wait`](Self::wait); empty when it waits for nothing.
+    pub fn waiting_for(&self) -> &str {
+        self.wait().map_or("", |(_, text)| text)
     }
 
     /// What the user asked for, at the parallelism it has now.
@@ -470,7 +473,8 @@ impl Job {
         if recovered {
             out.push(Effect::SetTimer(Timer::Reconciliation, self.patience.reconciliation));
             if self.phase == Phase::Active {
-                self.waiting_for = RECONCILING.to_owned();
+                self.wait =
+                    Some((WaitCause::Reconciliation, "its TaskManagers to register with the new leader".to_owned()));
             }
         }
         self.stop_for_rescale(now_ms, out);
@@ -495,8 +499,8 @@ impl Job {
             Phase::Active if self.regions.all_finished() && self.checkpoints.is_copying() => {}
             Phase::Active if self.regions.all_finished() => self.finish(out),
             Phase::Active => {
-                if self.waiting_for == RECONCILING && !self.regions.any_reconciling() {
-                    self.waiting_for.clear();
+                if matches!(self.wait, Some((WaitCause::Reconciliation, _))) && !self.regions.any_reconciling() {
+                    self.wait = None;
                 }
                 self.rescale(now_ms, out);
                 self.place(now_ms, out);

@@ -17,10 +17,10 @@ mod tests;
 
 use perennial_rpc::dispatcher::query::{Cause, Explanation};
 use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
-use perennial_types::frozen_text::{WaitCause, is_checkpoint_timeout};
+use perennial_types::frozen_text::is_checkpoint_timeout;
 use perennial_types::{
     CheckpointProgress, CheckpointStatistics, ExceptionEntry, ExceptionKind, JobGraph, JobId, JobStatus,
-    VertexCheckpoint,
+    VertexCheckpoint, WaitCause,
 };
 
 use self::tasks::{Task, Vertex};
@@ -44,6 +44,9 @@ const SLOW_CHECKPOINT_MS: u64 = 10_000;
 
 /// Milliseconds in one call of the job's code after which a function counts as hung.
 const HUNG_MS: u64 = 10_000;
+
+/// The next step for a job whose artifact is too old. The text of its wait names the command.
+const RESUME_WITH_NEW_ARTIFACT: &str = "Resume the job with an artifact of this release. It does not start until then.";
 
 /// All that is known of a job and says what holds it up.
 #[derive(Debug, Clone, Copy)]
@@ -129,15 +132,16 @@ impl Symptoms<'_> {
 
     /// Something that the job as a whole waits for.
     fn wait(&self) -> Option<Cause> {
-        let cause = WaitCause::decode(&self.summary.waiting_for).filter(|cause| *cause != WaitCause::Restart)?;
-        let lacks_slots = matches!(cause, WaitCause::Slots | WaitCause::RescaleSlots);
-        let waits = self.summary.waiting_for.lines().next()?;
-        let what = if cause == WaitCause::Slots { waits.to_owned() } else { format!("waits for {waits}") };
-        let next = match lacks_slots {
-            true => "Start a TaskManager, cancel another job, or run this job with a lower parallelism.",
-            false => "No action is needed: the job continues automatically.",
+        let cause = self.summary.wait_cause?;
+        let (kind, next) = match cause {
+            WaitCause::Restart => return None,
+            WaitCause::Slots | WaitCause::RescaleSlots => {
+                ("slots", "Start a TaskManager, cancel another job, or run this job with a lower parallelism.")
+            }
+            WaitCause::ArtifactTooOld => ("artifact-too-old", RESUME_WITH_NEW_ARTIFACT),
+            _ => ("wait", "No action is needed: the job continues automatically."),
         };
-        Some(new_cause(if lacks_slots { "slots" } else { "wait" }, format!("The job {what}."), next))
+        Some(new_cause(kind, format!("The job {}.", describe_wait(cause, &self.summary.waiting_for)), next))
     }
 
     /// Checkpoints that fail, or one that takes long.
@@ -194,6 +198,13 @@ impl Symptoms<'_> {
         };
         Some(new_cause("no-checkpoint", cause, next))
     }
+}
+
+/// The predicate of a sentence about a job that waits.
+fn describe_wait(cause: WaitCause, text: &str) -> String {
+    // Not abbreviated, because the text may end with a command to run.
+    let text = text.lines().next().unwrap_or_default();
+    if cause == WaitCause::Slots { text.to_owned() } else { format!("waits for {text}") }
 }
 
 /// The prefix of a job's id that commands accept.

@@ -10,7 +10,7 @@ use perennial_types::metrics::{
 use perennial_types::{
     CheckpointId, CheckpointStats, ExecutionAttemptId, ExecutionState, FailedTask, JobEdge, JobException, JobId,
     JobVertex, MaxParallelism, OperatorId, OperatorInfo, ShipStrategy, StateTimes, SubtaskCheckpoint, TaskCounts,
-    TaskMetrics,
+    TaskMetrics, WaitCause,
 };
 
 use super::*;
@@ -92,6 +92,7 @@ impl Job {
                 tasks: BTreeMap::new(),
                 slots_needed: 2,
                 waiting_for: String::new(),
+                wait_cause: None,
                 failure: String::new(),
                 restarts: 0,
             },
@@ -216,7 +217,7 @@ impl Job {
 /// What is odd, the change that makes it so, the kind of the first cause, and its sentence.
 type Case = (&'static str, fn(&mut Job), &'static str, &'static str);
 
-const CASES: [Case; 34] = [
+const CASES: [Case; 35] = [
     (
         "a sink is slow",
         |job| job.is_slow(&[(SINK_WAIT_TIME, 970.0)]),
@@ -301,15 +302,28 @@ const CASES: [Case; 34] = [
         |job| {
             job.summary.status = JobStatus::Created;
             job.summary.waiting_for = "needs 8 slots, 4 are free: tm-1 4 of 4".to_owned();
+            job.summary.wait_cause = Some(WaitCause::Slots);
         },
         "slots",
         "The job needs 8 slots, 4 are free: tm-1 4 of 4.",
     ),
     (
         "it waits for something else",
-        |job| job.summary.waiting_for = "a check of its checkpoint directory".to_owned(),
+        |job| {
+            job.summary.waiting_for = "a check of its checkpoint directory".to_owned();
+            job.summary.wait_cause = Some(WaitCause::CheckpointDirectory);
+        },
         "wait",
         "The job waits for a check of its checkpoint directory.",
+    ),
+    (
+        "its artifact is too old",
+        |job| {
+            job.summary.waiting_for = "a new artifact: run `perennial deploy`".to_owned();
+            job.summary.wait_cause = Some(WaitCause::ArtifactTooOld);
+        },
+        "artifact-too-old",
+        "The job waits for a new artifact: run `perennial deploy`.",
     ),
     (
         "checkpoints fail",

@@ -27,7 +27,7 @@ use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
 use perennial_types::{
     ArtifactDigest, CertificateEnd, ClusterId, ExecutionState, JobGraph, JobId, JobManagerId, JobStatus, LeaderEpoch,
     Parallelism, PlanRequest, ProcessMetrics, RequestId, Rescale, RestoreSettings, StateTimes, TakeOver, TaskManagerId,
-    TaskMetrics, VertexId,
+    TaskMetrics, VertexId, WaitCause,
 };
 
 use crate::group::GroupError;
@@ -332,6 +332,9 @@ pub struct JobSummary {
     pub slots_needed: u32,
     /// What it waits for, such as `needs 8 slots, 4 are free`; empty when it waits for nothing.
     pub waiting_for: String,
+    /// The code of that wait. Archives have only ended jobs, and so never this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_cause: Option<WaitCause>,
     /// Why it failed; empty when it did not.
     pub failure: String,
     /// How often it was restarted.

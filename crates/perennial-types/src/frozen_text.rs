@@ -49,36 +49,6 @@ impl FailureCause {
     }
 }
 
-/// Starts the wait of a job whose restart is delayed.
-pub const ITS_RESTART: &str = "its restart";
-/// Starts the wait of a job that lacks slots.
-pub const NEEDS: &str = "needs";
-/// Precedes [`NEEDS`] if only a rescale lacks the slots.
-pub const NEW_PARALLELISM: &str = "the new parallelism";
-
-/// What a job waits for. The released `JobSummary` has only the text `waiting_for`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum WaitCause {
-    /// The delay before a restart.
-    Restart,
-    /// Slots for its tasks.
-    Slots,
-    /// Slots for a rescale.
-    RescaleSlots,
-    /// Anything else.
-    Other,
-}
-
-impl WaitCause {
-    /// `None` if the job waits for nothing.
-    pub fn decode(waiting_for: &str) -> Option<Self> {
-        let causes = [(ITS_RESTART, Self::Restart), (NEEDS, Self::Slots), (NEW_PARALLELISM, Self::RescaleSlots)];
-        let known = causes.into_iter().find(|(start, _)| waiting_for.starts_with(start));
-        (!waiting_for.is_empty()).then(|| known.map_or(Self::Other, |(_, cause)| cause))
-    }
-}
-
 /// Whether a checkpoint has failed by its timeout. The released `CheckpointStats` has only a text, which then names the option.
 pub fn is_checkpoint_timeout(failure: &str) -> bool {
     failure.contains(CHECKPOINTING_TIMEOUT.key)
@@ -123,15 +93,6 @@ mod tests {
             (restore("not a position"), None),
         ] {
             assert_eq!(FailureCause::decode(&failure), cause, "{failure}");
-        }
-        for (waiting_for, cause) in [
-            ("its restart, delayed by 1 s, after this failure: no slot", Some(WaitCause::Restart)),
-            ("needs 2 slots, 1 is free", Some(WaitCause::Slots)),
-            ("the new parallelism needs 2 slots, 1 is free", Some(WaitCause::RescaleSlots)),
-            ("a check of its checkpoint directory", Some(WaitCause::Other)),
-            ("", None),
-        ] {
-            assert_eq!(WaitCause::decode(waiting_for), cause, "{waiting_for}");
         }
         assert!(is_parallelism_warning("at a parallelism above 1, the watermark of `t` stops"));
         assert!(is_missing_savepoint("there is no checkpoint or savepoint at /s: it has no file _metadata"));

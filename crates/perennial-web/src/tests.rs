@@ -64,6 +64,7 @@ fn summary(job: JobId) -> JobSummary {
         tasks: BTreeMap::from([(if running { ExecutionState::Running } else { ExecutionState::Failed }, 2)]),
         slots_needed: 2,
         waiting_for: String::new(),
+        wait_cause: None,
         failure: if running { String::new() } else { "disk is full".to_owned() },
         restarts: 0,
         modified_ms: 3,

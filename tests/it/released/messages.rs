@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 use perennial::testing::wire::{self, End, Input, Said};
 use perennial_examples::verified_sums::{Sum, Sums};
 use perennial_rpc::executor::relay::{self, Question, Upload};
-use perennial_types::frozen_text::{self, FailureCause, WaitCause};
+use perennial_types::frozen_text::{self, FailureCause};
 use perennial_types::layout::OlderPlan;
 use perennial_types::{FileDigest, JobGraph};
 use serde::de::DeserializeOwned;
@@ -194,11 +194,6 @@ fn phrases_of_a_release_give_their_causes() -> Result<()> {
             ("verifier-unreachable", FailureCause::VerifierUnreachable),
         ] {
             assert_eq!(FailureCause::decode(&text(name)?), Some(cause), "{name}");
-        }
-        for (name, cause) in
-            [("restart", WaitCause::Restart), ("slots", WaitCause::Slots), ("rescale-slots", WaitCause::RescaleSlots)]
-        {
-            assert_eq!(WaitCause::decode(&text(name)?), Some(cause), "{name}");
         }
         for (name, plan) in [
             ("first-planner", Some(OlderPlan::FirstPlanner)),

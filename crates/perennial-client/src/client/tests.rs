@@ -76,6 +76,7 @@ impl Fake {
             tasks: BTreeMap::from([(ExecutionState::Running, 3)]),
             slots_needed: 1,
             waiting_for: "needs 8 slots, 4 are free".to_owned(),
+            wait_cause: Some(perennial_types::WaitCause::Slots),
             failure: String::new(),
             restarts: 0,
             modified_ms: 3,

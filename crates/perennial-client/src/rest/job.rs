@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use perennial_base::unix_ms;
 use perennial_rpc::dispatcher::{ExecutionSummary, JobDetails, JobSummary};
-use perennial_types::{ArtifactDigest, ExecutionState, JobId, JobStatus, JobVertex, VertexId};
+use perennial_types::{ArtifactDigest, ExecutionState, JobId, JobStatus, JobVertex, VertexId, WaitCause};
 use serde::Serialize;
 
 use super::subtask::{ByState, IoMetrics, Span, Subtask, aggregate, count};
@@ -36,6 +36,7 @@ pub struct JobLine {
 struct Ours {
     slots_needed: u32,
     waiting_for: String,
+    wait_cause: Option<WaitCause>,
     failure: String,
     restarts: u32,
 }
@@ -71,7 +72,13 @@ impl JobLine {
 impl From<&JobSummary> for Ours {
     fn from(job: &JobSummary) -> Self {
         let (waiting_for, failure) = (job.waiting_for.clone(), job.failure.clone());
-        Self { slots_needed: job.slots_needed, waiting_for, failure, restarts: job.restarts }
+        Self {
+            slots_needed: job.slots_needed,
+            waiting_for,
+            wait_cause: job.wait_cause,
+            failure,
+            restarts: job.restarts,
+        }
     }
 }
 

@@ -112,6 +112,7 @@ fn json(job: &JobSummary) -> Value {
         "tasks": job.tasks.iter().map(|(state, count)| (state.as_str(), *count)).collect::<std::collections::BTreeMap<_, _>>(),
         "slots-needed": job.slots_needed,
         "waiting-for": job.waiting_for,
+        "wait-cause": job.wait_cause,
         "failure": job.failure,
         "restarts": job.restarts,
     })
@@ -169,6 +170,7 @@ mod tests {
             end_ms: None,
             tasks: BTreeMap::new(),
             slots_needed: 8,
+            wait_cause: (status == JobStatus::Created).then_some(perennial_types::WaitCause::Slots),
             waiting_for: if status == JobStatus::Created {
                 "needs 8 slots, 4 are free".to_owned()
             } else {

@@ -463,6 +463,7 @@ mod tests {
             tasks: Default::default(),
             slots_needed: 8,
             waiting_for: "needs 8 slots".to_owned(),
+            wait_cause: Some(perennial_types::WaitCause::Slots),
             failure: String::new(),
             restarts: 0,
             modified_ms: 3,

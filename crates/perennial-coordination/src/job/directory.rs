@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use perennial_types::ExceptionKind;
+use perennial_types::{ExceptionKind, WaitCause};
 
 use crate::checkpoint::{self, CheckpointRecord};
 
@@ -31,7 +31,7 @@ pub enum Directory {
     /// It belongs to another cluster, for this reason: the job must not run.
     Denied(String),
     /// The job comes from a backup and must not start yet, for this reason.
-    Awaited(String),
+    Awaited(WaitCause, String),
     /// Checkpoints go to another one from now on. The newest one stays where it is until there is another.
     Moved,
 }
@@ -42,7 +42,7 @@ pub(super) enum Access {
     Sought,
     Granted,
     Denied(String),
-    Awaited(String),
+    Awaited(WaitCause, String),
 }
 
 impl Job {
@@ -63,7 +63,7 @@ impl Job {
                 self.coordinate(checkpoint::Event::Started, out);
                 self.touched.extend(self.regions.all());
             }
-            Directory::Awaited(reason) => self.access = Access::Awaited(reason),
+            Directory::Awaited(cause, reason) => self.access = Access::Awaited(cause, reason),
             Directory::Moved => self.coordinate(checkpoint::Event::Moved, out),
             Directory::Denied(reason) => {
                 let was_denied = matches!(self.access, Access::Denied(_));

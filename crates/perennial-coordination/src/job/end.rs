@@ -38,7 +38,7 @@ impl Job {
     fn end(&mut self, outcome: Outcome, now_ms: u64, out: &mut Vec<Effect>) {
         self.phase = Phase::Ending { outcome };
         self.coordinate(checkpoint::Event::Ending, out);
-        self.waiting_for.clear();
+        self.wait = None;
         self.waits_for_slots = false;
         self.rescaling = None;
         self.cancel_all_if_ending(now_ms, out);
@@ -70,7 +70,7 @@ impl Job {
             Outcome::Failed { cause } => Some(cause.clone()),
             Outcome::Finished | Outcome::Canceled => None,
         };
-        self.waiting_for.clear();
+        self.wait = None;
         out.push(Effect::Record(Intent::End { status: outcome.status(), failure }));
         self.phase = Phase::Recording { outcome };
         // Every task has ended: nobody is told.

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use perennial_types::frozen_text::{NEEDS, NEW_PARALLELISM};
-use perennial_types::{AllocationId, ExceptionKind, JobStatus};
+use perennial_types::{AllocationId, ExceptionKind, JobStatus, WaitCause};
 
 use super::{Effect, Host, Intent, Job, Phase, Stage, Step, Timer};
 use crate::execution_graph::{Assignment, Placement};
@@ -136,7 +135,7 @@ impl Job {
 
     fn stop_waiting_for_slots(&mut self) {
         if std::mem::replace(&mut self.waits_for_slots, false) {
-            self.waiting_for.clear();
+            self.wait = None;
         }
     }
 
@@ -205,19 +204,19 @@ impl Job {
 
     pub(super) fn note_shortage(&mut self, reason: String) {
         if self.waits_for_slots && self.phase == Phase::Active {
-            self.waiting_for = match self.wanted_for_rescale {
-                true => format!("{NEW_PARALLELISM} {reason}"),
-                false => reason,
-            };
+            self.wait = Some(match self.wanted_for_rescale {
+                true => (WaitCause::RescaleSlots, format!("the new parallelism {reason}")),
+                false => (WaitCause::Slots, reason),
+            });
         }
     }
 
     pub(super) fn on_slots_timeout(&mut self, wait: u32, now_ms: u64, out: &mut Vec<Effect>) {
         if self.waits_for_slots && self.slot_wait == wait {
             let waited = perennial_types::format_duration(self.patience.slots);
-            let missing = match self.waiting_for.as_str() {
-                "" => format!("{NEEDS} {} slots", self.wanted),
-                shortage => shortage.to_owned(),
+            let missing = match &self.wait {
+                None => format!("needs {} slots", self.wanted),
+                Some((_, shortage)) => shortage.clone(),
             };
             let cause = format!("{missing} (waited {waited}, slot.request.timeout)");
             if self.wanted_for_rescale {

@@ -14,7 +14,7 @@ impl Job {
         if self.regions.all_running() && self.logged != JobStatus::Running && !stops {
             self.logged = JobStatus::Running;
             (self.has_run, self.is_told) = (true, true);
-            self.waiting_for.clear();
+            self.wait = None;
             if !self.finish_rescale(out) {
                 out.push(Effect::Record(Intent::Running));
             }

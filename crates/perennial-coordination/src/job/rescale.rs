@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use perennial_types::{
     CheckpointId, ExceptionKind, JobStatus, RequestId, Rescale, RescaleMove, RescaleStep, TaskManagerId, VertexId,
-    VertexParallelism,
+    VertexParallelism, WaitCause,
 };
 
 use super::{Effect, ExecutionAttemptId, Host, Intent, Job, Phase, Regions, Stage, Step, Timer};
@@ -172,7 +172,7 @@ impl Job {
                 self.start_executor(&name, out);
             }
         }
-        self.waiting_for = "a checkpoint from which to rescale".to_owned();
+        self.wait = Some((WaitCause::Rescale, "a checkpoint from which to rescale".to_owned()));
         self.coordinate(checkpoint::Event::Hurry, out);
         out.push(Effect::SetTimer(Timer::Rescale(self.rescale_wait), self.checkpoints.timeout()));
     }
@@ -217,7 +217,7 @@ impl Job {
     pub(super) fn give_up_rescale(&mut self, reason: String, now_ms: u64, out: &mut Vec<Effect>) {
         self.note_given_up(&reason, now_ms);
         self.record_rescale(RescaleMove::GiveUp { reason }, out);
-        self.waiting_for.clear();
+        self.wait = None;
         self.drop_rescale(out);
     }
 
@@ -265,7 +265,7 @@ impl Job {
     /// Cancels every task of a job whose tasks are to end for a rescale.
     pub(super) fn stop_for_rescale(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
         if self.phase == Phase::Active && self.progress() == Some(Progress::Stopping) {
-            self.waiting_for = "its tasks to stop for the rescale".to_owned();
+            self.wait = Some((WaitCause::Rescale, "its tasks to stop for the rescale".to_owned()));
             let all: Vec<ExecutionAttemptId> = self.executions.executions().map(|(attempt, _)| attempt).collect();
             self.cancel_tasks(all, now_ms, out);
         }
@@ -285,7 +285,7 @@ impl Job {
         }
         self.touched = self.regions.all().collect();
         self.unrecorded.clear();
-        self.waiting_for.clear();
+        self.wait = None;
         self.divide_slots(spare, out);
         self.stop_idle_executors(out);
     }

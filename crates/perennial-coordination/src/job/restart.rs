@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use perennial_types::frozen_text::ITS_RESTART;
-use perennial_types::{ExceptionKind, ExecutionAttemptId, ExecutionState, JobStatus, TaskManagerId};
+use perennial_types::{ExceptionKind, ExecutionAttemptId, ExecutionState, JobStatus, TaskManagerId, WaitCause};
 
 use super::exceptions::Failure;
 use super::{Command, Effect, Intent, Job, Outcome, Phase, Stage, Step, Timer};
@@ -142,7 +141,8 @@ impl Job {
             self.restart_wait += 1;
             out.push(Effect::SetTimer(Timer::Restart(self.restart_wait), after));
             let after = perennial_types::format_duration(Duration::from_millis(after.as_millis() as u64));
-            self.waiting_for = format!("{ITS_RESTART}, delayed by {after}, after this failure: {cause}");
+            self.wait =
+                Some((WaitCause::Restart, format!("its restart, delayed by {after}, after this failure: {cause}")));
         }
         let mut attempts = Vec::new();
         for region in regions {
@@ -168,7 +168,7 @@ impl Job {
             }
         }
         if due == self.restart_wait && !self.waits_for_slots {
-            self.waiting_for.clear();
+            self.wait = None;
         }
     }
 

@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
-use perennial_types::frozen_text::NEEDS;
 use perennial_types::{AllocationId, JobId, SlotIndex, TaskManagerId};
 
 use super::relocation::{self, Counts};
@@ -33,7 +32,7 @@ impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let free: u32 = self.taskmanagers.iter().map(|(_, free, _)| free).sum();
         let plural = if self.needed == 1 { "" } else { "s" };
-        write!(f, "{NEEDS} {} slot{plural}, {free} {} free", self.needed, if free == 1 { "is" } else { "are" })?;
+        write!(f, "needs {} slot{plural}, {free} {} free", self.needed, if free == 1 { "is" } else { "are" })?;
         if self.taskmanagers.is_empty() {
             return f.write_str(": no TaskManager is registered");
         }

@@ -2,13 +2,18 @@
 
 use perennial_rpc::dispatcher::query::{Reason, ReasonKind};
 use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
-use perennial_types::frozen_text::{SLOW_CHECKPOINT, WaitCause};
+use perennial_types::frozen_text::SLOW_CHECKPOINT;
 use perennial_types::sql_result::SINK_UID;
-use perennial_types::{CheckpointProgress, CheckpointStats, ExceptionKind, ExecutionState, JobException, JobStatus};
+use perennial_types::{
+    CheckpointProgress, CheckpointStats, ExceptionKind, ExecutionState, JobException, JobStatus, WaitCause,
+};
 
 use super::barrier::Holder;
 use crate::tasks::{self, Vertex};
-use crate::{CHECKPOINTS_FAILED, RECENT_MS, SLOW_CHECKPOINT_MS, Symptoms, first_line, short_id, span};
+use crate::{
+    CHECKPOINTS_FAILED, RECENT_MS, RESUME_WITH_NEW_ARTIFACT, SLOW_CHECKPOINT_MS, Symptoms, describe_wait, first_line,
+    short_id, span,
+};
 
 /// How long tasks may wait for slots, a restart or their checkpoint directory.
 const WAIT_MAX_MS: u64 = 10_000;
@@ -66,8 +71,14 @@ pub(super) fn stalled(job: &Symptoms<'_>) -> Option<Reason> {
     if status.is_globally_terminal() || matches!(status, JobStatus::Failing | JobStatus::Cancelling) {
         return None;
     }
+    // This wait never ends by itself, so it counts at once, whatever state the tasks are in.
+    if let Some(cause @ WaitCause::ArtifactTooOld) = job.summary.wait_cause {
+        let detail = format!("it {}", describe_wait(cause, &job.summary.waiting_for));
+        let reason = reason(ReasonKind::JobDown, job.summary, "cannot start", "job explain");
+        return Some(reason.detail(detail).next_step(RESUME_WITH_NEW_ARTIFACT));
+    }
     // Earlier failures do not explain a job that now waits for something else than its restart.
-    let is_blocked = WaitCause::decode(&job.summary.waiting_for).is_some_and(|cause| cause != WaitCause::Restart);
+    let is_blocked = job.summary.wait_cause.is_some_and(|cause| cause != WaitCause::Restart);
     let blocked = down(job).filter(|_| is_blocked);
     blocked.or_else(|| restart_loop(job)).or_else(|| down(job)).or_else(|| hung(job)).or_else(|| checkpoints(job))
 }
@@ -109,7 +120,7 @@ fn restart_loop(job: &Symptoms<'_>) -> Option<Reason> {
 fn down(job: &Symptoms<'_>) -> Option<Reason> {
     let down_ms = job.now_ms.saturating_sub(down_since(job)?);
     let waits = &job.summary.waiting_for;
-    let (limit_ms, detail) = match WaitCause::decode(waits) {
+    let (limit_ms, detail) = match job.summary.wait_cause {
         None => (START_MAX_MS, "the job's tasks are still starting or stopping".to_owned()),
         Some(WaitCause::Slots) => (WAIT_MAX_MS, format!("it {}", first_line(waits))),
         Some(_) => (WAIT_MAX_MS, format!("it waits for {}", first_line(waits))),

@@ -6,7 +6,7 @@ use perennial_types::layout::{StateLayout, kept};
 use perennial_types::metrics::CURRENT_CALL_TIME;
 use perennial_types::{
     CertificateEnd, CheckpointId, CheckpointProgress, CheckpointStats, ExceptionEntry, ExceptionKind, ExecutionState,
-    JobException, JobStatus, LeaderEpoch, SubtaskCheckpoint, TaskManagerId, VertexCheckpoint,
+    JobException, JobStatus, LeaderEpoch, SubtaskCheckpoint, TaskManagerId, VertexCheckpoint, WaitCause,
 };
 
 use super::*;
@@ -103,10 +103,10 @@ impl Cluster {
     }
 
     /// One task entered this state so many seconds ago.
-    fn task(&mut self, state: ExecutionState, seconds: u64, waiting_for: &str) {
+    fn task(&mut self, state: ExecutionState, seconds: u64, cause: Option<WaitCause>) {
         self.job.executions[0].state = state;
         self.job.executions[0].times.enter(state, NOW_MS - seconds * 1000);
-        self.job.summary.waiting_for = waiting_for.to_owned();
+        self.job.summary.wait_cause = cause;
     }
 
     /// The job failed so many seconds ago, each time.
@@ -290,11 +290,11 @@ fn a_leader_that_commits_nothing_is_unavailable() {
 #[test]
 fn a_job_degrades_the_cluster_when_it_stays_down() {
     use ExecutionState::{Failed, Finished, Initializing, Reconciling, Scheduled};
-    const SLOTS: &str = "needs 2 slots, 0 are free";
+    const SLOTS: Option<WaitCause> = Some(WaitCause::Slots);
     check(&[
         (|it| it.task(Scheduled, 9, SLOTS), "healthy"),
         (|it| it.task(Scheduled, 10, SLOTS), "degraded; job orders has been down for 10 s"),
-        (|it| it.task(Failed, 30, "its restart, 1 h after: boom"), "degraded; job orders has been down for 30 s"),
+        (|it| it.task(Failed, 30, Some(WaitCause::Restart)), "degraded; job orders has been down for 30 s"),
         (
             |it| {
                 it.task(Scheduled, 1, SLOTS);
@@ -302,15 +302,25 @@ fn a_job_degrades_the_cluster_when_it_stays_down() {
             },
             "degraded; job orders has been down for 50 s",
         ),
-        (|it| it.task(Initializing, 299, ""), "healthy"),
-        (|it| it.task(Initializing, 300, ""), "degraded; job orders has been down for 5 min"),
-        (|it| it.task(Finished, 900, ""), "healthy"),
-        (|it| it.task(Reconciling, 900, "the TaskManagers"), "healthy"),
+        (|it| it.task(Initializing, 299, None), "healthy"),
+        (|it| it.task(Initializing, 300, None), "degraded; job orders has been down for 5 min"),
+        (|it| it.task(Finished, 900, None), "healthy"),
+        (|it| it.task(Reconciling, 900, Some(WaitCause::Reconciliation)), "healthy"),
         // It runs on while it waits for the slots of a rescale.
-        (|it| it.job.summary.waiting_for = format!("the new parallelism {SLOTS}"), "healthy"),
+        (|it| it.job.summary.wait_cause = Some(WaitCause::RescaleSlots), "healthy"),
         (|it| it.job.own(0, CURRENT_CALL_TIME, 59_000.0), "healthy"),
         (|it| it.job.own(0, CURRENT_CALL_TIME, 60_000.0), "degraded; job orders hangs"),
     ]);
+}
+
+#[test]
+fn a_job_whose_artifact_is_too_old_degrades_the_cluster_at_once_with_its_whole_text() {
+    let text = format!("a new artifact{}: run `perennial deploy`", ", because its own is too old".repeat(20));
+    let mut cluster = Cluster::new();
+    (cluster.job.summary.wait_cause, cluster.job.summary.waiting_for) = (Some(WaitCause::ArtifactTooOld), text.clone());
+    let health = cluster.health();
+    assert_eq!((health.verdict(), health.group_verdict()), (Verdict::Degraded, Verdict::Healthy));
+    assert_eq!(health.reasons[0].detail, format!("it waits for {text}"));
 }
 
 #[test]
@@ -321,9 +331,9 @@ fn a_restart_loop_degrades_the_cluster_and_a_rolling_restart_does_not() {
         cluster.failures(kind, &[30, 20, 1]);
         cluster.checkpoint(CheckpointProgress::Completed, 10, 1);
     }
-    fn waiting(cluster: &mut Cluster, waiting_for: &str) {
+    fn waiting(cluster: &mut Cluster, cause: Option<WaitCause>) {
         cluster.failures(TaskFailed, &[40, 30, 20]);
-        cluster.task(ExecutionState::Failed, 20, waiting_for);
+        cluster.task(ExecutionState::Failed, 20, cause);
     }
     check(&[
         (|it| it.failures(TaskFailed, &[2, 1]), "healthy"),
@@ -334,8 +344,8 @@ fn a_restart_loop_degrades_the_cluster_and_a_rolling_restart_does_not() {
         (|it| it.failures(TaskManagerDrained, &[30, 20, 1]), "healthy"),
         (|it| with_checkpoint(it, TaskManagerLost), "healthy"),
         (|it| with_checkpoint(it, TaskFailed), LOOP),
-        (|it| waiting(it, "its restart, 1 h after: boom"), LOOP),
-        (|it| waiting(it, "`perennial backup take-over`"), "degraded; job orders has been down for 20 s"),
+        (|it| waiting(it, Some(WaitCause::Restart)), LOOP),
+        (|it| waiting(it, Some(WaitCause::Takeover)), "degraded; job orders has been down for 20 s"),
     ]);
 }
 
@@ -444,7 +454,7 @@ fn a_slow_checkpoint_names_the_subtask_that_holds_the_barrier() {
 fn jobs_and_taskmanagers_do_not_block_a_rolling_restart_of_jobmanagers() {
     let mut cluster = Cluster::new();
     cluster.taskmanagers.clear();
-    cluster.task(ExecutionState::Scheduled, 60, "needs 2 slots, 0 are free");
+    cluster.task(ExecutionState::Scheduled, 60, Some(WaitCause::Slots));
     let health = cluster.health();
     assert_eq!((health.group_verdict(), health.failure_tolerance()), (Verdict::Healthy, 1));
     cluster.stored().short = [(1, 4)].into();

@@ -272,6 +272,7 @@ pub(crate) fn recorded_summary(head: JobHead) -> JobSummary {
         tasks: Default::default(),
         slots_needed: 0,
         waiting_for: String::new(),
+        wait_cause: None,
         failure: head.failure.filter(|_| head.status == JobStatus::Failed).unwrap_or_default(),
         restarts: head.restarts,
     }

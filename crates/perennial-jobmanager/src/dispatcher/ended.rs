@@ -140,6 +140,7 @@ mod tests {
             tasks: BTreeMap::new(),
             slots_needed: 0,
             waiting_for: String::new(),
+            wait_cause: None,
             failure: String::new(),
             restarts: 0,
         };

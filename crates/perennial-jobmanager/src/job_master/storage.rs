@@ -9,7 +9,9 @@ use perennial_coordination::checkpoint::{CheckpointRecord, Snapshot, StoredCheck
 use perennial_coordination::job::{Command as JobCommand, Directory, Event};
 use perennial_meta::{Command, MetaStore};
 use perennial_state::{Places, note_output};
-use perennial_types::{CheckpointId, CheckpointMetadata, Home, JobId, PreparedOutput, SnapshotKind, TaskManagerId};
+use perennial_types::{
+    CheckpointId, CheckpointMetadata, Home, JobId, PreparedOutput, SnapshotKind, TaskManagerId, WaitCause,
+};
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, JoinSet};
 use tracing::{info, warn};
@@ -108,7 +110,7 @@ impl JobMaster {
         let changes = self.about.takeover.subscribe();
         if let Some(obstacle) = self.about.takeover.obstacle_for(self.about.job) {
             self.awaited_takeover = Some(changes);
-            return Some(Event::Directory(Directory::Awaited(obstacle)));
+            return Some(Event::Directory(Directory::Awaited(WaitCause::Takeover, obstacle)));
         }
         let has_waited = self.awaited_takeover.take().is_some();
         let has_directory =

@@ -88,6 +88,7 @@ pub(super) fn of(
             tasks: executions.count_by_state(),
             slots_needed: if status.is_globally_terminal() { 0 } else { job.graph().slots_needed() },
             waiting_for: job.waiting_for().to_owned(),
+            wait_cause: job.wait().map(|(cause, _)| cause),
             failure: job.failure().to_owned(),
             restarts: job.restarts(),
         },

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use perennial_types::{
     CertificateEnd, CheckpointStatistics, ClaimMode, ClusterId, ElectionCause, ExceptionEntry, JobGraph, JobId,
-    JobManagerId, JobStatus, LeaderEpoch, RestoreSettings, TakeOver, TaskManagerId,
+    JobManagerId, JobStatus, LeaderEpoch, RestoreSettings, TakeOver, TaskManagerId, WaitCause,
 };
+use serde_json::json;
 
 use super::rescale::{rescale_from_json, rescale_to_json};
 use super::{
@@ -235,6 +236,7 @@ impl From<JobSummary> for pb::JobSummary {
             end_ms: job.end_ms,
             tasks: tasks.collect(),
             slots_needed: job.slots_needed,
+            wait_cause: json!(job.wait_cause).as_str().unwrap_or_default().to_owned(),
             waiting_for: job.waiting_for,
             failure: job.failure,
             restarts: job.restarts,
@@ -259,6 +261,8 @@ impl TryFrom<pb::JobSummary> for JobSummary {
             end_ms: job.end_ms,
             tasks,
             slots_needed: job.slots_needed,
+            wait_cause: (!job.waiting_for.is_empty())
+                .then(|| serde_json::from_value(job.wait_cause.into()).unwrap_or(WaitCause::Other)),
             waiting_for: job.waiting_for,
             failure: job.failure,
             restarts: job.restarts,
@@ -582,6 +586,7 @@ mod tests {
             tasks: ExecutionState::ALL.into_iter().zip(1..).collect(),
             slots_needed: 8,
             waiting_for: "needs 8 slots".to_owned(),
+            wait_cause: Some(WaitCause::Slots),
             failure: "because".to_owned(),
             restarts: 2,
             modified_ms: 3,
@@ -619,6 +624,18 @@ mod tests {
         let entries = vec![ExceptionEntry::new(5, root)];
         assert_eq!(exceptions_from_json(&exceptions_to_json(&entries)).unwrap(), entries);
         assert!(exceptions_from_json(b"[{}]").unwrap_err().to_string().contains("get_exceptions.entries"));
+    }
+
+    #[test]
+    fn a_wait_without_a_known_code_has_the_cause_other() {
+        let sent = pb::JobSummary::from(summary(JobStatus::Created));
+        assert_eq!(sent.wait_cause, "slots");
+        for (text, code, cause) in
+            [("it", "", Some(WaitCause::Other)), ("it", "added-later", Some(WaitCause::Other)), ("", "", None)]
+        {
+            let sent = pb::JobSummary { waiting_for: text.to_owned(), wait_cause: code.to_owned(), ..sent.clone() };
+            assert_eq!(JobSummary::try_from(sent).unwrap().wait_cause, cause, "{code}");
+        }
     }
 
     #[test]

@@ -174,6 +174,7 @@ pub(super) mod testing {
             tasks: BTreeMap::new(),
             slots_needed: 1,
             waiting_for: String::new(),
+            wait_cause: None,
             failure: String::new(),
             restarts: id.into(),
         }

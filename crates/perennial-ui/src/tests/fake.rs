@@ -61,6 +61,7 @@ impl Fake {
             tasks: BTreeMap::from([(ExecutionState::Running, self.vertices as u32)]),
             slots_needed: 1,
             waiting_for: NAME.to_owned(),
+            wait_cause: Some(perennial_types::WaitCause::Other),
             failure: NAME.to_owned(),
             restarts: 2,
         }

@@ -84,6 +84,7 @@ pub(super) fn summary(line: &Value) -> Option<JobSummary> {
         tasks: by_state(&line.tasks),
         slots_needed: 0,
         waiting_for: String::new(),
+        wait_cause: None,
         failure: String::new(),
         restarts: 0,
     })

@@ -77,7 +77,7 @@ fn nothing_runs_while_the_directory_is_another_clusters() {
     let effects = f.apply(denied("it lives"));
     assert!(effects.contains(&"a@50: cancel #3".to_owned()), "{effects:?}");
     assert!(f.apply(denied("it lives on")).is_empty());
-    assert_eq!(f.job.waiting_for(), "it lives on");
+    assert_eq!(f.job.wait(), Some((perennial_types::WaitCause::CheckpointDirectory, "it lives on")));
     f.report("a", 0, ExecutionState::Canceled);
     assert!(f.report("b", 1, ExecutionState::Canceled).is_empty());
     assert_eq!(f.apply(Event::Directory(Directory::Ours(None))).last().map(String::as_str), Some("place a b"));

@@ -45,14 +45,14 @@ impl Fixture {
 }
 
 #[test]
-fn a_rescale_that_lacks_slots_is_decoded_from_its_wait() {
-    use perennial_types::frozen_text::WaitCause;
+fn each_wait_of_a_rescale_has_its_cause() {
+    use perennial_types::WaitCause;
     let mut f = Fixture::with_checkpoint();
     f.want(3);
     f.apply(Event::SlotsMissing(crate::slot::Shortage { needed: 1, taskmanagers: Vec::new() }.to_string()));
-    assert_eq!(WaitCause::decode(f.job.waiting_for()), Some(WaitCause::RescaleSlots));
+    assert_eq!(f.job.wait().map(|(cause, _)| cause), Some(WaitCause::RescaleSlots));
     f.apply(Event::SlotsGranted(vec![at("c", 0)]));
-    assert_eq!(WaitCause::decode(f.job.waiting_for()), Some(WaitCause::Other));
+    assert_eq!(f.job.wait().map(|(cause, _)| cause), Some(WaitCause::Rescale));
 }
 
 /// What takes long comes first: slots and executors, then a checkpoint. Only then the tasks stop.

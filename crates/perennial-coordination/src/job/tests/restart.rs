@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use perennial_types::frozen_text::WaitCause;
+use perennial_types::WaitCause;
 use perennial_types::{ExecutionState, JobStatus, RestartMemory};
 
 use super::fixture::Shape::{Apart, Joined};
@@ -283,8 +283,8 @@ fn a_loss_before_anything_was_told_to_run_is_no_restart() {
 }
 
 #[test]
-fn the_cause_of_each_wait_is_decoded_from_its_text() {
-    let cause = |f: &Fixture| WaitCause::decode(f.job.waiting_for());
+fn each_wait_has_its_cause() {
+    let cause = |f: &Fixture| f.job.wait().map(|(cause, _)| cause);
     let mut f = Fixture::running(Joined, always());
     assert_eq!(cause(&f), None);
     f.report("a", 0, ExecutionState::Failed);
@@ -294,4 +294,6 @@ fn the_cause_of_each_wait_is_decoded_from_its_text() {
     f.apply(Event::Start);
     f.apply(Event::SlotsMissing(Shortage { needed: 2, taskmanagers: Vec::new() }.to_string()));
     assert_eq!(cause(&f), Some(WaitCause::Slots));
+    f.apply(Event::Directory(crate::job::Directory::Awaited(WaitCause::ArtifactTooOld, "a new artifact".to_owned())));
+    assert_eq!(f.job.wait(), Some((WaitCause::ArtifactTooOld, "a new artifact")));
 }

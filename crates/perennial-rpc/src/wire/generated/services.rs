@@ -425,6 +425,8 @@ pub struct JobSummary {
     pub restarts: u32,
     #[prost(uint64, tag = "11")]
     pub modified_ms: u64,
+    #[prost(string, tag = "12")]
+    pub wait_cause: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `JobSummary`.
 pub mod job_summary {

@@ -92,6 +92,7 @@ mod tests {
             tasks: Default::default(),
             slots_needed: 1,
             waiting_for: String::new(),
+            wait_cause: None,
             failure: String::new(),
             restarts,
         };
