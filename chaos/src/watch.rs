@@ -147,7 +147,7 @@ pub(crate) async fn health(member: Member, journal: Journal) {
         sleep(HEALTH_EVERY).await;
         let asked = Instant::now();
         let leads = journal.now().views.get(&member.endpoint).is_some_and(|it| it.leader.as_ref() == Some(&it.member));
-        if leads && let Ok(Ok(Some(health))) = timeout(HEALTH_LIMIT, member.client.health()).await {
+        if leads && let Ok(Ok(health)) = timeout(HEALTH_LIMIT, member.client.health()).await {
             journal.now().health = Some((asked, health.reasons));
         }
     }

@@ -242,8 +242,11 @@ impl Client {
     pub(crate) async fn watch_once(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable> {
         self.at_any("watch", |endpoint| async move { endpoint.dispatcher.watch_job(job).await }).await
     }
+}
 
-    async fn send(&self, request: AnyRequest) -> Result<AnyResponse, RequestError> {
+#[async_trait]
+impl DispatcherGateway for Client {
+    async fn dispatch(&self, request: AnyRequest) -> Result<AnyResponse, RequestError> {
         // A watch has to resume at another endpoint whenever its own is lost.
         if let AnyRequest::Watch(request::Watch(job)) = request {
             let first = self.watch_once(job).await?;
@@ -253,8 +256,6 @@ impl Client {
         self.at_any(request.name(), |endpoint| async move { endpoint.dispatcher.dispatch(request.clone()).await }).await
     }
 }
-
-perennial_rpc::dispatcher_gateway!(Client, send);
 
 #[async_trait]
 impl GroupGateway for Client {

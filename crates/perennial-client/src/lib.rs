@@ -30,7 +30,6 @@ pub use perennial_rpc::dispatcher::{
     SnapshotOperation, SnapshotProgress, SnapshotStatus, Stale, StateAge, SubmitJob, SubmitJobError, TakeSnapshot,
     TaskManagerSummary, Unavailable, cluster_metrics,
 };
-#[doc(hidden)]
 pub use perennial_rpc::dispatcher::{ErrorCode, RequestError, request, sql};
 pub use perennial_rpc::group::{
     ChangedMember, GroupError, GroupGateway, GroupMember, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node,

@@ -24,23 +24,8 @@ use crate::{Symptoms, first_line, span};
 pub use self::automation::{Automation, Backups, with_automation, with_drill};
 pub use self::storage::with_storage;
 
-/// How a member replied when it was asked for its status.
-#[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
-pub enum Reply {
-    /// With its view of the group.
-    Status(Box<ClusterStatus>),
-    /// Only to another member, so nothing is known but that it runs.
-    Alive,
-    /// Not at all, for this reason.
-    Failed(String),
-}
-
-impl From<Result<ClusterStatus, String>> for Reply {
-    fn from(reply: Result<ClusterStatus, String>) -> Self {
-        reply.map_or_else(Self::Failed, |status| Self::Status(Box::new(status)))
-    }
-}
+/// A member's own view of the group, or why it has not answered.
+pub type Reply = Result<ClusterStatus, String>;
 
 /// What the verdict is derived from.
 #[derive(Debug, Clone, Copy)]
@@ -179,7 +164,7 @@ fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
     }
     // A count from before a member was replaced includes the replicas on the lost disk.
     let is_counted = |id| stored.members.iter().any(|counted| counted.id == id);
-    let answers = |id| !matches!(facts.replies.get(&id), None | Some(Reply::Failed(_)));
+    let answers = |id| matches!(facts.replies.get(&id), Some(Ok(_)));
     let missed = facts.cluster.members.iter().find(|member| answers(member.id) && !is_counted(member.id));
     missed
         .map(|member| {

@@ -81,7 +81,7 @@ impl Peers {
     }
 
     async fn poll(&self) {
-        let silent = || Reply::Failed(format!("no answer within {} s", POLL_TIMEOUT.as_secs()));
+        let silent = || Err(format!("no answer within {} s", POLL_TIMEOUT.as_secs()));
         loop {
             let (replies, ()) = tokio::join!(self.ask(POLL_TIMEOUT), self.poll_disks());
             let replies = replies.into_iter();
@@ -148,7 +148,7 @@ impl Peers {
                 let status = async {
                     client?.ask(query::Cluster).await.map_err(|error| error.reason_at(&member.address).to_owned())
                 };
-                (member.id, tokio::time::timeout(timeout, status).await.ok().map(Reply::from))
+                (member.id, tokio::time::timeout(timeout, status).await.ok())
             }));
         }
         let mut replies = Vec::new();
@@ -180,7 +180,7 @@ pub(crate) fn disk_times(meta: &MetaStore) -> DiskTimes {
 pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies) -> Result<ClusterHealth, Unavailable> {
     let (taskmanagers, jobs) = (leader.taskmanagers.list().await?, leader.dispatcher.summaries()?);
     let cluster = local.cluster_status()?;
-    replies.insert(cluster.from, Reply::from(Ok(cluster.clone())));
+    replies.insert(cluster.from, Ok(cluster.clone()));
     let (count, now_ms) = (local.repair.count(), unix_ms());
     let views = jobs.iter().filter_map(|job| Some((job, Arc::clone(&leader.masters.get(job.job)?.view.borrow()))));
     let views: Vec<_> = views.collect();

@@ -87,14 +87,7 @@ pub trait ArtifactGateway: Send + Sync + 'static {
 
     /// Stores the next piece of an artifact that comes in many requests, whichever JobManager each of them meets. `at` is where the
     /// piece belongs. Returns how many bytes there are: the next piece begins there. The last one resolves as [`put`](Self::put) does.
-    ///
-    /// By default every piece is refused, for implementations that only have `put`.
-    async fn put_piece(&self, _artifact: PutArtifact, _at: u64, _piece: Bytes) -> Result<u64, PutArtifactError> {
-        Err(Unavailable::Denied {
-            reason: "this server does not support uploading a job's executable in chunks".to_owned(),
-        }
-        .into())
-    }
+    async fn put_piece(&self, artifact: PutArtifact, at: u64, piece: Bytes) -> Result<u64, PutArtifactError>;
 
     /// Reads an artifact. The reader checks the digest.
     async fn get(&self, digest: ArtifactDigest) -> Result<ArtifactContent, GetArtifactError>;
@@ -189,32 +182,4 @@ pub enum GetArtifactError {
     /// Try again, here or elsewhere.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A gateway as it was written for release a763c9d.
-    struct WithoutPieces;
-
-    #[async_trait]
-    impl ArtifactGateway for WithoutPieces {
-        async fn has(&self, _: ArtifactDigest) -> Result<bool, Unavailable> {
-            Ok(false)
-        }
-
-        async fn put(&self, _: PutArtifact, _: ArtifactBytes) -> Result<(), PutArtifactError> {
-            Ok(())
-        }
-
-        async fn get(&self, digest: ArtifactDigest) -> Result<ArtifactContent, GetArtifactError> {
-            Err(GetArtifactError::NotFound { digest })
-        }
-    }
-
-    #[test]
-    fn a_gateway_compiles_without_put_piece() {
-        let _: &dyn ArtifactGateway = &WithoutPieces;
-    }
 }

@@ -8,7 +8,6 @@ mod disk;
 mod error;
 mod metrics;
 pub mod query;
-mod released;
 pub mod request;
 mod rescale;
 mod server;
@@ -32,7 +31,6 @@ use perennial_types::{
 
 use crate::group::GroupError;
 use crate::taskmanager::Hardware;
-use released::{of_deployment, or_default};
 use request::{AnyRequest, AnyResponse, SendRequest};
 
 pub use client::DispatcherClient;
@@ -54,53 +52,57 @@ pub type JobSummaries = Pin<Box<dyn Stream<Item = Result<JobSummary, Unavailable
 /// Every call answers within the implementation's deadline. All of them are safe to repeat.
 #[async_trait]
 pub trait DispatcherGateway: Send + Sync + 'static {
-    /// Handles any request. Internal: [`request`] has the types, and the other methods are adapters.
-    #[doc(hidden)]
-    async fn dispatch(&self, request: AnyRequest) -> Result<AnyResponse, RequestError> {
-        released::dispatch(self, request).await
-    }
+    /// Handles any request. [`request`] has the types, and the other methods are shorthands for them.
+    async fn dispatch(&self, request: AnyRequest) -> Result<AnyResponse, RequestError>;
 
     /// Records a job. Resolves once the entry is committed; the job runs later.
-    async fn submit_job(&self, job: SubmitJob) -> Result<JobId, SubmitJobError>;
+    async fn submit_job(&self, job: SubmitJob) -> Result<JobId, SubmitJobError> {
+        join_unavailable(self.request(request::Submit(Box::new(job))).await)
+    }
 
     /// Asks a job to end. Resolves once the wish is recorded; the tasks end later.
-    async fn cancel_job(&self, job: JobId, request: RequestId) -> Result<(), CancelJobError>;
+    async fn cancel_job(&self, job: JobId, request: RequestId) -> Result<(), CancelJobError> {
+        join_unavailable(self.request(request::Cancel(job, request)).await)
+    }
 
     /// Asks for a savepoint, a stop or a checkpoint of a job. Resolves once the wish is recorded; it is taken later, also under
     /// another leader. The same request id again is the same wish.
-    async fn request_snapshot(&self, take: TakeSnapshot) -> Result<(), RequestSnapshotError>;
+    async fn request_snapshot(&self, take: TakeSnapshot) -> Result<(), RequestSnapshotError> {
+        join_unavailable(self.request(request::Snapshot(take)).await)
+    }
 
     /// Deletes the savepoint in this directory. Resolves once its files are gone; said again it is missing.
-    async fn dispose_savepoint(&self, path: String) -> Result<(), DisposeSavepointError>;
+    async fn dispose_savepoint(&self, path: String) -> Result<(), DisposeSavepointError> {
+        join_unavailable(self.request(request::Dispose(path)).await)
+    }
 
     /// Asks a job to run at another parallelism. Resolves once the wish is recorded; it is carried out later, and
     /// [`JobDetails::rescale`] says how far it is.
-    async fn rescale_job(&self, job: JobId, request: RequestId, wanted: Parallelism) -> Result<(), RescaleJobError>;
+    async fn rescale_job(&self, job: JobId, request: RequestId, wanted: Parallelism) -> Result<(), RescaleJobError> {
+        join_unavailable(self.request(request::Rescale(job, request, wanted)).await)
+    }
 
     /// Checks and stores the desired state of a deployment. Resolves once it is committed; the leader reaches it later, and
     /// [`deployments`](Self::deployments) has the outcome.
     async fn apply_deployment(&self, apply: ApplyDeployment) -> Result<DeploymentPlan, DeploymentError> {
-        of_deployment(match apply.from_savepoint {
-            Some(_) => self.request(request::ApplyFromSavepoint(Box::new(apply))).await,
-            None => self.request(request::Apply(Box::new(apply))).await,
-        })
+        join_unavailable(self.request(request::Apply(Box::new(apply))).await)
     }
 
     /// Cancels a deployment's job and then removes the deployment. Resolves once the request is committed, with whether the
     /// deployment exists.
     async fn delete_deployment(&self, name: String) -> Result<bool, DeploymentError> {
-        of_deployment(self.request(request::Delete(name)).await)
+        join_unavailable(self.request(request::Delete(name)).await)
     }
 
     /// Like [`apply_deployment`](Self::apply_deployment), with a version that the deployment has stored.
     async fn roll_back_deployment(&self, roll_back: RollBackDeployment) -> Result<DeploymentPlan, DeploymentError> {
-        of_deployment(self.request(request::RollBack(roll_back)).await)
+        join_unavailable(self.request(request::RollBack(roll_back)).await)
     }
 
     /// Ends a revision that is in progress, and restarts the previous version if that was stopped. Resolves once the request is
     /// committed. Without effect if the revision has ended.
     async fn abort_deployment(&self, name: String, revision: u64) -> Result<(), DeploymentError> {
-        of_deployment(self.request(request::Abort(name, revision)).await)
+        join_unavailable(self.request(request::Abort(name, revision)).await)
     }
 
     /// Declares the cluster that this one was restored from lost for good. Resolves once the inherited jobs may run.
@@ -111,31 +113,35 @@ pub trait DispatcherGateway: Send + Sync + 'static {
         })
     }
 
-    /// All retained checkpoints and savepoints; `None` if the asked member or the leader is of a release that cannot list them.
-    async fn retained_snapshots(&self) -> Result<Option<query::RetainedSnapshots>, Unavailable> {
-        or_default(self.request(request::Retained).await.map(Some))
+    /// All retained checkpoints and savepoints.
+    async fn retained_snapshots(&self) -> Result<query::RetainedSnapshots, Unavailable> {
+        Ok(self.request(request::Retained).await?)
     }
 
-    /// All deployments, ordered by name. A release without deployments has none.
+    /// All deployments, ordered by name.
     async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
-        or_default(self.request(request::Deployments).await)
+        Ok(self.request(request::Deployments).await?)
     }
 
     /// Answers a question; [`Ask::ask`] gives the answer its type.
-    async fn answer(&self, query: Query) -> Result<Answer, Unavailable>;
-
-    /// The autoscaler's decisions for a job; `None` if there is no such job, or the cluster's release has no autoscaler.
-    async fn autoscaling(&self, job: JobId) -> Result<Option<query::Autoscaling>, Unavailable> {
-        or_default(self.request(request::Autoscaling(job)).await)
+    async fn answer(&self, query: Query) -> Result<Answer, Unavailable> {
+        Ok(self.request(query).await?)
     }
 
-    /// The health of the cluster; `None` if the asked member or the leader is of a release that does not know it.
-    async fn health(&self) -> Result<Option<query::ClusterHealth>, Unavailable> {
-        or_default(self.request(request::Health).await)
+    /// The autoscaler's decisions for a job; `None` if there is no such job.
+    async fn autoscaling(&self, job: JobId) -> Result<Option<query::Autoscaling>, Unavailable> {
+        Ok(self.request(request::Autoscaling(job)).await?)
+    }
+
+    /// The health of the cluster.
+    async fn health(&self) -> Result<query::ClusterHealth, Unavailable> {
+        Ok(self.request(request::Health).await?)
     }
 
     /// Follows one job; `None` when there is no such job.
-    async fn watch_job(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable>;
+    async fn watch_job(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable> {
+        Ok(self.request(request::Watch(job)).await?)
+    }
 }
 
 /// An answer of one member from what it has applied.
@@ -473,7 +479,7 @@ pub struct MemberStatus {
     pub uptime_ms: u64,
     /// Whether it is in maintenance, and hands on a leadership that comes to it.
     pub maintenance: bool,
-    /// When its process has to have another certificate; none without TLS, and from an older version.
+    /// When its process has to have another certificate; none without TLS.
     pub certificate: Option<CertificateEnd>,
 }
 

@@ -46,13 +46,7 @@ pub trait GroupGateway: Send + Sync + 'static {
 
     /// Protects checkpoint files from garbage collection on all reachable members, so that a backup can copy them. A lease
     /// expires a minute after its last step.
-    ///
-    /// Refused by default, and by JobManagers of older versions.
-    async fn lease_files(&self, _lease: RequestId, _step: LeaseStep) -> Result<(), GroupError> {
-        Err(GroupError::Refused(
-            "this server does not support protecting checkpoint files from cleanup during a backup".to_owned(),
-        ))
-    }
+    async fn lease_files(&self, lease: RequestId, step: LeaseStep) -> Result<(), GroupError>;
 }
 
 /// What to do with a lease on checkpoint files.

@@ -100,7 +100,7 @@ impl<'a> Context<'a> {
         self.taskmanagers.get_or_init(|| self.ask_leader(query::TaskManagers)).await.clone()
     }
 
-    /// The versions of the TaskManagers. Older TaskManagers and older leaders report none.
+    /// The versions of the TaskManagers.
     pub(crate) async fn taskmanager_versions(&self) -> BTreeMap<TaskManagerId, String> {
         Self::with_timeout(async { Ok(self.gateway.request(TaskManagerVersions).await?) }).await.unwrap_or_default()
     }
@@ -125,8 +125,8 @@ impl<'a> Context<'a> {
         Self::with_timeout(async { Ok(self.gateway.request(MaskedCatalog).await) }).await?
     }
 
-    /// The leader's verdict; `None` from a leader of a release that gives none.
-    pub(crate) async fn health(&self) -> Result<Option<query::ClusterHealth>, Unavailable> {
+    /// The leader's verdict.
+    pub(crate) async fn health(&self) -> Result<query::ClusterHealth, Unavailable> {
         Self::with_timeout(self.gateway.health()).await
     }
 

@@ -158,8 +158,7 @@ pub(crate) async fn status(context: &Context<'_>) -> Markup {
     // Without a leader there is nobody to wait for.
     let (jobs, taskmanagers, verdict) = if cluster.leader.is_some() {
         let (jobs, taskmanagers, health) = tokio::join!(context.jobs(), context.taskmanagers(), context.health());
-        // Deriving the verdict of an older leader reads every job, which is too slow for every page.
-        let verdict = health.ok().flatten().map(|health| health.verdict());
+        let verdict = health.ok().map(|health| health.verdict());
         (jobs.ok().map(|known| known.value), taskmanagers.ok(), verdict)
     } else {
         (

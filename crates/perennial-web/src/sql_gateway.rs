@@ -112,10 +112,6 @@ impl Call {
 
 fn refusal(error: RequestError) -> Refusal {
     let status = match &error {
-        RequestError::Refused { code: ErrorCode::Unsupported, message } => {
-            let text = format!("the SQL gateway needs all JobManagers to be upgraded: {message}");
-            return Refusal::new(StatusCode::CONFLICT, text);
-        }
         RequestError::Refused { code: ErrorCode::NotFound, .. } => StatusCode::NOT_FOUND,
         RequestError::Refused { code: ErrorCode::Limit, .. } => StatusCode::TOO_MANY_REQUESTS,
         RequestError::Refused { .. } => StatusCode::BAD_REQUEST,

@@ -8,12 +8,12 @@ use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use perennial_client::query::KeptCheckpoint;
+use perennial_client::request::{self, AnyRequest, AnyResponse};
 use perennial_client::{
-    Answer, CancelJobError, ChangedMember, ClusterStatus, DispatcherGateway, DisposeSavepointError, ExecutionSummary,
-    GroupError, GroupGateway, Hardware, Instruction, JobDetails, JobSummaries, JobSummary, LeaderTransfer,
-    LeadershipSummary, MemberChange, MemberSummary, Node, Place, Query, RequestSnapshotError, RescaleJobError,
-    SnapshotContent, SnapshotOperation, Stale, StateAge, SubmitJob, SubmitJobError, TakeSnapshot, TaskManagerSummary,
-    Unavailable, query,
+    Answer, CancelJobError, ChangedMember, ClusterStatus, DispatcherGateway, ErrorCode, ExecutionSummary, GroupError,
+    GroupGateway, Hardware, Instruction, JobDetails, JobSummary, LeaderTransfer, LeadershipSummary, LeaseStep,
+    MemberChange, MemberSummary, Node, Place, Query, RequestError, RescaleJobError, SnapshotContent, SnapshotOperation,
+    Stale, StateAge, SubmitJobError, TaskManagerSummary, Unavailable, query,
 };
 use perennial_types::config::Origin;
 use perennial_types::{
@@ -299,7 +299,36 @@ impl Fake {
 
 #[async_trait]
 impl DispatcherGateway for Fake {
-    async fn deployments(&self) -> Result<Vec<perennial_types::deployment::DeploymentStatus>, Unavailable> {
+    async fn dispatch(&self, request: AnyRequest) -> Result<AnyResponse, RequestError> {
+        Ok(match request {
+            AnyRequest::Query(query) => AnyResponse::Query(Box::new(self.query(query).await?)),
+            AnyRequest::Deployments(_) => AnyResponse::Deployments(self.list_deployments()?),
+            AnyRequest::Submit(request::Submit(job)) => {
+                AnyResponse::Submit(Err(SubmitJobError::UnknownArtifact { digest: job.artifact }))
+            }
+            AnyRequest::Cancel(request::Cancel(job, _)) => AnyResponse::Cancel(self.cancel(job)),
+            AnyRequest::Snapshot(request::Snapshot(take)) => {
+                self.led()?;
+                AnyResponse::Snapshot(snapshots::request(take))
+            }
+            AnyRequest::Dispose(request::Dispose(path)) => {
+                self.led()?;
+                AnyResponse::Dispose(snapshots::dispose(path))
+            }
+            AnyRequest::Autoscaling(request::Autoscaling(job)) => {
+                let mut report = query::Autoscaling::default();
+                report.decisions.push(query::ScalingDecision::new(5, "scale-up", "why".to_owned()));
+                AnyResponse::Autoscaling((job == RUNNING).then_some(report))
+            }
+            AnyRequest::Rescale(request::Rescale(job, _, wanted)) => AnyResponse::Rescale(self.rescale(job, wanted)),
+            AnyRequest::Watch(_) => AnyResponse::Watch(None),
+            other => return Err(RequestError::refused(ErrorCode::Unsupported, other.name())),
+        })
+    }
+}
+
+impl Fake {
+    fn list_deployments(&self) -> Result<Vec<perennial_types::deployment::DeploymentStatus>, Unavailable> {
         self.led()?;
         let revision = json!({
             "number": 1, "request": RequestId::from_bytes([2; 16]), "at_ms": 3, "action": "start", "parallelism": 2,
@@ -312,11 +341,7 @@ impl DispatcherGateway for Fake {
         Ok(vec![serde_json::from_str(&status.to_string()).unwrap()])
     }
 
-    async fn submit_job(&self, job: SubmitJob) -> Result<JobId, SubmitJobError> {
-        Err(SubmitJobError::UnknownArtifact { digest: job.artifact })
-    }
-
-    async fn cancel_job(&self, job: JobId, _: RequestId) -> Result<(), CancelJobError> {
+    fn cancel(&self, job: JobId) -> Result<(), CancelJobError> {
         self.led()?;
         match job {
             RUNNING => Ok(()),
@@ -325,23 +350,7 @@ impl DispatcherGateway for Fake {
         }
     }
 
-    async fn request_snapshot(&self, take: TakeSnapshot) -> Result<(), RequestSnapshotError> {
-        self.led()?;
-        snapshots::request(take)
-    }
-
-    async fn dispose_savepoint(&self, path: String) -> Result<(), DisposeSavepointError> {
-        self.led()?;
-        snapshots::dispose(path)
-    }
-
-    async fn autoscaling(&self, job: JobId) -> Result<Option<query::Autoscaling>, Unavailable> {
-        let mut report = query::Autoscaling::default();
-        report.decisions.push(query::ScalingDecision::new(5, "scale-up", "why".to_owned()));
-        Ok((job == RUNNING).then_some(report))
-    }
-
-    async fn rescale_job(&self, job: JobId, _: RequestId, wanted: Parallelism) -> Result<(), RescaleJobError> {
+    fn rescale(&self, job: JobId, wanted: Parallelism) -> Result<(), RescaleJobError> {
         self.led()?;
         match (job, wanted) {
             (RUNNING, Parallelism::Vertices(wanted)) if wanted.values().all(|parallelism| *parallelism <= 128) => {
@@ -353,11 +362,7 @@ impl DispatcherGateway for Fake {
         }
     }
 
-    async fn watch_job(&self, _: JobId) -> Result<Option<JobSummaries>, Unavailable> {
-        Ok(None)
-    }
-
-    async fn answer(&self, query: Query) -> Result<Answer, Unavailable> {
+    async fn query(&self, query: Query) -> Result<Answer, Unavailable> {
         Ok(match query {
             Query::Snapshot(query::Snapshot(job, request)) => Answer::Snapshot(self.snapshot(job, request).await?),
             Query::Jobs(_) => Answer::Jobs(self.list_jobs().await?),
@@ -396,6 +401,10 @@ impl GroupGateway for Fake {
 
     async fn find_place(&self, _: String) -> Result<Option<Place>, GroupError> {
         Ok(None)
+    }
+
+    async fn lease_files(&self, _: RequestId, _: LeaseStep) -> Result<(), GroupError> {
+        Err(GroupError::Refused("not here".to_owned()))
     }
 
     async fn instruct(&self, _: Node, _: Instruction) -> Result<(), GroupError> {

@@ -157,7 +157,7 @@ impl Dropping {
             dispatcher.retained_snapshots().await
         };
         let warnings = match tokio::time::timeout_at(deadline, ended).await {
-            Ok(Ok(retained)) => uncommitted_output(&self.jobs, &retained.unwrap_or_default().snapshots),
+            Ok(Ok(retained)) => uncommitted_output(&self.jobs, &retained.snapshots),
             _ => vec!["its job may not have ended yet; if it cannot commit its output, `perennial savepoint list` shows its checkpoint".to_owned()],
         };
         warnings.iter().map(|warning| format!("warning: `{name}` is dropped, but {warning}")).collect()

@@ -11,7 +11,7 @@ use perennial_commands::{Exit, Failure, output, settings, sql};
 use perennial_jobmanager::sql::{Started, Wait};
 use perennial_rpc::dispatcher::request::{self, SendRequest};
 use perennial_rpc::dispatcher::sql::Output;
-use perennial_rpc::dispatcher::{DispatcherGateway, ErrorCode, RequestError};
+use perennial_rpc::dispatcher::{DispatcherGateway, RequestError};
 use perennial_types::sql_catalog::Catalog;
 use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings};
 use tokio::time::sleep;
@@ -141,10 +141,6 @@ pub(super) async fn catalog(client: &Client) -> Result<Catalog, Failure> {
 fn failure(error: RequestError) -> Failure {
     match error {
         RequestError::Unavailable(error) => error.into(),
-        RequestError::Refused { code: ErrorCode::Unsupported, message } => Failure::new(
-            Exit::Refused,
-            anyhow!("all JobManagers must be upgraded before this statement can use the catalog `cluster`: {message}"),
-        ),
         error => Failure::new(Exit::Refused, error),
     }
 }

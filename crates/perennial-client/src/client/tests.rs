@@ -14,12 +14,12 @@ use perennial_rpc::dispatcher::query::KeptCheckpoint;
 use perennial_rpc::dispatcher::request::SendRequest;
 use perennial_rpc::dispatcher::{
     Answer, Ask, CancelJobError, DispatcherServer, DisposeSavepointError, ErrorCode, JobDetails, JobSummary, Query,
-    RequestSnapshotError, RescaleJobError, Stale, StateAge, SubmitJob, SubmitJobError, TakeSnapshot, query,
+    RequestSnapshotError, RescaleJobError, Stale, StateAge, SubmitJob, SubmitJobError, query, split_unavailable,
 };
 use perennial_rpc::transport::{self, Port};
 use perennial_types::{
     ArtifactDigest, CheckpointId, ExecutionState, JobGraph, JobManagerId, JobStatus, LeaderEpoch, MANIFEST_MAGIC,
-    Parallelism, PlanRequest,
+    PlanRequest,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -130,7 +130,30 @@ impl Fake {
 
 #[async_trait]
 impl DispatcherGateway for Fake {
-    async fn submit_job(&self, job: SubmitJob) -> Result<JobId, SubmitJobError> {
+    async fn dispatch(&self, request: AnyRequest) -> Result<AnyResponse, RequestError> {
+        Ok(match request {
+            AnyRequest::Query(query) => AnyResponse::Query(Box::new(self.query(query).await?)),
+            AnyRequest::Submit(request::Submit(job)) => AnyResponse::Submit(split_unavailable(self.submit(*job))?),
+            AnyRequest::Cancel(request::Cancel(job, _)) => {
+                AnyResponse::Cancel(Err(CancelJobError::AlreadyEnded { job, status: JobStatus::Canceled }))
+            }
+            AnyRequest::Snapshot(request::Snapshot(take)) => {
+                AnyResponse::Snapshot(Err(RequestSnapshotError::NoDirectory { job: take.job }))
+            }
+            AnyRequest::Dispose(request::Dispose(path)) => {
+                AnyResponse::Dispose(Err(DisposeSavepointError::Missing { reason: path }))
+            }
+            AnyRequest::Rescale(request::Rescale(job, ..)) => {
+                AnyResponse::Rescale(Err(RescaleJobError::UnknownJob { job }))
+            }
+            AnyRequest::Watch(request::Watch(job)) => AnyResponse::Watch(self.watch(job)?),
+            other => return Err(RequestError::refused(ErrorCode::Unsupported, format!("{} is unknown", other.name()))),
+        })
+    }
+}
+
+impl Fake {
+    fn submit(&self, job: SubmitJob) -> Result<JobId, SubmitJobError> {
         self.led()?;
         let mut state = self.shared.lock().unwrap();
         if !state.artifacts.contains_key(&job.artifact) {
@@ -144,23 +167,7 @@ impl DispatcherGateway for Fake {
         Ok(id)
     }
 
-    async fn cancel_job(&self, job: JobId, _: RequestId) -> Result<(), CancelJobError> {
-        Err(CancelJobError::AlreadyEnded { job, status: JobStatus::Canceled })
-    }
-
-    async fn request_snapshot(&self, take: TakeSnapshot) -> Result<(), RequestSnapshotError> {
-        Err(RequestSnapshotError::NoDirectory { job: take.job })
-    }
-
-    async fn dispose_savepoint(&self, path: String) -> Result<(), DisposeSavepointError> {
-        Err(DisposeSavepointError::Missing { reason: path })
-    }
-
-    async fn rescale_job(&self, job: JobId, _: RequestId, _: Parallelism) -> Result<(), RescaleJobError> {
-        Err(RescaleJobError::UnknownJob { job })
-    }
-
-    async fn watch_job(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable> {
+    fn watch(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable> {
         self.led()?;
         let now = self.summary(job);
         let ended = now.status.is_globally_terminal();
@@ -168,7 +175,7 @@ impl DispatcherGateway for Fake {
         Ok(Some(Box::pin(tokio_stream::iter([Ok(now), broken].into_iter().take(if ended { 1 } else { 2 })))))
     }
 
-    async fn answer(&self, query: Query) -> Result<Answer, Unavailable> {
+    async fn query(&self, query: Query) -> Result<Answer, Unavailable> {
         Ok(match query {
             Query::Snapshot(_) => Answer::Snapshot(None),
             Query::Jobs(_) => Answer::Jobs(self.list_jobs().await?),
@@ -308,16 +315,14 @@ async fn new_questions_travel_as_json() {
     assert_eq!(client.ask(query::KeptCheckpoints(job)).await, Ok(Some(vec![kept(job)])));
 }
 
-/// The fake has only the required methods, like a JobManager of the first release.
 #[tokio::test]
 async fn a_request_that_the_cluster_does_not_know_is_refused_at_once() {
     let (address, _stop) = Fake::default().serve().await;
     let client = Client::new(&[address], LIMIT).unwrap();
     let refused = client.request(request::CheckSavepoint("/savepoint".to_owned())).await;
     assert!(matches!(refused, Err(RequestError::Refused { code: ErrorCode::Unsupported, .. })), "{refused:?}");
-    assert_eq!((client.health().await, client.deployments().await), (Ok(None), Ok(Vec::new())));
-    let deleted = client.delete_deployment("orders".to_owned()).await;
-    assert!(matches!(deleted, Err(crate::DeploymentError::Unsupported { .. })), "{deleted:?}");
+    let error = client.health().await.unwrap_err().to_string();
+    assert_eq!(error, "the JobManager could not complete the request: Health is unknown");
 }
 
 /// The text is that of release 0.1.5.

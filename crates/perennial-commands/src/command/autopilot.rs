@@ -16,7 +16,7 @@ pub(crate) async fn state(format: Format, global: &Global, config: &Configuratio
     let client = settings::client(global, config)?;
     let answers = client.survey().await;
     let view = survey::best(&answers).ok_or_else(|| survey::nobody(&answers))?;
-    let health = verdict::assess_now(&client, view, &answers, config).await?;
+    let health = verdict::assess_now(&client, view, &answers).await?;
     let stored = match health.leader {
         Some(_) => client.ask(query::Stored).await.ok().flatten(),
         None => None,

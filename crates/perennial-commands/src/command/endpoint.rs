@@ -58,7 +58,7 @@ pub(crate) async fn status(
         let view = survey::best(&answers).ok_or_else(|| survey::nobody(&answers))?;
         let at_rpc_ports = survey::ask_unheard(view, &answers).await;
         answers.extend(at_rpc_ports);
-        let rows = member_rows(&client, &answers, config).await?;
+        let rows = member_rows(&client, &answers).await?;
         let all = rows.iter().all(|row| row.error.is_empty());
         print(rows, format)?;
         return Ok(if all { Exit::Done } else { Exit::Degraded });
@@ -89,21 +89,17 @@ pub(crate) async fn status(
 pub(crate) async fn members(format: Format, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     let client = settings::client(global, config)?;
     let answers = client.survey().await;
-    print(member_rows(&client, &answers, config).await?, format)?;
+    print(member_rows(&client, &answers).await?, format)?;
     Ok(Exit::Done)
 }
 
 /// A member that has not answered this client may only be behind a proxy or in a container network, so the health verdict decides
 /// whether it is unreachable.
-async fn member_rows<'a>(
-    client: &Client,
-    answers: &'a [Answer],
-    config: &Configuration,
-) -> Result<Vec<Row<'a>>, Failure> {
+async fn member_rows<'a>(client: &Client, answers: &'a [Answer]) -> Result<Vec<Row<'a>>, Failure> {
     let view = survey::best(answers).ok_or_else(|| survey::nobody(answers))?;
     let mut reasons = Vec::new();
     if view.members.iter().any(|member| survey::said(member.id, answers).is_none()) {
-        reasons = verdict::assess_now(client, view, answers, config).await?.reasons;
+        reasons = verdict::assess_now(client, view, answers).await?.reasons;
     }
     let rows = view.members.iter().map(|member| {
         let said = survey::said(member.id, answers);

@@ -1,6 +1,5 @@
 //! `perennial savepoint list`: the checkpoints and savepoints that occupy storage.
 
-use anyhow::anyhow;
 use perennial_client::query::{RetainedSnapshot, SnapshotOwner};
 use perennial_client::{Client, DispatcherGateway};
 
@@ -9,9 +8,7 @@ use crate::failure::{Exit, Failure};
 use crate::output;
 
 pub(super) async fn list(client: &Client, format: Format) -> Result<Exit, Failure> {
-    let retained = client.retained_snapshots().await?.ok_or_else(|| {
-        Failure::new(Exit::Refused, anyhow!("the cluster runs an older version, which cannot list its savepoints"))
-    })?;
+    let retained = client.retained_snapshots().await?;
     retained.problems.iter().for_each(|problem| eprintln!("warning: the list may be incomplete: {problem}"));
     let locations = retained.snapshots.iter().map(|snapshot| &snapshot.location);
     let json = serde_json::json!({ "snapshots": retained.snapshots, "problems": retained.problems });

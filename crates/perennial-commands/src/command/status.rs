@@ -27,25 +27,25 @@ pub(crate) async fn run(options: Status, global: &Global, config: &Configuration
     let client = settings::client(global, config)?;
     let format = options.output.format;
     if options.watch {
-        return watch(&client, options.stale, format, config).await;
+        return watch(&client, options.stale, format).await;
     }
     let accepted = if options.wait_available.is_some() { Verdict::Degraded } else { Verdict::Healthy };
     let limit = options.wait_healthy.or(options.wait_available);
     let seen = match limit {
-        Some(limit) => wait(&client, options.stale, accepted, limit, config).await?,
-        None => Seen::look(&client, options.stale, config).await?,
+        Some(limit) => wait(&client, options.stale, accepted, limit).await?,
+        None => Seen::look(&client, options.stale).await?,
     };
     output::text(seen.render(format)?.as_bytes())?;
     Ok(if limit.is_some() || seen.health.verdict() == Verdict::Healthy { Exit::Done } else { Exit::Degraded })
 }
 
 /// Shows the cluster until Ctrl-C or until the reader closes the pipe: as a whole on a terminal, else a line each time.
-async fn watch(client: &Client, stale: bool, format: Format, config: &Configuration) -> Result<Exit, Failure> {
+async fn watch(client: &Client, stale: bool, format: Format) -> Result<Exit, Failure> {
     let mut signals = StopSignals::listen()?;
     let is_terminal = std::io::stdout().is_terminal();
     let show = async {
         loop {
-            let text = match Seen::look(client, stale, config).await {
+            let text = match Seen::look(client, stale).await {
                 // Clears the screen first.
                 Ok(seen) if is_terminal => format!("\x1b[H\x1b[2J\n{}", seen.render(format)?),
                 Ok(seen) if !format.is_for_people() => seen.render(format)?,
@@ -74,19 +74,13 @@ fn is_ready(reasons: &[Reason], accepted: Verdict) -> bool {
 }
 
 /// Waits until the cluster [is ready](is_ready).
-async fn wait(
-    client: &Client,
-    stale: bool,
-    accepted: Verdict,
-    limit: Duration,
-    config: &Configuration,
-) -> Result<Seen, Failure> {
+async fn wait(client: &Client, stale: bool, accepted: Verdict, limit: Duration) -> Result<Seen, Failure> {
     let deadline = tokio::time::Instant::now() + limit;
     let mut last = "no response yet".to_owned();
     // A refusal does not end the wait, because JobManagers reload tokens and certificates.
     let mut refusal = None;
     loop {
-        match tokio::time::timeout_at(deadline, Seen::look(client, stale, config)).await {
+        match tokio::time::timeout_at(deadline, Seen::look(client, stale)).await {
             Ok(Ok(seen)) if is_ready(&seen.health.reasons, accepted) => return Ok(seen),
             Ok(Ok(seen)) => (last, refusal) = (seen.summary() + &verdict::details(&seen.health), None),
             Ok(Err(error @ Unavailable::Denied { .. })) => {
@@ -124,7 +118,7 @@ struct Seen {
 }
 
 impl Seen {
-    async fn look(client: &Client, stale: bool, config: &Configuration) -> Result<Self, Unavailable> {
+    async fn look(client: &Client, stale: bool) -> Result<Self, Unavailable> {
         let answers = client.survey().await;
         let missing = answers.iter().filter_map(|(endpoint, answer)| {
             let error = answer.as_ref().err()?;
@@ -133,8 +127,8 @@ impl Seen {
         let missing: Vec<String> = missing.collect();
         let cluster = survey::best(&answers).cloned().ok_or_else(|| survey::nobody(&answers))?;
         let health = match stale {
-            true => verdict::assess_now(client, &cluster, &answers, config).await?,
-            false => verdict::assess(client, &cluster, &answers, config).await?,
+            true => verdict::assess_now(client, &cluster, &answers).await?,
+            false => verdict::assess(client, &cluster, &answers).await?,
         };
         let (taskmanagers, versions, jobs) = (Vec::new(), Versions::default(), Vec::new());
         let mut seen = Self { cluster, missing, health, taskmanagers, versions, jobs, stored: None, age: None };

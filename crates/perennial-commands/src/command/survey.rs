@@ -31,7 +31,7 @@ pub(crate) async fn members(client: &Client) -> Result<(ClusterStatus, Vec<Resul
 /// The same by member, for the health verdict.
 pub(crate) async fn replies(view: &ClusterStatus, answers: &[Answer]) -> Replies {
     let statuses = statuses(view, answers).await;
-    view.members.iter().zip(statuses).map(|(member, status)| (member.id, status.into())).collect()
+    view.members.iter().map(|member| member.id).zip(statuses).collect()
 }
 
 async fn statuses(view: &ClusterStatus, answers: &[Answer]) -> Vec<Result<ClusterStatus, String>> {

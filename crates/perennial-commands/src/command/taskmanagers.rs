@@ -13,7 +13,7 @@ use crate::args::{Format, Global, TaskManagersCommand};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
-/// The versions of the TaskManagers. Older TaskManagers and older leaders report none.
+/// The versions of the TaskManagers.
 #[derive(Default)]
 pub(super) struct Versions(BTreeMap<TaskManagerId, String>);
 

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use perennial_client::query::{ClusterHealth, Reason};
-use perennial_client::{Client, ClusterStatus, Unavailable, health};
-use perennial_types::Configuration;
-use perennial_types::config::options;
+use perennial_client::{Client, ClusterStatus, DispatcherGateway, Unavailable, health};
 
 use super::survey::{self, Answer};
 
@@ -20,10 +18,11 @@ pub(super) async fn assess(
     client: &Client,
     view: &ClusterStatus,
     answers: &[Answer],
-    config: &Configuration,
 ) -> Result<ClusterHealth, Unavailable> {
-    let replies = Box::pin(survey::replies(view, answers));
-    health::assess(client, view, replies, config.get(&options::HEARTBEAT_TIMEOUT)).await
+    match view.leader {
+        Some(_) => client.health().await,
+        None => Ok(health::without_leader(view, &survey::replies(view, answers).await)),
+    }
 }
 
 /// The same for commands that have to work without a leader: if it is lost meanwhile, that is the verdict.
@@ -31,9 +30,8 @@ pub(super) async fn assess_now(
     client: &Client,
     view: &ClusterStatus,
     answers: &[Answer],
-    config: &Configuration,
 ) -> Result<ClusterHealth, Unavailable> {
-    match tokio::time::timeout(LEADER_TIMEOUT, assess(client, view, answers, config)).await {
+    match tokio::time::timeout(LEADER_TIMEOUT, assess(client, view, answers)).await {
         Err(_) | Ok(Err(Unavailable::NoLeader { .. } | Unavailable::Unreachable { .. })) => {
             Ok(health::without_leader(view, &survey::replies(view, answers).await))
         }

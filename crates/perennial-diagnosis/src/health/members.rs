@@ -5,7 +5,7 @@ use std::time::Duration;
 use perennial_rpc::dispatcher::query::{MemberHealth, Reason, ReasonKind};
 use perennial_rpc::dispatcher::{ClusterStatus, MemberSummary};
 
-use super::{Facts, Reply};
+use super::Facts;
 use crate::span;
 
 /// Log entries that a member may lack: some are always in flight.
@@ -20,13 +20,12 @@ const COMMIT_MAX: Duration = Duration::from_secs(10);
 /// Time without a message from a leader after which a member is unhealthy: many heartbeat intervals.
 const LAST_CONTACT_MAX_MS: u64 = 2000;
 
-/// The member's own status, if it has given one. The error says why it is unreachable.
-fn status<'a>(member: &MemberSummary, facts: &Facts<'a>) -> Result<Option<&'a ClusterStatus>, &'a str> {
+/// The member's own status. The error says why it is unreachable.
+fn status<'a>(member: &MemberSummary, facts: &Facts<'a>) -> Result<&'a ClusterStatus, &'a str> {
     match facts.replies.get(&member.id) {
-        Some(Reply::Status(status)) if status.from == member.id => Ok(Some(status)),
-        Some(Reply::Status(_)) => Err("another JobManager answers at its address"),
-        Some(Reply::Alive) => Ok(None),
-        Some(Reply::Failed(reason)) => Err(reason),
+        Some(Ok(status)) if status.from == member.id => Ok(status),
+        Some(Ok(_)) => Err("another JobManager answers at its address"),
+        Some(Err(reason)) => Err(reason),
         None => Err("the JobManager has not answered yet"),
     }
 }
@@ -65,7 +64,7 @@ pub(super) fn stalled_log(facts: &Facts<'_>) -> Option<Reason> {
 pub(super) fn judge(facts: &Facts<'_>) -> (Vec<MemberHealth>, Vec<Reason>) {
     let (mut members, mut reasons) = (Vec::new(), Vec::new());
     for member in &facts.cluster.members {
-        let own = status(member, facts).ok().flatten();
+        let own = status(member, facts).ok();
         let fault = fault(member, facts);
         let mut health = MemberHealth::default();
         (health.id, health.voter, health.lag) = (member.id.0, member.voter, member.lag);
@@ -106,19 +105,19 @@ fn fault(member: &MemberSummary, facts: &Facts<'_>) -> Option<Reason> {
 }
 
 /// How a member that runs fails to keep up with the leader.
-fn behind(member: &MemberSummary, own: Option<&ClusterStatus>, view: &ClusterStatus) -> Option<String> {
+fn behind(member: &MemberSummary, own: &ClusterStatus, view: &ClusterStatus) -> Option<String> {
     // Only the leader knows the lag of others.
     let is_known = view.leader == Some(view.from) && member.id != view.from;
-    Some(match (own, member.lag) {
-        (Some(own), _) if own.epoch < view.epoch => {
+    Some(match (own.age_ms, member.lag) {
+        _ if own.epoch < view.epoch => {
             format!(
                 "the JobManager is still in leader epoch (Raft term) {}, but the current one is {}",
                 own.epoch, view.epoch
             )
         }
-        (Some(ClusterStatus { age_ms: None, .. }), _) => "the JobManager has not heard from a leader yet".to_owned(),
-        (Some(ClusterStatus { age_ms: Some(ms), .. }), _) if *ms > LAST_CONTACT_MAX_MS => {
-            format!("the JobManager last heard from a leader {} ago", span(*ms))
+        (None, _) => "the JobManager has not heard from a leader yet".to_owned(),
+        (Some(ms), _) if ms > LAST_CONTACT_MAX_MS => {
+            format!("the JobManager last heard from a leader {} ago", span(ms))
         }
         (_, Some(lag)) if lag > LAG_MAX => format!("the JobManager is {lag} Raft log entries behind"),
         (_, None) if is_known => "the JobManager has not acknowledged any Raft log entry from the \

@@ -90,11 +90,11 @@ impl Cluster {
     }
 
     fn kill(&mut self, id: u64) {
-        self.replies.insert(JobManagerId(id), Reply::Failed("connection refused".to_owned()));
+        self.replies.insert(JobManagerId(id), Err("connection refused".to_owned()));
     }
 
     fn member(&mut self, id: u64) -> &mut ClusterStatus {
-        let Some(Reply::Status(status)) = self.replies.get_mut(&JobManagerId(id)) else { panic!("{id} is down") };
+        let Some(Ok(status)) = self.replies.get_mut(&JobManagerId(id)) else { panic!("{id} is down") };
         status
     }
 
@@ -191,7 +191,6 @@ fn members_that_are_dead_or_behind_degrade_the_cluster() {
         (|it| it.kill(3), "degraded; jm-2 is unreachable"),
         (|it| _ = it.replies.remove(&JobManagerId(2)), "degraded; jm-1 is unreachable"),
         (|it| it.member(3).from = JobManagerId(9), "degraded; jm-2 is unreachable"),
-        (|it| _ = it.replies.insert(JobManagerId(3), Reply::Alive), "healthy"),
         (|it| it.view.members[2].lag = Some(1000), "healthy"),
         (|it| it.view.members[2].lag = Some(1001), "degraded; jm-2 is behind"),
         (|it| (it.view.members[2].lag, it.stall_s) = (Some(1), 4), "healthy"),

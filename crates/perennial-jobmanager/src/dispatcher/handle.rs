@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use async_trait::async_trait;
 use perennial_base::{BoxFuture, boxed};
 use perennial_rpc::dispatcher::request::{self, AnyRequest, AnyResponse, Responder};
 use perennial_rpc::dispatcher::{Answer, DispatcherClient, DispatcherGateway, Query, RequestError, Unavailable, query};
@@ -40,7 +41,31 @@ impl std::fmt::Debug for DispatcherHandle {
     }
 }
 
-perennial_rpc::dispatcher_gateway!(DispatcherHandle, route);
+#[async_trait]
+impl DispatcherGateway for DispatcherHandle {
+    async fn dispatch(&self, mut request: AnyRequest) -> Result<AnyResponse, RequestError> {
+        match &mut request {
+            // The id is chosen before the first attempt, so that whichever attempt is recorded creates the same job.
+            AnyRequest::Submit(request::Submit(submit)) => _ = submit.job.get_or_insert_with(JobId::random),
+            AnyRequest::Query(Query::Job(query::Job(job))) if Bug::FollowerAnswersReads.is_planted() => {
+                return Ok(AnyResponse::Query(Box::new(Answer::Job(self.local.applied_job(*job)?.value))));
+            }
+            AnyRequest::Query(Query::Inspect(query::Inspect(Node::JobManager(who), _))) if self.forwards => {
+                if let Some(other) = self.local.meta.member(who).filter(|member| member.id != self.local.this) {
+                    *who = other.name;
+                    return self.inspect_other(&other.address, request).await;
+                }
+            }
+            _ => {}
+        }
+        match request.responder() {
+            Responder::AnyMember => boxed(handlers::handle(&self.local, None, request)).await,
+            Responder::Leader => {
+                at_leader(&self.role, self.forwards, |route| self.attempt(route, request.clone())).await
+            }
+        }
+    }
+}
 
 impl DispatcherHandle {
     pub(crate) fn new(local: Local, role: RoleWatch) -> Self {
@@ -63,29 +88,6 @@ impl DispatcherHandle {
                 tokio::join!(statements, leader.deployments.idle_slots.watch(&runner));
             }
         }))
-    }
-
-    async fn route(&self, mut request: AnyRequest) -> Result<AnyResponse, RequestError> {
-        match &mut request {
-            // The id is chosen before the first attempt, so that whichever attempt is recorded creates the same job.
-            AnyRequest::Submit(request::Submit(submit)) => _ = submit.job.get_or_insert_with(JobId::random),
-            AnyRequest::Query(Query::Job(query::Job(job))) if Bug::FollowerAnswersReads.is_planted() => {
-                return Ok(AnyResponse::Query(Box::new(Answer::Job(self.local.applied_job(*job)?.value))));
-            }
-            AnyRequest::Query(Query::Inspect(query::Inspect(Node::JobManager(who), _))) if self.forwards => {
-                if let Some(other) = self.local.meta.member(who).filter(|member| member.id != self.local.this) {
-                    *who = other.name;
-                    return self.inspect_other(&other.address, request).await;
-                }
-            }
-            _ => {}
-        }
-        match request.responder() {
-            Responder::AnyMember => boxed(handlers::handle(&self.local, None, request)).await,
-            Responder::Leader => {
-                at_leader(&self.role, self.forwards, |route| self.attempt(route, request.clone())).await
-            }
-        }
     }
 
     fn attempt(&self, route: Route, request: AnyRequest) -> BoxFuture<'_, Result<AnyResponse, RequestError>> {

@@ -53,9 +53,6 @@ pub(super) async fn handle(
         }
         AnyRequest::Watch(request::Watch(job)) => AnyResponse::Watch(dispatcher()?.watch(job).await?),
         AnyRequest::Apply(request::Apply(apply)) => AnyResponse::Apply(deploy(local, leader()?, *apply).await?),
-        AnyRequest::ApplyFromSavepoint(request::ApplyFromSavepoint(apply)) => {
-            AnyResponse::ApplyFromSavepoint(deploy(local, leader()?, *apply).await?)
-        }
         AnyRequest::Delete(request::Delete(name)) => {
             AnyResponse::Delete(split_unavailable(deployments()?.delete(name).await)?)
         }
@@ -75,7 +72,7 @@ pub(super) async fn handle(
             AnyResponse::Autoscaling(leader()?.autoscalers.autoscaling(job).await?)
         }
         AnyRequest::Health(_) => {
-            AnyResponse::Health(Some(health::assess(local, leader()?, local.peers.current().await).await?))
+            AnyResponse::Health(health::assess(local, leader()?, local.peers.current().await).await?)
         }
         AnyRequest::Disks(_) => AnyResponse::Disks(health::disk_times(&local.meta)),
         AnyRequest::CheckSavepoint(request::CheckSavepoint(location)) => {

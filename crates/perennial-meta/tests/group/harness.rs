@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use perennial_meta::{Command, MetaConfig, MetaStore, OpenError, Outcome, Peer, Written};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::group::{
-    ChangedMember, GroupError, GroupGateway, GroupServer, Instruction, LeaderTransfer, MemberChange, Node, Place,
-    SnapshotContent,
+    ChangedMember, GroupError, GroupGateway, GroupServer, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node,
+    Place, SnapshotContent,
 };
 use perennial_rpc::transport::{self, Port};
 use perennial_types::{ArtifactDigest, JobManagerId};
@@ -71,6 +71,10 @@ impl GroupGateway for Served {
     }
 
     async fn shut_down(&self) -> Result<(), GroupError> {
+        Err(not_here())
+    }
+
+    async fn lease_files(&self, _: perennial_types::RequestId, _: LeaseStep) -> Result<(), GroupError> {
         Err(not_here())
     }
 

@@ -75,7 +75,6 @@ mod tests {
         ("Stored", "null", Role::Viewer),
         ("Leaders", "JOB", Role::Viewer),
         ("Apply", "APPLY", Role::Submitter),
-        ("ApplyFromSavepoint", "APPLY", Role::Submitter),
         ("Delete", "\"orders\"", Role::Submitter),
         ("RollBack", "ROLL_BACK", Role::Submitter),
         ("Abort", "[\"orders\", 2]", Role::Submitter),

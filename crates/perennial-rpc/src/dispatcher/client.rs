@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use perennial_types::{CheckpointStatistics, ExceptionEntry, JobId, RequestId};
 use tokio_stream::StreamExt;
 use tonic::{Code, Response, Status};
@@ -9,8 +10,9 @@ use tonic::{Code, Response, Status};
 use super::convert::{exceptions_from_json, statistics_from_json};
 use super::request::{self, AnyRequest, AnyResponse};
 use super::{
-    Answer, ClusterStatus, ErrorCode, JobDetails, JobSummaries, JobSummary, LeadershipSummary, MaybeUnavailable, Query,
-    RequestError, SnapshotOperation, Stale, TaskManagerSummary, Unavailable, query, split_unavailable,
+    Answer, ClusterStatus, DispatcherGateway, ErrorCode, JobDetails, JobSummaries, JobSummary, LeadershipSummary,
+    MaybeUnavailable, Query, RequestError, SnapshotOperation, Stale, TaskManagerSummary, Unavailable, query,
+    split_unavailable,
 };
 use crate::WireError;
 use crate::group::Node;
@@ -153,15 +155,9 @@ impl DispatcherClient {
         let (name, json) = (request.name(), request.to_json().map_err(|error| self.peer.unreachable(error))?);
         let message = pb::GetAnswerRequest { question: name.to_owned(), asked: json.into() };
         let call = async {
-            // The status with which an older release answers an unknown name on that method, besides `Unimplemented`.
-            let (response, unknown) = match request {
-                // Release 0.1.3 accepts these two only there.
-                AnyRequest::Apply(_) | AnyRequest::Delete(_) => (self.client.change_deployment(message).await, None),
-                _ => (self.client.get_answer(message).await, Some(Code::InvalidArgument)),
-            };
-            match response {
-                // As `Unavailable`, it would be retried until the caller's timeout.
-                Err(status) if status.code() == Code::Unimplemented || Some(status.code()) == unknown => {
+            match self.client.get_answer(message).await {
+                // As `Unavailable`, a request that the JobManager cannot read would be retried until the caller's timeout.
+                Err(status) if matches!(status.code(), Code::Unimplemented | Code::InvalidArgument) => {
                     Ok(Response::new(None))
                 }
                 response => response.map(|response| response.map(Some)),
@@ -194,7 +190,7 @@ impl DispatcherClient {
         Ok(Stale { value, age: age.into() })
     }
 
-    /// Makes a call whose response has a released error type.
+    /// Makes a call whose response has an error type of its own.
     async fn change<M, T, E: MaybeUnavailable>(
         &self,
         call: impl Future<Output = Result<Response<M>, Status>> + Send,
@@ -203,35 +199,6 @@ impl DispatcherClient {
         Result<T, E>: TryFrom<M, Error = WireError>,
     {
         split_unavailable(Result::try_from(self.answer(call).await?).map_err(self.not_understood())?)
-    }
-
-    async fn send(&self, request: AnyRequest) -> Result<AnyResponse, RequestError> {
-        let bytes = |id: &[u8; 16]| id.to_vec().into();
-        Ok(match request {
-            AnyRequest::Submit(request::Submit(job)) => {
-                AnyResponse::Submit(self.change(self.client.submit_job(pb::SubmitJobRequest::from(*job))).await?)
-            }
-            AnyRequest::Cancel(request::Cancel(job, id)) => {
-                let message = pb::CancelJobRequest { job: bytes(job.as_bytes()), request: bytes(id.as_bytes()) };
-                AnyResponse::Cancel(self.change(self.client.cancel_job(message)).await?)
-            }
-            AnyRequest::Snapshot(request::Snapshot(take)) => {
-                let message = pb::RequestSnapshotRequest::from(take);
-                AnyResponse::Snapshot(self.change(self.client.request_snapshot(message)).await?)
-            }
-            AnyRequest::Dispose(request::Dispose(path)) => {
-                let message = pb::DisposeSavepointRequest { path };
-                AnyResponse::Dispose(self.change(self.client.dispose_savepoint(message)).await?)
-            }
-            AnyRequest::Rescale(request::Rescale(job, id, wanted)) => {
-                let (job, request) = (bytes(job.as_bytes()), bytes(id.as_bytes()));
-                let message = pb::RescaleJobRequest { job, request, wanted: Some(wanted.into()) };
-                AnyResponse::Rescale(self.change(self.client.rescale_job(message)).await?)
-            }
-            AnyRequest::Watch(request::Watch(job)) => AnyResponse::Watch(self.watch(job).await?),
-            AnyRequest::Query(query) => return self.query(query).await,
-            request => return self.send_json(&request).await,
-        })
     }
 
     async fn watch(&self, job: JobId) -> Result<Option<JobSummaries>, Unavailable> {
@@ -277,14 +244,40 @@ impl DispatcherClient {
             Query::AppliedJob(query::AppliedJob(job)) => Answer::AppliedJob(self.applied(self.get(job, true).await?)?),
             Query::Cluster(query::Cluster) => Answer::Cluster(self.cluster_status().await?),
             Query::Leaderships(query::Leaderships) => Answer::Leaderships(self.leaderships().await?),
-            query @ Query::Stored(_) => match self.send_json(&query.into()).await {
-                Err(RequestError::Refused { code: ErrorCode::Unsupported, .. }) => Answer::Stored(None),
-                response => return response,
-            },
             query => return self.send_json(&query.into()).await,
         };
         Ok(AnyResponse::Query(Box::new(answer)))
     }
 }
 
-crate::dispatcher_gateway!(DispatcherClient, send);
+#[async_trait]
+impl DispatcherGateway for DispatcherClient {
+    async fn dispatch(&self, request: AnyRequest) -> Result<AnyResponse, RequestError> {
+        let bytes = |id: &[u8; 16]| id.to_vec().into();
+        Ok(match request {
+            AnyRequest::Submit(request::Submit(job)) => {
+                AnyResponse::Submit(self.change(self.client.submit_job(pb::SubmitJobRequest::from(*job))).await?)
+            }
+            AnyRequest::Cancel(request::Cancel(job, id)) => {
+                let message = pb::CancelJobRequest { job: bytes(job.as_bytes()), request: bytes(id.as_bytes()) };
+                AnyResponse::Cancel(self.change(self.client.cancel_job(message)).await?)
+            }
+            AnyRequest::Snapshot(request::Snapshot(take)) => {
+                let message = pb::RequestSnapshotRequest::from(take);
+                AnyResponse::Snapshot(self.change(self.client.request_snapshot(message)).await?)
+            }
+            AnyRequest::Dispose(request::Dispose(path)) => {
+                let message = pb::DisposeSavepointRequest { path };
+                AnyResponse::Dispose(self.change(self.client.dispose_savepoint(message)).await?)
+            }
+            AnyRequest::Rescale(request::Rescale(job, id, wanted)) => {
+                let (job, request) = (bytes(job.as_bytes()), bytes(id.as_bytes()));
+                let message = pb::RescaleJobRequest { job, request, wanted: Some(wanted.into()) };
+                AnyResponse::Rescale(self.change(self.client.rescale_job(message)).await?)
+            }
+            AnyRequest::Watch(request::Watch(job)) => AnyResponse::Watch(self.watch(job).await?),
+            AnyRequest::Query(query) => return self.query(query).await,
+            request => return self.send_json(&request).await,
+        })
+    }
+}

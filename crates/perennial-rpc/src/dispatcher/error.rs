@@ -1,4 +1,4 @@
-//! Why a request has no response, and how the released error types relate to that.
+//! Why a request has no response, and how the error types of single requests relate to that.
 
 use super::{
     CancelJobError, DeploymentError, DisposeSavepointError, RequestSnapshotError, RescaleJobError, SubmitJobError,
@@ -65,12 +65,12 @@ impl ErrorCode {
     }
 }
 
-/// For the released methods, whose errors have no refusal with a code.
+/// For the methods whose errors have no refusal with a code.
 impl From<RequestError> for Unavailable {
     fn from(error: RequestError) -> Self {
         match error {
             RequestError::Unavailable(error) => error,
-            RequestError::Refused { message, .. } => Self::Unreachable { reason: message },
+            RequestError::Refused { message, .. } => Self::Store { reason: message },
         }
     }
 }
@@ -110,7 +110,7 @@ maybe_unavailable!(
     SubmitJobError
 );
 
-/// Turns a result with a released error type into a response: [`Unavailable`] moves to the outer result, where it is retried.
+/// Turns the result of a request with its own error type into a response: [`Unavailable`] moves to the outer result, where it is retried.
 pub fn split_unavailable<T, E: MaybeUnavailable>(result: Result<T, E>) -> Result<Result<T, E>, Unavailable> {
     match result.as_ref().err().and_then(E::unavailable) {
         Some(unavailable) => Err(unavailable.clone()),

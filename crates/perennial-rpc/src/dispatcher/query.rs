@@ -1,7 +1,7 @@
 //! What can be asked of a cluster.
 //!
-//! A question is a value with the type of its answer. A member passes a question on without knowing which one it is. [`Query`] and
-//! [`Answer`] are released and exhaustive, so a new question is declared in [`request`](super::request) instead.
+//! A question is a value with the type of its answer. A member passes a question on without knowing which one it is.
+//! A new question is declared in [`request`](super::request).
 
 mod activity;
 mod autoscaling;
@@ -66,8 +66,7 @@ pub trait Question: Into<Query> + Send {
 
 /// Declares questions: each is a type, and a variant of [`Query`] and of [`Answer`].
 ///
-/// Those of the first release travel in messages of their own, which members and clients of that release know. All others travel as
-/// JSON.
+/// The first group travels in protobuf messages of its own, and the second as JSON.
 macro_rules! questions {
     (
         messages { $($(#[$about:meta])* $name:ident $(($($part:ty),+))? -> $answer:ty;)* }

@@ -180,7 +180,7 @@ macro_rules! requests {
     };
 }
 
-// A response that is a `Result` has a released error type. New requests refuse with a code in `RequestError` instead.
+// A response that is a `Result` has an error type of its own. New requests refuse with a code in `RequestError` instead.
 requests! {
     protobuf {
         /// See [`DispatcherGateway::submit_job`].
@@ -207,10 +207,6 @@ requests! {
         Apply(Box<ApplyDeployment>) {
             name: "Apply", role: Submitter, responder: Leader, response: Result<DeploymentPlan, DeploymentError>
         }
-        /// [`Apply`] with a savepoint. It has its own name, because an older release would ignore the savepoint.
-        ApplyFromSavepoint(Box<ApplyDeployment>) {
-            name: "ApplyFromSavepoint", role: Submitter, responder: Leader, response: Result<DeploymentPlan, DeploymentError>
-        }
         /// See [`DispatcherGateway::delete_deployment`].
         Delete(String) { name: "Delete", role: Submitter, responder: Leader, response: Result<bool, DeploymentError> }
         /// See [`DispatcherGateway::roll_back_deployment`].
@@ -227,8 +223,8 @@ requests! {
         Retained { name: "RetainedSnapshots", role: Viewer, responder: Leader, response: query::RetainedSnapshots }
         /// See [`DispatcherGateway::autoscaling`].
         Autoscaling(JobId) { name: "Autoscaling", role: Viewer, responder: Leader, response: Option<query::Autoscaling> }
-        /// See [`DispatcherGateway::health`]. A follower of release 0.1.3 answers `None` for an older leader.
-        Health { name: "Health", role: Viewer, responder: Leader, response: Option<query::ClusterHealth> }
+        /// See [`DispatcherGateway::health`].
+        Health { name: "Health", role: Viewer, responder: Leader, response: query::ClusterHealth }
         /// The release and commit of each connected TaskManager that reports them.
         TaskManagerVersions {
             name: "TaskManagerVersions", role: Viewer, responder: Leader, response: BTreeMap<TaskManagerId, String>

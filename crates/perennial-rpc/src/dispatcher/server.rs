@@ -11,7 +11,7 @@ use super::access::{authorize, redact};
 use super::convert::{exceptions_to_json, statistics_to_json};
 use super::request::{self, AnyRequest, AnyResponse};
 use super::rescale::parallelism;
-use super::{Ask, DispatcherGateway, ErrorCode, RequestError, SubmitJob, TakeSnapshot, join_unavailable, query};
+use super::{Ask, DispatcherGateway, RequestError, SubmitJob, TakeSnapshot, join_unavailable, query};
 use crate::WireError;
 use crate::grpc::MESSAGE_BYTES_MAX;
 use crate::grpc::server::Answers;
@@ -57,7 +57,9 @@ impl DispatcherServer {
         use pb::get_answer_response::Result as Answer;
         let role = role_of(&call);
         let pb::GetAnswerRequest { question, asked } = call.into_inner();
-        let request = AnyRequest::from_json(&question, &asked)
+        // Release 0.1.5 sends this name, and the method `ChangeDeployment`. Both can go in the release after 0.2.0.
+        let name = if question == "ApplyFromSavepoint" { "Apply" } else { &question };
+        let request = AnyRequest::from_json(name, &asked)
             .ok_or_else(|| {
                 Status::unimplemented(format!("the JobManager's version does not know the request {question}"))
             })?
@@ -72,10 +74,6 @@ impl DispatcherServer {
                 Answer::Answer(response.to_json().map_err(|error| Status::internal(error.to_string()))?.into())
             }
             Err(RequestError::Unavailable(error)) => Answer::Unavailable(error.into()),
-            // Released clients know only this form, which an older leader would have sent them itself.
-            Err(RequestError::Refused { code: ErrorCode::Unsupported, message }) => {
-                return Err(Status::unimplemented(message));
-            }
             Err(RequestError::Refused { code, message }) => {
                 Answer::Refusal(pb::RequestRefusal { code: code.as_str().to_owned(), message })
             }
@@ -298,5 +296,48 @@ impl pb::dispatcher_server::Dispatcher for DispatcherServer {
         request: Request<pb::GetAnswerRequest>,
     ) -> Result<Response<pb::GetAnswerResponse>, Status> {
         self.serve_json(request).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_types::deployment::DeploymentSpec;
+    use perennial_types::{ArtifactDigest, JobGraph, PlanRequest};
+
+    use super::*;
+    use crate::dispatcher::{ApplyDeployment, DeploymentError};
+    use crate::wire::pb::dispatcher_server::Dispatcher;
+
+    /// Refuses a deployment with the location of its savepoint.
+    struct Echo;
+
+    #[tonic::async_trait]
+    impl DispatcherGateway for Echo {
+        async fn dispatch(&self, request: AnyRequest) -> Result<AnyResponse, RequestError> {
+            let AnyRequest::Apply(request::Apply(apply)) = request else { panic!("{request:?}") };
+            Ok(AnyResponse::Apply(Err(DeploymentError::Refused { reason: apply.from_savepoint.unwrap() })))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_deployment_is_accepted_as_the_previous_release_sends_it() {
+        let (vertices, edges, config) = Default::default();
+        let graph = JobGraph { name: "job".to_owned(), vertices, edges, structural_hash: 0, config };
+        let spec = DeploymentSpec::new(ArtifactDigest::from_bytes([1; 32]), PlanRequest::default(), graph);
+        let apply = ApplyDeployment { from_savepoint: Some("/s".to_owned()), ..ApplyDeployment::new("orders", spec) };
+        let call = |name: &str| {
+            let asked = serde_json::to_vec(&apply).unwrap().into();
+            Request::new(pb::GetAnswerRequest { question: name.to_owned(), asked })
+        };
+        let server = DispatcherServer::new(Echo);
+        let expected = pb::get_answer_response::Result::Answer(r#"{"Err":{"Refused":{"reason":"/s"}}}"#.into());
+        let responses = [
+            server.get_answer(call("ApplyFromSavepoint")).await,
+            server.change_deployment(call("Apply")).await,
+            server.get_answer(call("Apply")).await,
+        ];
+        for response in responses {
+            assert_eq!(response.unwrap().into_inner().result.as_ref(), Some(&expected));
+        }
     }
 }

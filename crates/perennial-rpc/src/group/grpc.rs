@@ -8,7 +8,7 @@ use bytes::Bytes;
 use perennial_types::RequestId;
 use tokio_stream::StreamExt;
 use tonic::service::RoutesBuilder;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use super::{
     ChangedMember, GroupError, GroupGateway, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node, Place,
@@ -221,17 +221,8 @@ impl GroupGateway for GroupClient {
             LeaseStep::Release => Step::Release(Empty {}),
         });
         let request = pb::LeaseFilesRequest { lease: Bytes::copy_from_slice(lease.as_bytes()), step };
-        let call = async {
-            match self.client.lease_files(request).await {
-                Ok(response) => Ok(response.into_inner().refusal.map(|refusal| self.refusal(refusal))),
-                Err(status) if status.code() == Code::Unimplemented => Ok(Some(GroupError::Refused(format!(
-                    "{} runs an older version that cannot protect files from cleanup during a backup",
-                    self.peer.0
-                )))),
-                Err(status) => Err(status),
-            }
-        };
-        self.peer.answer_within(CALL_DEADLINE, call).await?.map_or(Ok(()), Err)
+        let response = self.peer.answer_within(CALL_DEADLINE, self.client.lease_files(request)).await?;
+        response.into_inner().refusal.map_or(Ok(()), |refusal| Err(self.refusal(refusal)))
     }
 
     async fn shut_down(&self) -> Result<(), GroupError> {

@@ -73,8 +73,8 @@ async fn both_pages_show_the_verdict() {
 async fn the_header_shows_the_verdict() {
     let fake = Fake::new(1, 1);
     let app = app(&fake);
-    // The fake is an older leader, which gives no verdict. `tests/browser` covers the other verdicts.
-    for (has_leader, verdict) in [(true, " health unknown<"), (false, " unavailable<")] {
+    // `tests/browser` covers the other verdicts.
+    for (has_leader, verdict) in [(true, " healthy<"), (false, " unavailable<")] {
         fake.has_leader.store(has_leader, Relaxed);
         let (_, html) = get(&app, "/ui/configuration").await;
         assert!(html.split("</header>").next().unwrap().contains(verdict), "{html}");

@@ -5,21 +5,23 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
-use perennial_client::query::{CheckpointHistory, JobActivity, LeaderChange, RunningTask, Symptoms};
+use perennial_client::query::{
+    CheckpointHistory, ClusterHealth, JobActivity, LeaderChange, ReasonKind, RunningTask, Symptoms,
+};
+use perennial_client::request::{self, AnyRequest, AnyResponse};
 use perennial_client::{
-    Answer, CancelJobError, ChangedMember, ClusterStatus, DeploymentError, DispatcherGateway, DisposeSavepointError,
-    ExecutionSummary, GroupError, GroupGateway, Hardware, Instruction, JobDetails, JobSummaries, JobSummary,
-    LeaderTransfer, LeadershipSummary, MemberChange, MemberStatus, MemberSummary, Node, Place, Query,
-    RequestSnapshotError, RescaleJobError, RollBackDeployment, SnapshotContent, Stale, StateAge, SubmitJob,
-    SubmitJobError, TakeSnapshot, TaskManagerSummary, Unavailable, query,
+    Answer, CancelJobError, ChangedMember, ClusterStatus, DeploymentError, DispatcherGateway, ErrorCode,
+    ExecutionSummary, GroupError, GroupGateway, Hardware, Instruction, JobDetails, JobSummary, LeaderTransfer,
+    LeadershipSummary, LeaseStep, MemberChange, MemberStatus, MemberSummary, Node, Place, Query, RequestError,
+    RescaleJobError, SnapshotContent, Stale, StateAge, TaskManagerSummary, Unavailable, health, query,
 };
 use perennial_types::deployment::{
-    DeploymentAction, DeploymentPlan, DeploymentSpec, DeploymentStatus, Revision, RevisionOutcome, RolloutPhase,
+    DeploymentAction, DeploymentSpec, DeploymentStatus, Revision, RevisionOutcome, RolloutPhase,
 };
 use perennial_types::{
     ArtifactDigest, CertificateEnd, CheckpointStatistics, ExecutionState, JobEdge, JobGraph, JobId, JobManagerId,
-    JobStatus, JobVertex, LeaderEpoch, MaxParallelism, Parallelism, PlanRequest, ProcessMetrics, RequestId,
-    ShipStrategy, TaskManagerId, TaskMetrics, VertexId,
+    JobStatus, JobVertex, LeaderEpoch, MaxParallelism, PlanRequest, ProcessMetrics, RequestId, ShipStrategy,
+    TaskManagerId, TaskMetrics, VertexId,
 };
 
 /// What somebody calls a job who wants to know what the pages make of it.
@@ -180,46 +182,42 @@ fn refused() -> GroupError {
 
 #[async_trait]
 impl DispatcherGateway for Fake {
-    async fn submit_job(&self, job: SubmitJob) -> Result<JobId, SubmitJobError> {
-        Err(SubmitJobError::UnknownArtifact { digest: job.artifact })
+    async fn dispatch(&self, request: AnyRequest) -> Result<AnyResponse, RequestError> {
+        let refused = DeploymentError::Refused { reason: NAME.to_owned() };
+        Ok(match request {
+            AnyRequest::Query(query) => AnyResponse::Query(Box::new(self.query(query)?)),
+            AnyRequest::Cancel(request::Cancel(job, _)) => AnyResponse::Cancel(Err(CancelJobError::UnknownJob { job })),
+            AnyRequest::Snapshot(_) => AnyResponse::Snapshot(Ok(self.leader()?)),
+            AnyRequest::Dispose(_) => AnyResponse::Dispose(Ok(self.leader()?)),
+            AnyRequest::Rescale(request::Rescale(job, ..)) => {
+                AnyResponse::Rescale(Err(RescaleJobError::UnknownJob { job }))
+            }
+            AnyRequest::Deployments(_) => {
+                self.leader()?;
+                let mut changing = deployment();
+                (changing.name, changing.phase) = ("changing".to_owned(), Some(RolloutPhase::Verifying));
+                AnyResponse::Deployments(vec![deployment(), changing])
+            }
+            AnyRequest::RollBack(_) => AnyResponse::RollBack(Err(refused)),
+            AnyRequest::Abort(_) => AnyResponse::Abort(Err(refused)),
+            AnyRequest::Autoscaling(_) => AnyResponse::Autoscaling(None),
+            AnyRequest::Health(_) => AnyResponse::Health(self.leader().map(|()| self.verdict())?),
+            other => return Err(RequestError::refused(ErrorCode::Unsupported, other.name())),
+        })
+    }
+}
+
+impl Fake {
+    /// A leader's verdict that has only the reasons about members.
+    fn verdict(&self) -> ClusterHealth {
+        let cluster = self.cluster();
+        let mut health = health::without_leader(&cluster, &[(cluster.from, Ok(cluster.clone()))].into());
+        health.reasons.retain(|reason| reason.kind != ReasonKind::NoLeader);
+        health.leader = cluster.leader;
+        health
     }
 
-    async fn cancel_job(&self, job: JobId, _: RequestId) -> Result<(), CancelJobError> {
-        Err(CancelJobError::UnknownJob { job })
-    }
-
-    async fn request_snapshot(&self, _: TakeSnapshot) -> Result<(), RequestSnapshotError> {
-        Ok(self.leader()?)
-    }
-
-    async fn dispose_savepoint(&self, _: String) -> Result<(), DisposeSavepointError> {
-        Ok(self.leader()?)
-    }
-
-    async fn rescale_job(&self, job: JobId, _: RequestId, _: Parallelism) -> Result<(), RescaleJobError> {
-        Err(RescaleJobError::UnknownJob { job })
-    }
-
-    async fn deployments(&self) -> Result<Vec<DeploymentStatus>, Unavailable> {
-        self.leader()?;
-        let mut changing = deployment();
-        (changing.name, changing.phase) = ("changing".to_owned(), Some(RolloutPhase::Verifying));
-        Ok(vec![deployment(), changing])
-    }
-
-    async fn roll_back_deployment(&self, _: RollBackDeployment) -> Result<DeploymentPlan, DeploymentError> {
-        Err(DeploymentError::Refused { reason: NAME.to_owned() })
-    }
-
-    async fn abort_deployment(&self, _: String, _: u64) -> Result<(), DeploymentError> {
-        Err(DeploymentError::Refused { reason: NAME.to_owned() })
-    }
-
-    async fn watch_job(&self, _: JobId) -> Result<Option<JobSummaries>, Unavailable> {
-        Ok(None)
-    }
-
-    async fn answer(&self, query: Query) -> Result<Answer, Unavailable> {
+    fn query(&self, query: Query) -> Result<Answer, Unavailable> {
         let age = StateAge { from: JobManagerId(1), applied: 17, age_ms: Some(250) };
         let ours = match &query {
             Query::Cluster(_) => Some(Answer::Cluster(self.cluster())),
@@ -275,7 +273,6 @@ impl DispatcherGateway for Fake {
             Query::TaskManagers(_) => Answer::TaskManagers(self.taskmanagers()),
             Query::Exceptions(_) => Answer::Exceptions(Some(Vec::new())),
             Query::Snapshot(_) => Answer::Snapshot(None),
-            // As an older leader does, so that pages derive the verdict from the other answers.
             Query::Stored(_) => Answer::Stored(None),
             Query::Job(query::Job(job)) => Answer::Job(self.details(job)),
             Query::Checkpoints(_) => Answer::Checkpoints(None),
@@ -300,6 +297,10 @@ impl GroupGateway for Fake {
 
     async fn find_place(&self, _: String) -> Result<Option<Place>, GroupError> {
         Ok(None)
+    }
+
+    async fn lease_files(&self, _: RequestId, _: LeaseStep) -> Result<(), GroupError> {
+        Err(refused())
     }
 
     async fn instruct(&self, _: Node, _: Instruction) -> Result<(), GroupError> {

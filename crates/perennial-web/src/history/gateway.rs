@@ -4,12 +4,12 @@ use std::sync::{Arc, PoisonError};
 
 use async_trait::async_trait;
 use perennial_client::query::CheckpointHistory;
+use perennial_client::request::{AnyRequest, AnyResponse};
 use perennial_client::{
-    Answer, CancelJobError, ChangedMember, DispatcherGateway, DisposeSavepointError, GroupError, GroupGateway,
-    Instruction, JobSummaries, LeaderTransfer, MemberChange, Node, Place, Query, RequestSnapshotError, RescaleJobError,
-    SnapshotContent, SubmitJob, SubmitJobError, TakeSnapshot, Unavailable, query,
+    Answer, ChangedMember, DispatcherGateway, GroupError, GroupGateway, Instruction, LeaderTransfer, LeaseStep,
+    MemberChange, Node, Place, Query, RequestError, SnapshotContent, Unavailable, query,
 };
-use perennial_types::{JobId, Parallelism, RequestId};
+use perennial_types::{JobId, RequestId};
 
 use super::History;
 use crate::archive::JobRecord;
@@ -43,33 +43,14 @@ pub struct HistoryGateway(pub Arc<History>);
 
 #[async_trait]
 impl DispatcherGateway for HistoryGateway {
-    async fn submit_job(&self, _: SubmitJob) -> Result<JobId, SubmitJobError> {
-        Err(refused().into())
-    }
-
-    async fn cancel_job(&self, _: JobId, _: RequestId) -> Result<(), CancelJobError> {
-        Err(refused().into())
-    }
-
-    async fn request_snapshot(&self, _: TakeSnapshot) -> Result<(), RequestSnapshotError> {
-        Err(refused().into())
-    }
-
-    async fn dispose_savepoint(&self, _: String) -> Result<(), DisposeSavepointError> {
-        Err(refused().into())
-    }
-
-    async fn rescale_job(&self, _: JobId, _: RequestId, _: Parallelism) -> Result<(), RescaleJobError> {
-        Err(refused().into())
-    }
-
-    async fn watch_job(&self, _: JobId) -> Result<Option<JobSummaries>, Unavailable> {
-        Err(refused())
-    }
-
-    async fn answer(&self, query: Query) -> Result<Answer, Unavailable> {
+    async fn dispatch(&self, request: AnyRequest) -> Result<AnyResponse, RequestError> {
+        let query = match request {
+            AnyRequest::Query(query) => query,
+            AnyRequest::Autoscaling(_) => return Ok(AnyResponse::Autoscaling(None)),
+            _ => return Err(refused().into()),
+        };
         let record = |job| Arc::clone(&self.0).record(job);
-        Ok(match query {
+        let answer = match query {
             Query::Jobs(_) => Answer::Jobs(self.0.summaries()),
             Query::Activity(_) => Answer::Activity(Default::default()),
             Query::Overview(query::Overview(job, vertex)) => {
@@ -84,8 +65,9 @@ impl DispatcherGateway for HistoryGateway {
             Query::Leaders(query::Leaders(job)) => {
                 Answer::Leaders(record(job).await.map(|it| it.leaders.clone()).unwrap_or_default())
             }
-            _ => return Err(refused()),
-        })
+            _ => return Err(refused().into()),
+        };
+        Ok(AnyResponse::Query(Box::new(answer)))
     }
 }
 
@@ -104,6 +86,10 @@ impl GroupGateway for HistoryGateway {
     }
 
     async fn find_place(&self, _: String) -> Result<Option<Place>, GroupError> {
+        Err(refused().into())
+    }
+
+    async fn lease_files(&self, _: RequestId, _: LeaseStep) -> Result<(), GroupError> {
         Err(refused().into())
     }
 

@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use perennial_client::query::{RetainedSnapshot, RetainedSnapshots, SnapshotOwner};
+use perennial_client::query::RetainedSnapshot;
 use perennial_client::{Client, DispatcherGateway, DisposeSavepointError};
-use perennial_rpc::dispatcher::request::{DropSlots, MaskedCatalog, SendRequest};
+use perennial_rpc::dispatcher::request::{DropSlots, SendRequest};
 use perennial_types::deployment::{DeploymentStatus, Revision, RevisionOutcome};
-use perennial_types::sql_catalog::Kind;
 use perennial_types::{JobId, ReplicationSlot};
 
 use super::{POLL, find};
@@ -56,23 +55,16 @@ async fn keeping_state(
     timeout: Duration,
     slots: &mut Vec<ReplicationSlot>,
 ) -> Result<(), Failure> {
-    // Release 0.1.3 lists no checkpoints, and keeps them.
-    let retained = client.retained_snapshots().await?.unwrap_or_default();
-    if let Some(location) = deleted_by_leader(name, &retained)
-        && !is_materialized_table(client, name).await
-    {
+    if !client.retained_snapshots().await?.outlive_deployments {
         let error =
-            anyhow!("a JobManager runs release 0.1.4, which may delete the checkpoint {location} with the deployment");
-        return Err(Failure::new(Exit::Refused, error).hint(
-            "nothing was changed; upgrade the JobManagers to keep the checkpoint, or pass --delete-state. `perennial \
-             savepoint get` copies a checkpoint",
-        ));
+            anyhow!("a JobManager runs a release before 0.1.5, which would delete the deployment's checkpoints");
+        return Err(Failure::new(Exit::Refused, error).hint("nothing was changed; upgrade the JobManagers first"));
     }
     let jobs = remove(client, name, timeout, slots).await?;
     // The deletion has succeeded, even if the list is unavailable.
     let listed = client.retained_snapshots().await;
     let listed = listed.inspect_err(|error| eprintln!("warning: cannot list the retained checkpoints: {error}"));
-    let snapshots = listed.unwrap_or_default().unwrap_or_default().snapshots;
+    let snapshots = listed.unwrap_or_default().snapshots;
     uncommitted_output(&jobs, &snapshots).iter().for_each(|warning| eprintln!("warning: {warning}"));
     let kept = checkpoints_of(&jobs, snapshots);
     kept.iter().try_for_each(|location| output::line(format_args!("Kept checkpoint {location}")))?;
@@ -88,13 +80,8 @@ async fn with_state(
     timeout: Duration,
     slots: &mut Vec<ReplicationSlot>,
 ) -> Result<(), Failure> {
-    let unsupported = || {
-        Failure::new(Exit::Refused, anyhow!("the cluster runs an older version, which cannot list its checkpoints"))
-            .hint("upgrade the JobManagers, or omit --delete-state")
-    };
-    client.retained_snapshots().await?.ok_or_else(unsupported)?;
     let jobs = remove(client, name, timeout, slots).await?;
-    let retained = client.retained_snapshots().await?.ok_or_else(unsupported)?;
+    let retained = client.retained_snapshots().await?;
     let mut problems = retained.problems;
     for snapshot in retained.snapshots.iter().filter(|it| jobs.contains(&it.job) && !it.uncommitted_sinks.is_empty()) {
         let sinks = snapshot.uncommitted_sinks.join("`, `");
@@ -114,19 +101,6 @@ async fn with_state(
     }
     let error = anyhow!("checkpoints of the deployment {name} may be left: {}", problems.join("; "));
     Err(Failure::new(Exit::Failed, error).hint(DISPOSE_HINT))
-}
-
-/// The newest retained checkpoint that the leader may delete with a deployment.
-fn deleted_by_leader<'a>(name: &str, retained: &'a RetainedSnapshots) -> Option<&'a str> {
-    let owner = SnapshotOwner::Deployment(name.to_owned());
-    let newest = retained.snapshots.iter().rfind(|snapshot| snapshot.owner == owner)?;
-    (!retained.outlive_deployments).then_some(newest.location.as_str())
-}
-
-/// Every release deletes a materialized table with its state.
-async fn is_materialized_table(client: &Client, name: &str) -> bool {
-    let entries = client.request(MaskedCatalog).await.unwrap_or_default().entries;
-    entries.iter().any(|entry| entry.kind == Kind::MaterializedTable && entry.name.to_string() == name)
 }
 
 /// Deletes a deployment, waits until it is gone, and returns its jobs. Sets the `slots` that it leaves, also if the wait fails.
@@ -192,23 +166,4 @@ pub fn jobs_of(status: DeploymentStatus) -> impl Iterator<Item = JobId> {
 
 fn checkpoints_of(jobs: &BTreeSet<JobId>, snapshots: Vec<RetainedSnapshot>) -> Vec<String> {
     snapshots.into_iter().filter(|it| !it.is_savepoint && jobs.contains(&it.job)).map(|it| it.location).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_leader_that_does_not_say_otherwise_deletes_the_checkpoints_of_the_deployment() {
-        let mut snapshot = RetainedSnapshot::new("/chk-1".to_owned(), JobId::random(), 1, 1);
-        snapshot.owner = SnapshotOwner::Deployment("orders".to_owned());
-        let mut retained: RetainedSnapshots =
-            serde_json::from_value(json!({"snapshots": [snapshot], "problems": []})).unwrap();
-        assert_eq!(deleted_by_leader("orders", &retained), Some("/chk-1"));
-        assert_eq!(deleted_by_leader("other", &retained), None);
-        retained.outlive_deployments = true;
-        assert_eq!(deleted_by_leader("orders", &retained), None);
-    }
 }

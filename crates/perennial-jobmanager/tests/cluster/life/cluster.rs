@@ -218,7 +218,7 @@ impl Cluster {
         self.start_member(member).await?;
         // The manual asks for this wait before the next member is stopped.
         while Instant::now() < deadline {
-            let health = self.dispatcher().health().await.ok().flatten();
+            let health = self.dispatcher().health().await.ok();
             if health.is_some_and(|it| it.group_verdict() == query::Verdict::Healthy && it.failure_tolerance() > 0) {
                 return Ok(());
             }

@@ -51,7 +51,7 @@ impl Actual {
     async fn of(cluster: &Cluster) -> Option<Self> {
         let dispatcher = cluster.dispatcher();
         let status = dispatcher.deployments().await.ok()?.pop().unwrap_or_default();
-        let (jobs, health) = (dispatcher.ask(query::Jobs).await.ok()?, dispatcher.health().await.ok()??);
+        let (jobs, health) = (dispatcher.ask(query::Jobs).await.ok()?, dispatcher.health().await.ok()?);
         // A change in between would mix two states.
         (dispatcher.deployments().await.ok()?.pop().unwrap_or_default() == status).then_some(Self {
             status,
@@ -195,7 +195,7 @@ impl Desired {
         let before = stored();
         let limit = CHECKPOINTS_MAX * (self.restores + self.deletions + usize::from(!actual.status.name.is_empty()));
         require(before.len() <= limit, &format!("too many checkpoints are retained: {before:?}"))?;
-        let listed = cluster.dispatcher().retained_snapshots().await.ok().flatten().unwrap_or_default().snapshots;
+        let listed = cluster.dispatcher().retained_snapshots().await.unwrap_or_default().snapshots;
         let is_listed = |checkpoint: &&PathBuf| listed.iter().any(|it| Path::new(&it.location) == *checkpoint);
         let after = stored();
         let unlisted: Vec<_> = before.intersection(&after).filter(|checkpoint| !is_listed(checkpoint)).collect();

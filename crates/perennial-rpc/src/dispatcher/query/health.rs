@@ -162,39 +162,36 @@ pub enum ReasonKind {
 }
 
 impl ReasonKind {
-    /// The rules of release 0.1.3. The length is part of the type, so later rules are only in [`rules`](Self::rules).
-    pub const ALL: [(Self, &'static str, Verdict); 19] = [
-        (Self::NoLeader, "no-leader", Verdict::Unavailable),
-        (Self::NoTaskmanager, "no-taskmanager", Verdict::Unavailable),
-        (Self::LogStalled, "log-stalled", Verdict::Unavailable),
-        (Self::MemberUnreachable, "member-unreachable", Verdict::Degraded),
-        (Self::MemberBehind, "member-behind", Verdict::Degraded),
-        (Self::FilesLost, "files-lost", Verdict::Degraded),
-        (Self::FilesUnderReplicated, "files-under-replicated", Verdict::Degraded),
-        (Self::FilesNotCounted, "files-not-counted", Verdict::Degraded),
-        (Self::TaskmanagerUnfit, "taskmanager-unfit", Verdict::Degraded),
-        (Self::Provisioning, "provisioning", Verdict::Degraded),
-        (Self::JobDown, "job-down", Verdict::Degraded),
-        (Self::JobRestarting, "job-restarting", Verdict::Degraded),
-        (Self::JobHung, "job-hung", Verdict::Degraded),
-        (Self::Checkpoints, "checkpoints", Verdict::Degraded),
-        (Self::LongRoundTrip, "long-round-trip", Verdict::Healthy),
-        (Self::Maintenance, "maintenance", Verdict::Healthy),
-        (Self::Certificate, "certificate", Verdict::Healthy),
-        (Self::TaskmanagerSilent, "taskmanager-silent", Verdict::Healthy),
-        (Self::JobFailed, "job-failed", Verdict::Healthy),
-    ];
-
     /// Every rule, with its name and the verdict that it gives.
     pub fn rules() -> impl Iterator<Item = (Self, &'static str, Verdict)> {
-        Self::ALL.into_iter().chain([
+        [
+            (Self::NoLeader, "no-leader", Verdict::Unavailable),
+            (Self::NoTaskmanager, "no-taskmanager", Verdict::Unavailable),
+            (Self::LogStalled, "log-stalled", Verdict::Unavailable),
+            (Self::MemberUnreachable, "member-unreachable", Verdict::Degraded),
+            (Self::MemberBehind, "member-behind", Verdict::Degraded),
+            (Self::FilesLost, "files-lost", Verdict::Degraded),
+            (Self::FilesUnderReplicated, "files-under-replicated", Verdict::Degraded),
+            (Self::FilesNotCounted, "files-not-counted", Verdict::Degraded),
+            (Self::TaskmanagerUnfit, "taskmanager-unfit", Verdict::Degraded),
+            (Self::Provisioning, "provisioning", Verdict::Degraded),
+            (Self::JobDown, "job-down", Verdict::Degraded),
+            (Self::JobRestarting, "job-restarting", Verdict::Degraded),
+            (Self::JobHung, "job-hung", Verdict::Degraded),
+            (Self::Checkpoints, "checkpoints", Verdict::Degraded),
+            (Self::LongRoundTrip, "long-round-trip", Verdict::Healthy),
+            (Self::Maintenance, "maintenance", Verdict::Healthy),
+            (Self::Certificate, "certificate", Verdict::Healthy),
+            (Self::TaskmanagerSilent, "taskmanager-silent", Verdict::Healthy),
+            (Self::JobFailed, "job-failed", Verdict::Healthy),
             (Self::Deployment, "deployment", Verdict::Degraded),
             (Self::Backup, "backup", Verdict::Degraded),
             (Self::Drill, "drill", Verdict::Healthy),
             (Self::NoCheckpoints, "no-checkpoints", Verdict::Healthy),
             (Self::TaskmanagerUnreachable, "taskmanager-unreachable", Verdict::Degraded),
             (Self::ReplicationSlot, "replication-slot", Verdict::Healthy),
-        ])
+        ]
+        .into_iter()
     }
 
     /// Whether it is about the files that the JobManagers store.

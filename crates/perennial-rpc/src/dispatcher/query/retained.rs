@@ -12,8 +12,8 @@ pub struct RetainedSnapshots {
     pub snapshots: Vec<RetainedSnapshot>,
     /// Why the list may be incomplete, such as a directory that cannot be read.
     pub problems: Vec<String>,
-    /// Whether retained checkpoints outlive the deletion of their deployment. False if the leader, which then deletes them, or the
-    /// member that forwards its response runs release 0.1.4.
+    /// Whether retained checkpoints outlive the deletion of their deployment, as they do since 0.1.5. Clients of that release require
+    /// the field, so it can go in the release after 0.2.0.
     #[serde(default)]
     pub outlive_deployments: bool,
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use perennial_client::query::{ClusterHealth, ReasonKind};
 use perennial_client::{ClusterStatus, MemberSummary, Members, health};
 use perennial_types::JobManagerId;
-use perennial_types::config::options;
 
 use crate::context::{Context, PATIENCE};
 
@@ -60,10 +59,11 @@ impl Survey {
 
     /// The health of the cluster. A leader that does not answer in time counts as none, unless a quorum confirms it.
     pub(in crate::pages) async fn health(&self, context: &Context<'_>) -> ClusterHealth {
-        let replies = || self.members.iter().map(|Asked { member, said }| (member.id, said.clone().into())).collect();
-        let timeout = context.config.get(&options::HEARTBEAT_TIMEOUT);
-        let asked = health::assess(context.gateway, &self.best, Box::pin(std::future::ready(replies())), timeout);
-        match tokio::time::timeout(PATIENCE, asked).await {
+        let replies = || self.members.iter().map(|Asked { member, said }| (member.id, said.clone())).collect();
+        if self.best.leader.is_none() {
+            return health::without_leader(&self.best, &replies());
+        }
+        match tokio::time::timeout(PATIENCE, context.gateway.health()).await {
             Ok(Ok(health)) => health,
             Err(_) if self.is_leader_confirmed() => {
                 let mut health = health::without_leader(&self.best, &replies());
