@@ -10,6 +10,7 @@ mod digest_cache;
 mod follow;
 pub mod health;
 mod members;
+mod older_plan;
 pub mod query;
 pub mod rest;
 mod roles;
@@ -20,6 +21,7 @@ pub mod tables;
 pub use artifact::{Artifact, ArtifactFileError};
 pub use client::Client;
 pub use members::Members;
+pub use older_plan::{request_for_state, submit_for_state};
 pub use perennial_rpc::artifact::{
     ArtifactBytes, ArtifactContent, ArtifactGateway, GetArtifactError, PutArtifact, PutArtifactError,
 };

@@ -5,11 +5,7 @@ use std::time::Duration;
 
 use perennial_base::BoxFuture;
 use perennial_rpc::artifact::PutArtifactError;
-use perennial_rpc::dispatcher::request::{PlannerVersion, SendRequest};
-use perennial_rpc::dispatcher::{
-    Ask, DispatcherGateway, ErrorCode, PlannedRestore, RequestError, SubmitJob, SubmitJobError, Unavailable, query,
-};
-use perennial_types::layout::OlderPlan;
+use perennial_rpc::dispatcher::{Ask, DispatcherGateway, SubmitJob, SubmitJobError, Unavailable, query};
 use perennial_types::{ArtifactManifest, JobId, PlanRequest, ProtocolRange, RequestId, RestoreSettings};
 
 use crate::artifact::ArtifactFile;
@@ -113,7 +109,6 @@ impl Prepared {
     }
 
     /// Another job of the same file, as [`by_server`](Self::by_server) gives it, without reading the file again.
-    #[doc(hidden)]
     pub fn with_request(&self, request: PlanRequest, limit: Duration) -> BoxFuture<'_, Result<Self, PrepareError>> {
         Box::pin(async move {
             let (artifact, program) = self.artifact.duplicate();
@@ -123,41 +118,10 @@ impl Prepared {
         })
     }
 
-    /// The request that gives the SQL plan which the state of `restore` needs, if this job has a newer plan. Call it when the leader has
-    /// refused the job, and plan again with the result. The `refusal` is decoded only if the leader's release cannot be asked.
-    pub fn request_for_state<'a>(
-        &'a self,
-        dispatcher: &'a dyn DispatcherGateway,
-        restore: PlannedRestore,
-        refusal: &'a str,
-    ) -> BoxFuture<'a, Result<Option<PlanRequest>, Unavailable>> {
-        Box::pin(async move {
-            let plan = match dispatcher.request(PlannerVersion(restore)).await {
-                Err(RequestError::Refused { code: ErrorCode::Unsupported, .. }) => {
-                    OlderPlan::from_released_refusal(refusal)
-                }
-                response => response?,
-            };
-            Ok(plan.and_then(|plan| self.request_with(plan)))
-        })
-    }
-
-    /// The request that gives an older SQL plan; `None` if this job's request has that argument already.
-    #[doc(hidden)]
-    pub fn request_with(&self, plan: OlderPlan) -> Option<PlanRequest> {
-        let [flag, value] = plan.argument();
-        if self.request.args.iter().any(|argument| argument == flag) {
-            return None;
-        }
-        let mut request = self.request.clone();
-        request.args.extend([flag, value].map(str::to_owned));
-        Some(request)
-    }
-
-    /// The request that gives the plan which a savepoint needs, if `refusal` says that it has the state of an older SQL planner.
-    #[deprecated(note = "use `request_for_state`, which asks the leader instead of reading the refusal")]
-    pub fn request_for_older_plan(&self, refusal: &str) -> Option<PlanRequest> {
-        self.request_with(OlderPlan::from_released_refusal(refusal)?)
+    /// The request that submits this job, to start from `restore` if that is given. `job` fixes the job's id.
+    pub fn submission(&self, request: RequestId, job: Option<JobId>, restore: Option<RestoreSettings>) -> SubmitJob {
+        let (plan, graph) = (self.request.clone(), self.plan.graph.clone());
+        SubmitJob { request, job, artifact: self.artifact.digest(), plan, graph, restore }
     }
 
     async fn under(path: &Path, request: PlanRequest, under: Conditions) -> Result<Self, PrepareError> {
@@ -245,26 +209,8 @@ impl Client {
         prepared: &'a Prepared,
         restore: Option<RestoreSettings>,
     ) -> BoxFuture<'a, Result<JobId, SubmitError>> {
-        self.submit_as(prepared, RequestId::random(), None, restore)
-    }
-
-    /// The same under a request id that the caller may use again: whoever does gets the same job. `job` fixes the job's id.
-    pub fn submit_as<'a>(
-        &'a self,
-        prepared: &'a Prepared,
-        request: RequestId,
-        job: Option<JobId>,
-        restore: Option<RestoreSettings>,
-    ) -> BoxFuture<'a, Result<JobId, SubmitError>> {
         Box::pin(async move {
-            let job = SubmitJob {
-                request,
-                job,
-                artifact: prepared.artifact.digest(),
-                plan: prepared.request.clone(),
-                graph: prepared.plan.graph.clone(),
-                restore,
-            };
+            let job = prepared.submission(RequestId::random(), None, restore);
             // Most submissions are of an artifact the cluster has: asking first would cost them a round trip.
             match self.submit_job(job.clone()).await {
                 Err(SubmitJobError::UnknownArtifact { .. }) => {}

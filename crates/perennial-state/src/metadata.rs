@@ -288,9 +288,6 @@ mod tests {
         };
         let missing = read_metadata(&Places::default(), &location).unwrap_err();
         assert!(matches!(missing, MetadataError::Missing { .. }), "{missing}");
-        // Clients up to release 0.1.3 upload a local savepoint only if the leader refuses it with exactly this text.
-        let text = MetadataError::Missing { location: "/s".to_owned() }.to_string();
-        assert_eq!(text, "there is no checkpoint or savepoint at /s: it has no file _metadata");
         for other in [&b""[..], b"{}", b"\xffFLINK", b"{\"format\":\"flink\",\"version\":4,\"crc\":0}\n"] {
             let error = refused(other);
             assert!(matches!(error, MetadataError::NotOurs { .. }), "{error}");

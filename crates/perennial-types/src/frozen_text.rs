@@ -21,8 +21,6 @@ pub const VERIFIER_UNREACHABLE: &str = "`perennial chaos` is not reached";
 pub enum FailureCause {
     /// `ENOSPC` or `EDQUOT`, inside an error of any type.
     DiskFull,
-    /// A job compiled with 0459bb9 has found state of a newer format. Later releases flag this failure as unrecoverable.
-    NewerState,
     /// A restore has found a damaged file of keyed state.
     DamagedCheckpoint,
     /// Another file is damaged, or a local state file is unreadable.
@@ -37,8 +35,6 @@ impl FailureCause {
         let has = |phrase: &str| failure.contains(phrase);
         if has("(os error 28)") || has("(os error 122)") {
             Some(Self::DiskFull)
-        } else if failure.starts_with("the state of operator ") && has(" is a state file of version ") {
-            Some(Self::NewerState)
         } else if has(&format!(" {NOT_RESTORED}: ")) && has(&format!(".state {IS_DAMAGED}")) {
             Some(Self::DamagedCheckpoint)
         } else if has(&format!(" {IS_DAMAGED}")) || has(STATE_UNREADABLE) {
@@ -69,11 +65,6 @@ pub fn is_parallelism_warning(warning: &str) -> bool {
     warning.starts_with(IF_PARALLEL)
 }
 
-/// Whether a leader up to release 0.1.3 has refused a job because it does not find the savepoint. Later leaders can be asked.
-pub fn is_missing_savepoint(refusal: &str) -> bool {
-    refusal.starts_with("there is no checkpoint or savepoint at ")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -85,7 +76,6 @@ mod tests {
         let restore = |cause| format!("the state of operator `a` cannot be restored: {cause}");
         for (failure, cause) in [
             (restore("No space left on device (os error 28)"), Some(DiskFull)),
-            (restore("0.state is a state file of version 4"), Some(NewerState)),
             (restore("0.state is damaged at byte 8"), Some(DamagedCheckpoint)),
             (restore("0.run is damaged at byte 8"), Some(DamagedFile)),
             (restore("state cannot be read from /tmp/1: Input/output error"), Some(DamagedFile)),
@@ -95,7 +85,6 @@ mod tests {
             assert_eq!(FailureCause::decode(&failure), cause, "{failure}");
         }
         assert!(is_parallelism_warning("at a parallelism above 1, the watermark of `t` stops"));
-        assert!(is_missing_savepoint("there is no checkpoint or savepoint at /s: it has no file _metadata"));
         assert_eq!([SLOW_CHECKPOINT, HOLDS_BARRIER], ["has a slow checkpoint", "holds the barrier"]);
     }
 }

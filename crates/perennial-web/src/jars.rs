@@ -19,8 +19,8 @@ use axum::http::{HeaderMap, StatusCode, header};
 use perennial_base::unix_ms;
 use perennial_client::rest::{Jar, JarEntry, Jars as Listed, Plan};
 use perennial_client::{
-    AddUploadError, ArtifactGateway, DispatcherGateway, GetArtifactError, PlannedRestore, PrepareError, Prepared,
-    PutArtifactError, SubmitJob, SubmitJobError, UploadGateway, examine,
+    AddUploadError, ArtifactGateway, DispatcherGateway, GetArtifactError, PrepareError, Prepared, PutArtifactError,
+    SubmitJobError, UploadGateway, examine, submit_for_state,
 };
 use perennial_types::config::options;
 use perennial_types::{Configuration, JobId, PlanRequest, RequestId, Upload, error_chain};
@@ -164,27 +164,11 @@ pub(crate) async fn run(
     Query(parameters): Parameters,
     body: axum::body::Bytes,
 ) -> Result<Json<Submitted>, Refusal> {
-    let Wanted { mut plan, job, restore } = Wanted::read(&parameters, &body, &jars.config)?;
+    let Wanted { plan, job, restore } = Wanted::read(&parameters, &body, &jars.config)?;
     let upload = jars.find(&id).await?;
-    loop {
-        let prepared = jars.prepare(&upload, plan).await?;
-        let submit = SubmitJob {
-            request: RequestId::random(),
-            job,
-            artifact: prepared.artifact.digest(),
-            plan: prepared.request.clone(),
-            graph: prepared.plan.graph.clone(),
-            restore: restore.clone(),
-        };
-        plan = match jars.dispatcher.submit_job(submit).await {
-            Err(SubmitJobError::CannotRestore { reason }) => {
-                let refused = PlannedRestore::job(restore.as_ref(), &prepared.plan.graph);
-                let older = prepared.request_for_state(&*jars.dispatcher, refused, &reason).await?;
-                older.ok_or(SubmitJobError::CannotRestore { reason })?
-            }
-            submitted => return Ok(Json(Submitted { jobid: submitted? })),
-        };
-    }
+    let mut job = jars.prepare(&upload, plan).await?.submission(RequestId::random(), job, restore);
+    let jobid = submit_for_state(&*jars.dispatcher, &mut job, |plan| jars.prepare(&upload, plan)).await??;
+    Ok(Json(Submitted { jobid }))
 }
 
 impl Jars {

@@ -14,7 +14,6 @@ use perennial::testing::wire::{self, End, Input, Said};
 use perennial_examples::verified_sums::{Sum, Sums};
 use perennial_rpc::executor::relay::{self, Question, Upload};
 use perennial_types::frozen_text::{self, FailureCause};
-use perennial_types::layout::OlderPlan;
 use perennial_types::{FileDigest, JobGraph};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -188,20 +187,11 @@ fn phrases_of_a_release_give_their_causes() -> Result<()> {
         let text = |name| fs::read_to_string(files.path().join(name)).map(|text| text.trim_end().to_owned());
         for (name, cause) in [
             ("disk-full", FailureCause::DiskFull),
-            ("newer-state", FailureCause::NewerState),
             ("damaged-checkpoint", FailureCause::DamagedCheckpoint),
             ("unreadable-state", FailureCause::DamagedFile),
             ("verifier-unreachable", FailureCause::VerifierUnreachable),
         ] {
             assert_eq!(FailureCause::decode(&text(name)?), Some(cause), "{name}");
-        }
-        for (name, plan) in [
-            ("first-planner", Some(OlderPlan::FirstPlanner)),
-            ("truncated-times", Some(OlderPlan::TruncatedTimes)),
-            ("missing-savepoint", None),
-        ] {
-            assert_eq!(OlderPlan::from_released_refusal(&text(name)?), plan, "{name}");
-            assert_eq!(frozen_text::is_missing_savepoint(&text(name)?), plan.is_none(), "{name}");
         }
         assert!(frozen_text::is_checkpoint_timeout(&text("checkpoint-timeout")?));
         assert_eq!(text("slow-checkpoint")?, frozen_text::SLOW_CHECKPOINT);

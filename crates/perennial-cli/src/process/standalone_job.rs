@@ -10,7 +10,7 @@ use perennial_commands::{Exit, Failure, Jars, output, restore_settings};
 use std::path::Path;
 use std::time::Duration;
 
-use perennial_client::{Ask, Client, JobSummary, PlannedRestore, Prepared, SubmitError, SubmitJobError, query};
+use perennial_client::{Ask, Client, JobSummary, Prepared, SubmitError, SubmitJobError, query, submit_for_state};
 use perennial_jobmanager::JobManagerHandle;
 use perennial_types::config::{Origin, options};
 use perennial_types::{Configuration, JobId, JobStatus, PlanRequest, RequestId, RestoreSettings};
@@ -129,24 +129,19 @@ impl Application {
 
     /// Plans and submits it. What is made for that is in `directory`.
     async fn submit(&self, client: &Client, job: JobId, directory: &Path) -> Result<(), Failure> {
-        let artifact = self.jars.artifact(directory, &self.config).await?;
-        let mut request = self.request.clone();
-        let submitted = loop {
-            let prepared = Prepared::new(&artifact, request, self.plan_timeout).await;
+        let artifact = &self.jars.artifact(directory, &self.config).await?;
+        let prepare = |request| async move {
+            let prepared = Prepared::new(artifact, request, self.plan_timeout).await;
             // The exit code of an application that cannot be planned is documented as 1, also if its artifact is missing.
-            let prepared = prepared.map_err(|error| Failure::from(error).with_exit(Exit::Failed))?;
-            // Whoever submits it says the same request, so there is one job whatever happens to answers and leaders.
-            let id = RequestId::from_bytes(*job.as_bytes());
-            let submitted = client.submit_as(&prepared, id, Some(job), self.restore.clone()).await;
-            let Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason })) = &submitted else {
-                break submitted;
-            };
-            let refused = PlannedRestore::job(self.restore.as_ref(), &prepared.plan.graph);
-            match prepared.request_for_state(client, refused, reason).await {
-                Ok(Some(older)) => request = older,
-                Ok(None) => break submitted,
-                Err(unavailable) => break Err(unavailable.into()),
-            }
+            prepared.map_err(|error| Failure::from(error).with_exit(Exit::Failed))
+        };
+        let prepared = prepare(self.request.clone()).await?;
+        // Whoever submits it says the same request, so there is one job whatever happens to answers and leaders.
+        let id = RequestId::from_bytes(*job.as_bytes());
+        let mut submission = prepared.submission(id, Some(job), self.restore.clone());
+        let submitted = match client.upload_for_job(&prepared.artifact).await {
+            Ok(()) => submit_for_state(client, &mut submission, prepare).await?.map_err(SubmitError::from),
+            Err(error) => Err(error),
         };
         match submitted {
             Ok(_) => info!(%job, artifact = %artifact.display(), "the application's job is submitted"),

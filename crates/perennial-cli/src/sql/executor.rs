@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_base::BoxFuture;
-use perennial_client::{ApplyDeployment, PlannedRestore, Prepared};
+use perennial_client::{ApplyDeployment, PlannedRestore, Prepared, request_for_state};
 use perennial_commands::Failure;
 use perennial_commands::args::Format;
 use perennial_jobmanager::sql::{Started, Wait};
@@ -156,9 +156,9 @@ impl StatementExecutor<'_> {
             let prepared = self.frontend.prepare(request).await?;
             let spec = table_spec(entry.clone(), &prepared)?;
             let response = self.change_catalog(version, Change::Materialize(spec.clone()), Some(&prepared)).await;
-            let Err(ExecuteError::Request(RequestError::Refused { message, .. })) = &response else { return response };
+            let Err(ExecuteError::Request(RequestError::Refused { .. })) = &response else { return response };
             let planned = PlannedRestore::Deployment(Box::new(ApplyDeployment::new(entry.name.to_string(), *spec)));
-            let older = prepared.request_for_state(self.frontend.dispatcher()?, planned, message).await;
+            let older = request_for_state(self.frontend.dispatcher()?, planned, &prepared.request).await;
             let Some(older) = older.map_err(RequestError::from)? else { return response };
             request = older;
         }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use perennial_base::{BoxFuture, boxed};
-use perennial_client::{PlannedRestore, Prepared};
+use perennial_client::{Prepared, submit_for_state};
 use perennial_commands::args::Format;
 use perennial_commands::sql::JOB;
 use perennial_jobmanager::ArtifactHandle;
@@ -14,8 +14,8 @@ use perennial_jobmanager::sql::{SessionState, Started, StatementRunner, Submitte
 use perennial_rpc::dispatcher::request::{self, SendRequest};
 use perennial_rpc::dispatcher::sql::Output;
 use perennial_rpc::dispatcher::{
-    Ask, DispatcherGateway, MaybeUnavailable, RequestError, SnapshotStatus, SubmitJob, SubmitJobError, TakeSnapshot,
-    Unavailable, query,
+    Ask, DispatcherGateway, MaybeUnavailable, RequestError, SnapshotStatus, SubmitJobError, TakeSnapshot, Unavailable,
+    query,
 };
 use perennial_types::config::options;
 use perennial_types::{
@@ -183,23 +183,21 @@ impl Frontend for Operation<'_> {
         boxed(async { Ok(prepared.artifact.store(&self.runner.artifacts).await.map_err(request_error)?) })
     }
 
-    fn submit(&self, mut prepared: Arc<Prepared>, restore: Option<RestoreSettings>) -> BoxFuture<'_, Result<JobId>> {
-        let (request, job, mut is_uploaded) = (self.task.request, self.query_job, false);
+    fn submit(&self, prepared: Arc<Prepared>, restore: Option<RestoreSettings>) -> BoxFuture<'_, Result<JobId>> {
+        let (mut job, mut is_uploaded) = (prepared.submission(self.task.request, self.query_job, restore), false);
+        // A statement that is cancelled while it is planned must not submit its job.
+        let prepare = move |request| async move {
+            let prepared = self.prepare(request).await?;
+            (self.task.check_cancelled)()?;
+            Ok::<_, ExecuteError>(prepared)
+        };
         boxed(async move {
             loop {
                 (self.task.check_cancelled)()?;
-                let (artifact, plan, graph) =
-                    (prepared.artifact.digest(), prepared.request.clone(), prepared.plan.graph.clone());
-                let submit = SubmitJob { request, job, artifact, plan, graph, restore: restore.clone() };
-                match self.dispatcher.submit_job(submit).await {
+                match submit_for_state(self.dispatcher, &mut job, prepare).await? {
                     Err(SubmitJobError::UnknownArtifact { .. }) if !is_uploaded => {
                         self.upload(&prepared).await?;
                         is_uploaded = true;
-                    }
-                    Err(SubmitJobError::CannotRestore { reason }) => {
-                        let planned = PlannedRestore::job(restore.as_ref(), &prepared.plan.graph);
-                        let older = prepared.request_for_state(self.dispatcher, planned, &reason).await;
-                        prepared = self.prepare(older.map_err(request_error)?.ok_or_else(|| refused(reason))?).await?;
                     }
                     submitted => return Ok(submitted.map_err(request_error)?),
                 }

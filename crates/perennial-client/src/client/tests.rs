@@ -17,9 +17,10 @@ use perennial_rpc::dispatcher::{
     RequestSnapshotError, RescaleJobError, Stale, StateAge, SubmitJob, SubmitJobError, query, split_unavailable,
 };
 use perennial_rpc::transport::{self, Port};
+use perennial_types::layout::OlderPlan;
 use perennial_types::{
-    ArtifactDigest, CheckpointId, ExecutionState, JobGraph, JobManagerId, JobStatus, LeaderEpoch, MANIFEST_MAGIC,
-    PlanRequest,
+    ArtifactDigest, CheckpointId, ClaimMode, ExecutionState, JobGraph, JobManagerId, JobStatus, LeaderEpoch,
+    MANIFEST_MAGIC, PlanRequest, RestoreSettings,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -146,6 +147,7 @@ impl DispatcherGateway for Fake {
             AnyRequest::Rescale(request::Rescale(job, ..)) => {
                 AnyResponse::Rescale(Err(RescaleJobError::UnknownJob { job }))
             }
+            AnyRequest::PlannerVersion(_) => AnyResponse::PlannerVersion(Some(OlderPlan::FirstPlanner)),
             AnyRequest::Watch(request::Watch(job)) => AnyResponse::Watch(self.watch(job)?),
             other => return Err(RequestError::refused(ErrorCode::Unsupported, format!("{} is unknown", other.name()))),
         })
@@ -158,6 +160,9 @@ impl Fake {
         let mut state = self.shared.lock().unwrap();
         if !state.artifacts.contains_key(&job.artifact) {
             return Err(SubmitJobError::UnknownArtifact { digest: job.artifact });
+        }
+        if job.restore.is_some_and(|restore| restore.path == "/damaged" || job.plan.args.is_empty()) {
+            return Err(SubmitJobError::CannotRestore { reason: "it does not fit".to_owned() });
         }
         let id = *state.submitted.entry(job.request).or_insert_with(JobId::random);
         if state.lost_answers > 0 {
@@ -325,20 +330,21 @@ async fn a_request_that_the_cluster_does_not_know_is_refused_at_once() {
     assert_eq!(error, "the JobManager could not complete the request: Health is unknown");
 }
 
-/// The text is that of release 0.1.5.
 #[tokio::test]
-async fn the_refusal_of_a_leader_that_cannot_be_asked_names_the_older_plan() {
+async fn a_job_is_planned_again_once_if_its_state_needs_an_older_plan() {
     let (address, _stop) = Fake::default().serve().await;
     let client = Client::new(&[address], LIMIT).unwrap();
     let directory = tempfile::tempdir().unwrap();
-    let mut prepared = prepared(directory.path(), 1 << 20);
-    let older = "the snapshot holds the state of an older plan of this query; add the job argument `--planner 1` to keep \
-        that plan";
-    let restore = crate::PlannedRestore::job(None, &prepared.plan.graph);
-    assert_eq!(prepared.request_for_state(&client, restore.clone(), "it is damaged").await, Ok(None));
-    prepared.request = prepared.request_for_state(&client, restore.clone(), older).await.unwrap().unwrap();
-    assert_eq!(prepared.request.args, ["--planner", "1"]);
-    assert_eq!(prepared.request_for_state(&client, restore, older).await, Ok(None), "no endless planning");
+    let prepared = || prepared(directory.path(), 1 << 20);
+    client.upload(&prepared().artifact).await.unwrap();
+    for (path, is_accepted) in [("/older", true), ("/damaged", false)] {
+        let restore = RestoreSettings { path: path.to_owned(), allow_non_restored: false, claim: ClaimMode::NoClaim };
+        let mut job = prepared().submission(RequestId::random(), None, Some(restore));
+        let prepare = |request| std::future::ready(Ok::<_, ()>(Prepared { request, ..prepared() }));
+        let submitted = crate::submit_for_state(&client, &mut job, prepare).await.unwrap();
+        assert_eq!(submitted.is_ok(), is_accepted, "{submitted:?}");
+        assert_eq!(job.plan.args, ["--planner", "1"]);
+    }
 }
 
 #[tokio::test]

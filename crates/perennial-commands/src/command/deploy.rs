@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use perennial_client::{
     ApplyDeployment, Ask, Client, DeploymentError, DispatcherGateway, PlannedRestore, Prepared, RollBackDeployment,
-    SubmitError, SubmitJobError, query,
+    SubmitError, SubmitJobError, query, request_for_state,
 };
 use perennial_types::deployment::{DeploymentAction, DeploymentPlan, RevisionOutcome, RolloutPhase, UpgradeMode};
 use perennial_types::{ClaimMode, Configuration, JobId, RestoreSettings};
@@ -125,9 +125,9 @@ async fn apply(
     loop {
         let may_wait = !request.dry_run && busy_since.is_none_or(|since| since.elapsed() < request.spec.timeout);
         let applied = client.apply_deployment(request.clone()).await;
-        if let Err(DeploymentError::CannotRestore { reason }) = &applied {
+        if let Err(DeploymentError::CannotRestore { .. }) = &applied {
             let refused = PlannedRestore::Deployment(Box::new(request.clone()));
-            if let Some(older) = prepared.request_for_state(client, refused, reason).await? {
+            if let Some(older) = request_for_state(client, refused, &prepared.request).await? {
                 prepared = with_older_plan(&prepared, older, config).await?;
                 (request.spec.plan, request.spec.graph) = (prepared.request.clone(), prepared.plan.graph.clone());
                 continue;

@@ -6,13 +6,13 @@ use std::time::Duration;
 use anyhow::Context;
 use perennial_base::BoxFuture;
 use perennial_client::{
-    Artifact, Client, DispatcherGateway, JobSummary, PlannedRestore, Prepared, SubmitError, SubmitJobError, Unavailable,
+    Artifact, Client, DispatcherGateway, JobSummary, Prepared, SubmitError, SubmitJobError, Unavailable,
+    submit_for_state,
 };
 use perennial_rpc::dispatcher::request::{CheckSavepoint, SendRequest};
 use perennial_rpc::dispatcher::{ErrorCode, RequestError};
 use perennial_state::read_metadata;
 use perennial_types::config::options;
-use perennial_types::frozen_text::is_missing_savepoint;
 use perennial_types::{Configuration, Home, JobId, JobStatus, PlanRequest, RequestId, RestoreSettings, local_path};
 use serde_json::json;
 use tempfile::TempDir;
@@ -80,25 +80,26 @@ fn runtime_ms(summary: &JobSummary) -> u64 {
     summary.end_ms.unwrap_or(summary.start_ms).saturating_sub(summary.start_ms)
 }
 
-/// Submits the job, and uploads its savepoint if only this machine has it.
+/// Submits the job, and uploads its artifact and its savepoint if only this machine has them.
 pub(super) async fn submit_with_savepoint(
     client: &Client,
     prepared: &Prepared,
-    mut restore: Option<RestoreSettings>,
+    restore: Option<RestoreSettings>,
     config: &Configuration,
 ) -> Result<JobId, Failure> {
-    let (mut older, mut is_uploaded) = (None, false);
+    let (artifact, mut job) = (&prepared.artifact, prepared.submission(RequestId::random(), None, restore));
+    let (mut has_artifact, mut has_savepoint) = (false, false);
     loop {
-        let prepared = older.as_ref().unwrap_or(prepared);
-        let reason = match submit(client, prepared, restore.clone()).await {
-            Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason })) => reason,
-            submitted => return Ok(submitted?),
-        };
-        let refused = PlannedRestore::job(restore.as_ref(), &prepared.plan.graph);
-        match prepared.request_for_state(client, refused, &reason).await? {
-            Some(request) => older = Some(with_older_plan(prepared, request, config).await?),
-            None if is_uploaded => return Err(SubmitError::Submit(SubmitJobError::CannotRestore { reason }).into()),
-            None => (restore, is_uploaded) = (Some(bring(client, config, restore, reason).await?), true),
+        match submit_for_state(client, &mut job, |request| with_older_plan(prepared, request, config)).await? {
+            Err(SubmitJobError::UnknownArtifact { .. }) if !has_artifact => {
+                with_upload_progress(artifact, client.upload_for_job(artifact)).await?;
+                has_artifact = true;
+            }
+            Err(SubmitJobError::CannotRestore { reason }) if !has_savepoint => {
+                job.restore = Some(bring(client, config, job.restore.take(), reason).await?);
+                has_savepoint = true;
+            }
+            submitted => return Ok(submitted.map_err(SubmitError::from)?),
         }
     }
 }
@@ -153,7 +154,7 @@ pub(super) async fn bring(
     let Some(restore) = restore else { return Err(not_accepted(refused)) };
     let places = kept::places(config, client.clone());
     let is_local = Home::of(&restore.path) != Home::Cluster && read_metadata(&places, &restore.path).is_ok();
-    if !is_local || !is_missing_in_cluster(client, &restore.path, &refused).await? {
+    if !is_local || !is_missing_in_cluster(client, &restore.path).await? {
         return Err(not_accepted(refused));
     }
     let path = restore.path.clone();
@@ -169,10 +170,9 @@ pub(super) async fn bring(
 }
 
 /// Whether the leader has refused a savepoint because it does not find it.
-async fn is_missing_in_cluster(client: &Client, path: &str, refused: &str) -> Result<bool, SubmitError> {
+async fn is_missing_in_cluster(client: &Client, path: &str) -> Result<bool, SubmitError> {
     match client.request(CheckSavepoint(path.to_owned())).await {
         Err(RequestError::Refused { code: ErrorCode::NotFound, .. }) => Ok(true),
-        Err(RequestError::Refused { code: ErrorCode::Unsupported, .. }) => Ok(is_missing_savepoint(refused)),
         Err(RequestError::Unavailable(error)) => Err(SubmitError::Submit(error.into())),
         _ => Ok(false),
     }
@@ -180,11 +180,6 @@ async fn is_missing_in_cluster(client: &Client, path: &str, refused: &str) -> Re
 
 /// How often it is shown how far an upload is.
 const UPLOAD_LOOK: Duration = Duration::from_millis(100);
-
-/// Submits the job, and shows how far its artifact is if that has to be uploaded.
-async fn submit(client: &Client, prepared: &Prepared, restore: Option<RestoreSettings>) -> Result<JobId, SubmitError> {
-    with_upload_progress(&prepared.artifact, client.submit(prepared, restore)).await
-}
 
 /// Waits for a request that may upload the artifact.
 pub(super) async fn with_upload_progress<T>(artifact: &Artifact, mut request: BoxFuture<'_, T>) -> T {

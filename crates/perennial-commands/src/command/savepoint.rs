@@ -54,7 +54,7 @@ async fn graph_for(taken: &Taken<'_>, prepared: &Prepared, config: &Configuratio
     let mut older = None;
     loop {
         let prepared = older.as_ref().unwrap_or(prepared);
-        match older_plan(taken.metadata, &prepared.plan.graph).and_then(|plan| prepared.request_with(plan)) {
+        match older_plan(taken.metadata, &prepared.plan.graph).and_then(|plan| plan.request(&prepared.request)) {
             Some(request) => older = Some(with_older_plan(prepared, request, config).await?),
             None => return Ok(prepared.plan.graph.clone()),
         }

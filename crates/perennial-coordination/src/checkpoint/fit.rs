@@ -538,13 +538,6 @@ mod tests {
     }
 
     #[test]
-    fn a_released_client_finds_the_older_plan_in_the_refusal() {
-        for plan in [OlderPlan::FirstPlanner, OlderPlan::TruncatedTimes] {
-            assert_eq!(OlderPlan::from_released_refusal(&CannotRestore::OlderPlan { plan }.for_table()), Some(plan));
-        }
-    }
-
-    #[test]
     fn a_savepoint_with_numbers_fits_the_job_it_is_of() {
         let (a, b, named) = (("P-aa", Some("P")), ("P-bb", Some("P-2")), ("mine", None));
         let before = savepoint(&job(&[a, named, b]), true);

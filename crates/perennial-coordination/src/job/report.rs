@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use perennial_types::frozen_text::FailureCause;
 use perennial_types::{ExceptionKind, ExecutionAttemptId, ExecutionState, TaskManagerId};
 
 use super::exceptions::Failure;
@@ -105,8 +104,7 @@ impl Job {
 
     /// What its TaskManager says of an execution that failed.
     fn failure_of(&self, update: ExecutionUpdate) -> Failure {
-        let unrecoverable = update.unrecoverable || update.cause == Some(FailureCause::NewerState);
-        let ExecutionUpdate { attempt, failure, peer_lost, .. } = update;
+        let ExecutionUpdate { attempt, failure, peer_lost, unrecoverable, .. } = update;
         let at = self.executions.get(attempt).and_then(|execution| execution.assignment());
         let at = at.map_or_else(String::new, |at| format!(" on TaskManager {}", at.taskmanager));
         let failure = failure.unwrap_or_else(|| "no cause was given".to_owned());

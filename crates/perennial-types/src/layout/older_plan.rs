@@ -4,10 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A plan that a SQL job gets only with a job argument.
-///
-/// It is displayed as that argument in backticks. **This spelling is a wire format:** clients up to release 0.1.5 search a leader's refusal
-/// for it, and leaders up to that release report the plan in no other way.
+use crate::PlanRequest;
+
+/// A plan that a SQL job gets only with a job argument. It is displayed as that argument in backticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -20,16 +19,19 @@ pub enum OlderPlan {
 
 impl OlderPlan {
     /// The flag and the value of the job argument that selects the plan.
-    pub fn argument(self) -> [&'static str; 2] {
+    fn argument(self) -> [&'static str; 2] {
         match self {
             Self::FirstPlanner => ["--planner", "1"],
             Self::TruncatedTimes => ["--parsed-time-digits", "3"],
         }
     }
 
-    /// Decodes the refusal of a leader up to release 0.1.5.
-    pub fn from_released_refusal(refusal: &str) -> Option<Self> {
-        [Self::FirstPlanner, Self::TruncatedTimes].into_iter().find(|plan| refusal.contains(&plan.to_string()))
+    /// The request that gives this plan; `None` if `request` has the argument already, so that planning again ends.
+    pub fn request(self, request: &PlanRequest) -> Option<PlanRequest> {
+        let argument = self.argument().map(str::to_owned);
+        let [flag, _] = &argument;
+        (!request.args.contains(flag))
+            .then(|| PlanRequest { args: [&request.args[..], &argument].concat(), ..request.clone() })
     }
 }
 

@@ -200,15 +200,6 @@ fn an_unrecoverable_failure_fails_the_job_whatever_its_strategy() {
     assert!(f.job.failure().ends_with("out of luck; The failure is not recoverable"), "{}", f.job.failure());
 }
 
-#[test]
-fn a_job_of_the_first_release_is_not_restarted_on_newer_state() {
-    let mut f = Fixture::running(Joined, always());
-    let failure = "the state of operator `a` cannot be restored: 0.state is a state file of version 4";
-    let failed = super::fixture::failed_with(f.current(0), failure);
-    let said = f.apply(Event::Execution { taskmanager: tm("a"), update: failed });
-    assert_eq!(said, ["record FAILING", "b@20: cancel #0"]);
-}
-
 /// The echo of a failed task comes first: the failure still decides.
 #[test]
 fn a_failed_task_behind_a_broken_exchange_fails_the_job() {
