@@ -3,8 +3,8 @@ groups:
   - name: perennial
     rules:
       - alert: NoLeader
-        # A leader keeps its role without a majority. The role counts alone for members of releases without the second metric.
-        expr: (sum(perennial_raft_role{role="leader"} unless ignoring (role) perennial_raft_serving == 0) or vector(0)) < 1
+        # A leader keeps its role without a majority, but does not serve.
+        expr: (sum(perennial_raft_serving) or vector(0)) < 1
         for: 30s
         annotations:
           summary: No JobManager leads.
@@ -44,7 +44,7 @@ groups:
         expr: >
           max by (job_name) (max_over_time(flink_jobmanager_job_uptime[15m]))
           unless max by (job_name) (flink_jobmanager_job_uptime)
-          and on () (perennial_raft_role{role="leader"} == 1 unless ignoring (role) perennial_raft_serving == 0)
+          and on () (perennial_raft_serving == 1)
         for: 2m
         annotations:
           summary: The job {{ $labels.job_name }} has ended, and no other of its name has followed.

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use perennial_types::metrics::SLOT_BUSY_TIME;
 use perennial_types::{JobGraph, ShipStrategy, VertexParallelism};
 
 use super::record::Record;
@@ -88,9 +87,6 @@ impl<'a> Planner<'a> {
         let mut groups = BTreeMap::<usize, Vec<Member<'a>>>::new();
         for (index, ((vertex, constraints), loads)) in vertices.iter().zip(constraints).zip(loads).enumerate() {
             groups.entry(constraints.group).or_default().push(Member { index, vertex, constraints, loads });
-        }
-        if vertices.iter().flat_map(|vertex| &vertex.tasks).all(|task| task.gauge(SLOT_BUSY_TIME).is_none()) {
-            groups.values_mut().for_each(|group| charge_busiest(group));
         }
         Self { settings, observation, groups }
     }
@@ -273,15 +269,4 @@ impl<'a> Planner<'a> {
 fn changes(group: &[Member<'_>], parallelism: impl Fn(&Member<'_>) -> u32) -> VertexParallelism {
     let changed = group.iter().filter(|member| parallelism(member) != member.parallelism());
     changed.map(|member| (member.vertex.about.id, parallelism(member))).collect()
-}
-
-/// Jobs built with older releases report only each task's own part of its thread.
-fn charge_busiest(group: &mut [Member<'_>]) {
-    let average: f64 = group.iter().map(|member| member.loads.average.busy).sum();
-    let recent: f64 = group.iter().map(|member| member.loads.recent.busy).sum();
-    let loads = group.iter_mut().map(|member| &mut member.loads);
-    if let Some(busiest) = loads.max_by(|one, other| one.average.busy.total_cmp(&other.average.busy)) {
-        busiest.average.busy = average.min(1.0);
-        busiest.recent.busy = recent.min(1.0);
-    }
 }

@@ -3,7 +3,7 @@
 mod model;
 
 use perennial_test_seeds::seeds;
-use perennial_types::metrics::{ASSIGNED_SPLITS, PENDING_RECORDS, SLOT_BUSY_TIME};
+use perennial_types::metrics::{ASSIGNED_SPLITS, PENDING_RECORDS};
 use perennial_types::{MaxParallelism, ShipStrategy};
 
 use self::model::Model;
@@ -51,16 +51,7 @@ fn an_overloaded_job_is_scaled_up() {
             ("one group", |_| {}, [4, 4], 1, "balanced"),
             ("within the boundaries", |it| it.rate = 1800.0, [2, 2], 0, "balanced"),
             ("unknown backlog", |it| without(it, PENDING_RECORDS), [3, 3], 1, "balanced"),
-            (
-                "an older job",
-                |it| {
-                    it.cost_ms = [0.4, 0.6];
-                    without(it, SLOT_BUSY_TIME);
-                },
-                [4, 4],
-                1,
-                "balanced",
-            ),
+            ("two vertices in one slot", |it| it.cost_ms = [0.4, 0.6], [4, 4], 1, "balanced"),
             ("separate slots, of which the source needs fewer", separate_slots, [1, 4], 2, "balanced"),
             (
                 "two groups at once",

@@ -168,7 +168,7 @@ impl Model {
             let share = self.share(vertex, execution.subtask);
             let own_ms = self.work_ms(vertex, execution.subtask);
             let shared_ms = self.shared_ms(vertex, execution.subtask);
-            let is_charged = own_ms >= shared_ms && self.gauges.contains(&SLOT_BUSY_TIME);
+            let is_charged = own_ms >= shared_ms;
             let busy_ms = ((own_ms + if is_charged { shared_ms } else { 0.0 }) * jitter * processed) as u64;
             let records = (processed * share).round() as u64;
             let metrics = &mut execution.metrics;
