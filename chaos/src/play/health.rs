@@ -4,8 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use perennial_client::query::{Reason, ReasonKind, Verdict};
-use perennial_types::JobId;
-use perennial_types::frozen_text::{HOLDS_BARRIER, SLOW_CHECKPOINT};
+use perennial_types::{CheckpointCause, JobId};
 
 use super::Play;
 use crate::evidence::{Stop, What};
@@ -69,8 +68,11 @@ impl Play<'_> {
 /// A degraded group or another job's trouble is no reason for this job to stand still.
 fn stops_job(reason: &Reason, job: Option<JobId>, turns_slow: bool) -> bool {
     // Every stall makes a checkpoint slow, so accepting this reason would also excuse a lost barrier or a deadlock.
-    if reason.kind == ReasonKind::Checkpoints && reason.problem == SLOW_CHECKPOINT {
-        return turns_slow && reason.job == job && reason.detail.contains(HOLDS_BARRIER);
+    // A leader of 0.1.5 names no cause, so its reason may be such a one.
+    match (reason.kind, reason.checkpoint_cause) {
+        (_, Some(CheckpointCause::BusySubtask)) => return turns_slow && reason.job == job,
+        (ReasonKind::Checkpoints, None | Some(CheckpointCause::SilentSubtask)) => return false,
+        _ => {}
     }
     reason.verdict == Verdict::Unavailable
         || reason.kind == ReasonKind::FilesLost

@@ -17,7 +17,6 @@ use std::time::Duration;
 use perennial_rpc::dispatcher::query::{ClusterHealth, Reason, ReasonKind, StoredFiles};
 use perennial_rpc::dispatcher::{ClusterStatus, JobSummary, TaskManagerSummary};
 use perennial_types::JobManagerId;
-use perennial_types::frozen_text::CHECKPOINT_FILES;
 
 use crate::{Symptoms, first_line, span};
 
@@ -156,7 +155,7 @@ fn files(stored: Option<&StoredFiles>, facts: &Facts<'_>) -> Vec<Reason> {
             ),
             _ => (ReasonKind::FilesUnderReplicated, AWAIT_REPLICATION),
         };
-        Reason::new(kind, "", format!("{CHECKPOINT_FILES}{text}")).next_step(next)
+        Reason::new(kind, "", format!("checkpoints: {text}")).next_step(next)
     });
     let short: Vec<Reason> = short.collect();
     if !short.is_empty() || stored.needed == 0 {

@@ -17,10 +17,9 @@ mod tests;
 
 use perennial_rpc::dispatcher::query::{Cause, Explanation};
 use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
-use perennial_types::frozen_text::is_checkpoint_timeout;
 use perennial_types::{
-    CheckpointProgress, CheckpointStatistics, ExceptionEntry, ExceptionKind, JobGraph, JobId, JobStatus,
-    VertexCheckpoint, WaitCause,
+    CheckpointCause, CheckpointProgress, CheckpointStatistics, ExceptionEntry, ExceptionKind, JobGraph, JobId,
+    JobStatus, VertexCheckpoint, WaitCause,
 };
 
 use self::tasks::{Task, Vertex};
@@ -154,7 +153,8 @@ impl Symptoms<'_> {
         let (failed, why) = self.checkpoints.failed_in_a_row();
         if failed >= CHECKPOINTS_FAILED {
             let cause = format!("The last {failed} checkpoints have failed: {}", first_line(why));
-            let next = if is_checkpoint_timeout(why) {
+            let newest = history.iter().find(|one| one.progress == CheckpointProgress::Failed)?;
+            let next = if newest.failure_cause == Some(CheckpointCause::Timeout) {
                 next
             } else {
                 "Fix this error. Until a checkpoint completes, the job's progress is not saved."

@@ -205,6 +205,7 @@ impl Job {
             location: None,
             discarded: false,
             failure: failure.map(str::to_owned),
+            failure_cause: None,
             vertices: vec![VertexCheckpoint { vertex, subtasks: vec![(0, Some(said)), (1, None)] }],
         });
     }
@@ -526,6 +527,19 @@ fn each_odd_job_gets_its_sentence() {
         let first = causes.first().unwrap_or_else(|| panic!("{name}: no cause"));
         assert!(first.kind == kind && first.cause.ends_with(sentence), "{name}: {causes:#?}");
         assert!(first.next_step.ends_with('.'), "{name}: {causes:#?}");
+    }
+}
+
+#[test]
+fn the_advice_for_failed_checkpoints_follows_their_code() {
+    use perennial_types::CheckpointCause::{Storage, Timeout};
+    for (cause, advice) in [(Timeout, "which subtask was slow"), (Storage, "Fix this error")] {
+        let mut job = Job::new();
+        for age_ms in [3_000, 5_000] {
+            job.checkpoint(CheckpointProgress::Failed, age_ms, Some("execution.checkpointing.timeout"));
+        }
+        job.checkpoints.history[0].failure_cause = Some(cause);
+        assert!(job.explain().causes[0].next_step.contains(advice), "{cause:?}");
     }
 }
 

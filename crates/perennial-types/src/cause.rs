@@ -26,3 +26,26 @@ pub enum WaitCause {
     #[serde(other)]
     Other,
 }
+
+/// Why a checkpoint has failed, or is late.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CheckpointCause {
+    /// It has not completed within `execution.checkpointing.timeout`.
+    Timeout,
+    /// A task could not take its snapshot.
+    Declined,
+    /// The leader cannot write it to the storage or the log, or that write is slow.
+    Storage,
+    /// A task, a TaskManager or the leader was lost, or a newer checkpoint has completed first.
+    Interrupted,
+    /// It takes much longer than usual, and waits for a subtask that is busy.
+    BusySubtask,
+    /// It takes much longer than usual, and waits for a subtask that is not busy.
+    SilentSubtask,
+    /// The job has been trying to complete one for a minute or more.
+    Stuck,
+    /// A cause of a later release.
+    #[serde(other)]
+    Other,
+}

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{CheckpointId, VertexId};
+use crate::{CheckpointCause, CheckpointId, VertexId};
 
 /// Checkpoints of a job under one leader: how many there were, and the newest of them. Travels as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +57,9 @@ pub struct CheckpointStats {
     pub discarded: bool,
     /// Why it came to nothing.
     pub failure: Option<String>,
+    /// The code of that failure. Only the leader's diagnosis uses it, so responses and archives do not have it.
+    #[serde(skip)]
+    pub failure_cause: Option<CheckpointCause>,
     /// The vertices that have a share in it.
     pub vertices: Vec<VertexCheckpoint>,
 }

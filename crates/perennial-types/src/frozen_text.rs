@@ -1,10 +1,8 @@
 //! The phrases of messages that are a wire format, and their only decoders.
 //!
-//! A cause normally travels as a type beside its text. The causes here cannot: a released type has only a string for them, or they pass
-//! through a panic or an error of the job's own code. Other releases also read these phrases, so **a constant here must never change**.
+//! A cause normally travels as a code beside its text. The causes here cannot: they pass through a panic or an error of the job's own
+//! code, or are stored in job graphs. Other releases also read these phrases, so **a constant here must never change**.
 //! A message includes the constant, and the rest of its wording is free. Decisions use the decoded value.
-
-use crate::config::options::CHECKPOINTING_TIMEOUT;
 
 /// Follows the path of a file whose contents are wrong.
 pub const IS_DAMAGED: &str = "is damaged";
@@ -45,18 +43,6 @@ impl FailureCause {
     }
 }
 
-/// Whether a checkpoint has failed by its timeout. The released `CheckpointStats` has only a text, which then names the option.
-pub fn is_checkpoint_timeout(failure: &str) -> bool {
-    failure.contains(CHECKPOINTING_TIMEOUT.key)
-}
-
-/// The problem of a job in a health report, if one checkpoint takes long. Other problems with checkpoints have the same released kind.
-pub const SLOW_CHECKPOINT: &str = "has a slow checkpoint";
-/// In the detail of a [`SLOW_CHECKPOINT`] that waits for a busy subtask.
-pub const HOLDS_BARRIER: &str = "holds the barrier";
-/// Starts the problem in a health report if checkpoint files lack replicas.
-pub const CHECKPOINT_FILES: &str = "checkpoints: ";
-
 /// Starts a warning of the SQL planner that applies only to parallel sources. Job graphs store warnings as text.
 pub const IF_PARALLEL: &str = "at a parallelism above 1";
 
@@ -85,6 +71,5 @@ mod tests {
             assert_eq!(FailureCause::decode(&failure), cause, "{failure}");
         }
         assert!(is_parallelism_warning("at a parallelism above 1, the watermark of `t` stops"));
-        assert_eq!([SLOW_CHECKPOINT, HOLDS_BARRIER], ["has a slow checkpoint", "holds the barrier"]);
     }
 }

@@ -188,6 +188,7 @@ impl Fake {
             location: None,
             discarded: false,
             failure: None,
+            failure_cause: None,
             vertices: vec![VertexCheckpoint { vertex, subtasks: vec![(0, Some(said)), (1, None)] }],
         };
         let failed = CheckpointStats {

@@ -193,10 +193,6 @@ fn phrases_of_a_release_give_their_causes() -> Result<()> {
         ] {
             assert_eq!(FailureCause::decode(&text(name)?), Some(cause), "{name}");
         }
-        assert!(frozen_text::is_checkpoint_timeout(&text("checkpoint-timeout")?));
-        assert_eq!(text("slow-checkpoint")?, frozen_text::SLOW_CHECKPOINT);
-        assert!(text("slow-checkpoint-detail")?.contains(frozen_text::HOLDS_BARRIER));
-        assert!(text("lost-files")?.starts_with(frozen_text::CHECKPOINT_FILES));
 
         let graph: JobGraph = serde_json::from_str(&text("graph-with-warning.json")?)?;
         let operators = graph.vertices.iter().flat_map(|vertex| &vertex.operators);

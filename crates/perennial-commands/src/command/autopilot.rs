@@ -1,8 +1,7 @@
 //! `perennial raft autopilot state`: the part of the health verdict that is about the JobManagers, and how many of them may fail.
 
-use perennial_client::query::{ClusterHealth, MemberHealth, Reason, Verdict};
+use perennial_client::query::{ClusterHealth, MemberHealth, ReasonKind, Verdict};
 use perennial_client::{Ask, query};
-use perennial_types::frozen_text::CHECKPOINT_FILES;
 use perennial_types::{Configuration, JobManagerId};
 use serde_json::{Value, json};
 
@@ -50,14 +49,15 @@ fn yes_or_no(is: bool) -> String {
 }
 
 fn files(health: &ClusterHealth) -> String {
-    let reasons = health.reasons.iter().filter(|reason| reason.kind.is_about_files());
-    let problems: Vec<&str> =
-        reasons.map(|Reason { problem, .. }| problem.trim_start_matches(CHECKPOINT_FILES)).collect();
+    let has = |kind| health.reasons.iter().any(|reason| reason.kind == kind);
     match health.leader {
-        None => "unknown".to_owned(),
-        Some(_) if problems.is_empty() => "fully replicated".to_owned(),
-        Some(_) => problems.join(", "),
+        None => "unknown",
+        _ if has(ReasonKind::FilesLost) => "files are lost",
+        _ if has(ReasonKind::FilesUnderReplicated) => "files have too few replicas",
+        _ if has(ReasonKind::FilesNotCounted) => "not counted yet",
+        _ => "fully replicated",
     }
+    .to_owned()
 }
 
 fn role(member: &MemberHealth, health: &ClusterHealth) -> &'static str {

@@ -4,12 +4,23 @@ use std::sync::Arc;
 
 use perennial_types::config::options::CHECKPOINTING_TIMEOUT;
 use perennial_types::{
-    CheckpointId, Declined, ExceptionKind, ExecutionAttemptId, ExecutionState, SnapshotRequest, TaskManagerId,
-    TaskSnapshot,
+    CheckpointCause, CheckpointId, Declined, ExceptionKind, ExecutionAttemptId, ExecutionState, SnapshotRequest,
+    TaskManagerId, TaskSnapshot,
 };
 
 use super::{Command, Coordinator, Effect, Intent, Job, Phase, Stage, Timer};
 use crate::checkpoint::{self, Participant, Reason, Snapshot, StoredCheckpoint};
+
+fn cause_of(reason: &Reason) -> CheckpointCause {
+    match reason {
+        Reason::TimedOut { .. } => CheckpointCause::Timeout,
+        Reason::Declined { .. } => CheckpointCause::Declined,
+        Reason::NotWritten(_) | Reason::Refused => CheckpointCause::Storage,
+        Reason::NotTriggered(_) | Reason::TasksLost | Reason::TaskManagerAway(_) | Reason::LeaderChanged => {
+            CheckpointCause::Interrupted
+        }
+    }
+}
 
 impl Job {
     /// Its checkpoints, for people.
@@ -42,8 +53,8 @@ impl Job {
                     out.push(Effect::Record(Intent::CompleteCheckpoint(stored)));
                 }
                 checkpoint::Effect::Abort { checkpoint, reason, fails } => {
-                    let reason = self.describe_abort(&reason);
-                    out.push(Effect::Record(Intent::AbortCheckpoint { checkpoint, reason, fails }));
+                    let (cause, reason) = (cause_of(&reason), self.describe_abort(&reason));
+                    out.push(Effect::Record(Intent::AbortCheckpoint { checkpoint, reason, cause, fails }));
                 }
                 checkpoint::Effect::FailJob { checkpoint, reason, tolerated } => {
                     let reason = self.describe_abort(&reason);

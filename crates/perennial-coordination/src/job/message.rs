@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use perennial_types::frozen_text::FailureCause;
 use perennial_types::{
-    CheckpointId, Declined, ExecutionAttemptId, ExecutionState, JobStatus, RequestId, Rescale, RescaleMove,
-    SnapshotKind, SnapshotRequest, TaskManagerId, TaskMetrics, TaskSnapshot, VertexSnapshot,
+    CheckpointCause, CheckpointId, Declined, ExecutionAttemptId, ExecutionState, JobStatus, RequestId, Rescale,
+    RescaleMove, SnapshotKind, SnapshotRequest, TaskManagerId, TaskMetrics, TaskSnapshot, VertexSnapshot,
 };
 
 use super::Directory;
@@ -343,6 +343,8 @@ pub enum Intent {
         checkpoint: CheckpointId,
         /// Why.
         reason: String,
+        /// The code of that reason.
+        cause: CheckpointCause,
         /// The request that fails with it.
         fails: Option<RequestId>,
     },

@@ -1,7 +1,6 @@
 //! Which subtask a checkpoint waits for.
 
 use perennial_types::CheckpointStats;
-use perennial_types::frozen_text::HOLDS_BARRIER;
 
 use crate::Symptoms;
 use crate::tasks::{Task, Vertex};
@@ -44,7 +43,7 @@ impl Holder {
         let Self { subtask, vertex, busy } = self;
         if self.is_busy() {
             let percent = (busy * 100.0).round().min(100.0);
-            format!("subtask {subtask} of {vertex} {HOLDS_BARRIER} and is busy {percent} % of the time")
+            format!("subtask {subtask} of {vertex} holds the barrier and is busy {percent} % of the time")
         } else {
             format!("subtask {subtask} of {vertex} has not acknowledged the checkpoint")
         }

@@ -2,10 +2,10 @@
 
 use perennial_rpc::dispatcher::query::{Reason, ReasonKind};
 use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
-use perennial_types::frozen_text::SLOW_CHECKPOINT;
 use perennial_types::sql_result::SINK_UID;
 use perennial_types::{
-    CheckpointProgress, CheckpointStats, ExceptionKind, ExecutionState, JobException, JobStatus, WaitCause,
+    CheckpointCause, CheckpointProgress, CheckpointStats, ExceptionKind, ExecutionState, JobException, JobStatus,
+    WaitCause,
 };
 
 use super::barrier::Holder;
@@ -36,6 +36,7 @@ const FAILED_MS: u64 = 3_600_000;
 fn reason(kind: ReasonKind, job: &JobSummary, problem: impl Into<String>, command: &str) -> Reason {
     let mut reason = Reason::new(kind, &job.name, problem);
     reason.job = Some(job.job);
+    reason.wait_cause = job.wait_cause.filter(|_| kind == ReasonKind::JobDown);
     reason.next_step(format!("Find the cause: `perennial {command} {}`.", short_id(job.job)))
 }
 
@@ -162,23 +163,29 @@ fn checkpoints(job: &Symptoms<'_>) -> Option<Reason> {
         attempts.iter().filter_map(|one| acknowledged_ms(one)).min().map_or(0, |at| job.now_ms.saturating_sub(at));
     // The oldest: concurrent checkpoints wait behind it.
     let pending = attempts.iter().copied().rfind(|one| one.progress == CheckpointProgress::InProgress);
-    let detail = match failed.first() {
+    let (cause, detail) = match failed.first() {
         _ if !job.takes_checkpoints => return None,
         Some(newest) if failed.len() >= CHECKPOINTS_FAILED as usize => {
             let why = first_line(newest.failure.as_deref().unwrap_or_default());
-            format!("the last {} checkpoints have failed: {why}", failed.len())
+            (newest.failure_cause, format!("the last {} checkpoints have failed: {why}", failed.len()))
         }
         _ if storing_ms >= WAIT_MAX_MS.max(usual_ms.saturating_mul(3)) => {
-            format!("the leader has waited {} for a write to the checkpoint storage or its own disk", span(storing_ms))
+            let waited = span(storing_ms);
+            let detail =
+                format!("the leader has waited {waited} for a write to the checkpoint storage or its own disk");
+            (Some(CheckpointCause::Storage), detail)
         }
         _ if spent_ms >= STUCK_MS.max(usual_ms.saturating_mul(3)) => {
             let holder = pending.and_then(|pending| Holder::of(job, pending));
             let holder = holder.map(|holder| format!("; {}", holder.describe())).unwrap_or_default();
-            format!("the job has been trying to complete a checkpoint for {}{holder}", span(spent_ms))
+            let detail = format!("the job has been trying to complete a checkpoint for {}{holder}", span(spent_ms));
+            (Some(CheckpointCause::Stuck), detail)
         }
         _ => return slow_checkpoint(job, pending?),
     };
-    Some(reason(ReasonKind::Checkpoints, job.summary, "completes no checkpoints", "job explain").detail(detail))
+    let mut reason = reason(ReasonKind::Checkpoints, job.summary, "completes no checkpoints", "job explain");
+    reason.checkpoint_cause = cause;
+    Some(reason.detail(detail))
 }
 
 /// A checkpoint that waits for a subtask much longer than the job's checkpoints usually take.
@@ -190,7 +197,9 @@ fn slow_checkpoint(job: &Symptoms<'_>, pending: &CheckpointStats) -> Option<Reas
     // Without an earlier checkpoint to compare with, a subtask that is not busy may just be uploading large state.
     let holder = Holder::of(job, pending).filter(|holder| median_ms.is_some() || holder.is_busy())?;
     let detail = format!("checkpoint {} has run for {}; {}", pending.checkpoint, span(age_ms), holder.describe());
-    let mut reason = Reason::new(ReasonKind::Checkpoints, &job.summary.name, SLOW_CHECKPOINT);
+    let mut reason = Reason::new(ReasonKind::Checkpoints, &job.summary.name, "has a slow checkpoint");
+    reason.checkpoint_cause =
+        Some(if holder.is_busy() { CheckpointCause::BusySubtask } else { CheckpointCause::SilentSubtask });
     reason.job = Some(job.summary.job);
     Some(reason.detail(detail).next_step(holder.advice(&short_id(job.summary.job))))
 }

@@ -129,6 +129,7 @@ impl Cluster {
             location: None,
             discarded: false,
             failure: None,
+            failure_cause: None,
             vertices: Vec::new(),
         };
         if progress == CheckpointProgress::Completed {
@@ -320,6 +321,7 @@ fn a_job_whose_artifact_is_too_old_degrades_the_cluster_at_once_with_its_whole_t
     let health = cluster.health();
     assert_eq!((health.verdict(), health.group_verdict()), (Verdict::Degraded, Verdict::Healthy));
     assert_eq!(health.reasons[0].detail, format!("it waits for {text}"));
+    assert_eq!(health.reasons[0].wait_cause, Some(WaitCause::ArtifactTooOld));
 }
 
 #[test]
@@ -406,18 +408,32 @@ fn a_checkpoint_that_takes_much_longer_than_usual_degrades_the_cluster() {
     ]);
 }
 
-/// `perennial chaos` excuses a stall by these phrases.
 #[test]
-fn a_checkpoint_that_waits_for_a_busy_subtask_has_the_frozen_phrases() {
-    use perennial_types::frozen_text::{HOLDS_BARRIER, SLOW_CHECKPOINT};
-    for is_busy in [false, true] {
+fn each_reason_about_checkpoints_has_its_cause() {
+    use perennial_types::CheckpointCause::{self, BusySubtask, Declined, SilentSubtask, Storage, Stuck};
+    fn declined(cluster: &mut Cluster) {
+        cluster.checkpoint(CheckpointProgress::Failed, 9, 1);
+        cluster.checkpoint(CheckpointProgress::Failed, 5, 1).failure_cause = Some(Declined);
+    }
+    let cause = |change: fn(&mut Cluster)| -> Option<CheckpointCause> {
         let mut cluster = Cluster::new();
         cluster.checkpoint(CheckpointProgress::Completed, 900, 1);
-        cluster.pending(12, &[1, 2, 3]);
-        cluster.busy(if is_busy { 3 } else { 0 });
-        let reason = &cluster.health().reasons[0];
-        assert_eq!((reason.problem.as_str(), reason.detail.contains(HOLDS_BARRIER)), (SLOW_CHECKPOINT, is_busy));
-    }
+        change(&mut cluster);
+        cluster.health().reasons[0].checkpoint_cause
+    };
+    assert_eq!(cause(declined), Some(Declined));
+    assert_eq!(cause(|it| _ = it.pending(12, &[1, 2, 3])), Some(SilentSubtask));
+    assert_eq!(cause(|it| _ = it.pending(70, &[1, 2, 3])), Some(Stuck));
+    let busy = |it: &mut Cluster| {
+        it.pending(12, &[1, 2, 3]);
+        it.busy(3);
+    };
+    assert_eq!(cause(busy), Some(BusySubtask));
+    let acknowledged = |it: &mut Cluster| {
+        let subtasks = it.pending(30, &[]).vertices.iter_mut().flat_map(|vertex| &mut vertex.subtasks);
+        subtasks.filter_map(|(_, ack)| ack.as_mut()).for_each(|ack| ack.ack_ms -= 20_000);
+    };
+    assert_eq!(cause(acknowledged), Some(Storage));
 }
 
 #[test]

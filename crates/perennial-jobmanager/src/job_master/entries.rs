@@ -23,9 +23,9 @@ impl JobMaster {
         if matches!(intent, Intent::End { .. }) {
             self.ended_ms = Some(unix_ms());
         }
-        if let Intent::AbortCheckpoint { checkpoint, reason, .. } = &intent {
+        if let Intent::AbortCheckpoint { checkpoint, reason, cause, .. } = &intent {
             warn!(checkpoint = checkpoint.0, reason, "checkpoint aborted");
-            self.statistics.aborting(*checkpoint, reason);
+            self.statistics.aborting(*checkpoint, *cause, reason);
         }
         let first = self.first_commands(&mut intent);
         let stop_savepoint = self.stopped_with(&intent);
@@ -65,7 +65,7 @@ impl JobMaster {
     fn first_commands(&self, intent: &mut Intent) -> Vec<Command> {
         let placements = match intent {
             Intent::Placement(placements) => placements,
-            Intent::AbortCheckpoint { checkpoint, reason, fails: Some(_) } => {
+            Intent::AbortCheckpoint { checkpoint, reason, fails: Some(_), .. } => {
                 return vec![self.abort_command(*checkpoint, reason.clone())];
             }
             _ => return Vec::new(),
@@ -124,7 +124,7 @@ impl JobMaster {
             Intent::AbortCheckpoint { reason, fails: Some(request), .. } => {
                 Command::FailSnapshot { job, request, reason }
             }
-            Intent::AbortCheckpoint { checkpoint, reason, fails: None } => self.abort_command(checkpoint, reason),
+            Intent::AbortCheckpoint { checkpoint, reason, fails: None, .. } => self.abort_command(checkpoint, reason),
             Intent::Rescale { request, advance } => Command::AdvanceRescale { job, request, advance, at_ms },
             Intent::Exceptions => self.record_exceptions(None),
         }

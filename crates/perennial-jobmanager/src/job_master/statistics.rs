@@ -11,8 +11,9 @@ use std::sync::Arc;
 use perennial_coordination::checkpoint::StoredCheckpoint;
 use perennial_coordination::job::{Event, Job};
 use perennial_types::{
-    CheckpointCounts, CheckpointId, CheckpointMetadata, CheckpointProgress, CheckpointStatistics, CheckpointStats,
-    ExecutionState, JobStatus, RestoredCheckpoint, SnapshotKind, SubtaskCheckpoint, TaskSnapshot, VertexCheckpoint,
+    CheckpointCause, CheckpointCounts, CheckpointId, CheckpointMetadata, CheckpointProgress, CheckpointStatistics,
+    CheckpointStats, ExecutionState, JobStatus, RestoredCheckpoint, SnapshotKind, SubtaskCheckpoint, TaskSnapshot,
+    VertexCheckpoint,
 };
 
 /// Completed checkpoints whose sizes and durations are summed up.
@@ -75,6 +76,7 @@ impl Statistics {
             location: Some(location.clone()),
             discarded: false,
             failure: None,
+            failure_cause: None,
             vertices: shares(metadata),
         });
     }
@@ -114,9 +116,9 @@ impl Statistics {
     }
 
     /// It is being recorded that a checkpoint will never be completed.
-    pub(super) fn aborting(&mut self, checkpoint: CheckpointId, reason: &str) {
+    pub(super) fn aborting(&mut self, checkpoint: CheckpointId, cause: CheckpointCause, reason: &str) {
         if let Some(pending) = self.pending.get_mut(&checkpoint) {
-            pending.stats.failure = Some(reason.to_owned());
+            (pending.stats.failure_cause, pending.stats.failure) = (Some(cause), Some(reason.to_owned()));
         }
     }
 
@@ -174,6 +176,7 @@ impl Statistics {
             None => {
                 stats.progress = CheckpointProgress::Failed;
                 stats.failure.get_or_insert_with(|| "a newer checkpoint was completed first".to_owned());
+                stats.failure_cause.get_or_insert(CheckpointCause::Interrupted);
                 self.totals.failed += 1;
                 self.totals.latest_failed = Some(stats.clone());
                 self.push(stats);
@@ -232,6 +235,7 @@ fn begun(now_ms: u64, checkpoint: CheckpointId, job: &Job) -> CheckpointStats {
         location: None,
         discarded: false,
         failure: None,
+        failure_cause: None,
         vertices,
     }
 }
@@ -284,6 +288,7 @@ mod tests {
                 location: None,
                 discarded: false,
                 failure: None,
+                failure_cause: None,
                 vertices: vec![VertexCheckpoint { vertex: VertexId::from_bytes([7; 16]), subtasks }],
             },
             stored: None,

@@ -78,7 +78,7 @@ impl JobMaster {
                 self.checkpoints.completed(stored, self.job.checkpoints());
                 self.requests.completed(stored);
             }
-            Intent::AbortCheckpoint { checkpoint, reason, fails } => {
+            Intent::AbortCheckpoint { checkpoint, reason, fails, .. } => {
                 eprintln!("job `{}`: checkpoint {checkpoint} was aborted: {reason}", self.job.graph().name);
                 if let Some(location) = self.requests.aborted(*checkpoint, reason, *fails) {
                     self.checkpoints.aborted(&location);

@@ -113,12 +113,12 @@ fn a_checkpoint_that_fails_names_the_task_and_its_place() {
 }
 
 #[test]
-fn a_timeout_is_decoded_from_the_failure_of_a_checkpoint() {
+fn a_checkpoint_that_expires_has_the_cause_timeout() {
     let mut f = Fixture::reserving(Joined);
     f.recorded(IntentKind::ReserveCheckpoint(CheckpointId(1)), 30);
     let effects = f.job.apply(9, Event::TimerFired(Timer::Checkpoint(CheckpointTimer::Timeout(CheckpointId(1)))));
-    let [Effect::Record(Intent::AbortCheckpoint { reason, .. })] = effects.as_slice() else { panic!("{effects:?}") };
-    assert!(perennial_types::frozen_text::is_checkpoint_timeout(reason), "{reason}");
+    let [Effect::Record(Intent::AbortCheckpoint { cause, .. })] = effects.as_slice() else { panic!("{effects:?}") };
+    assert_eq!(*cause, perennial_types::CheckpointCause::Timeout);
 }
 
 /// Of those that have not answered the one is named that waits for the storage, and that it does.

@@ -122,6 +122,7 @@ mod tests {
                 location: None,
                 discarded: false,
                 failure: None,
+                failure_cause: None,
                 vertices: Vec::new(),
             };
             let history = history.iter().map(stats).collect();

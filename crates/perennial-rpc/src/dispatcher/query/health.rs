@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use perennial_types::{JobId, JobManagerId, LeaderEpoch};
+use perennial_types::{CheckpointCause, JobId, JobManagerId, LeaderEpoch, WaitCause};
 use serde::{Deserialize, Serialize};
 
 /// The health of a cluster, with the reasons.
@@ -99,6 +99,12 @@ pub struct Reason {
     pub detail: String,
     /// What to do next.
     pub next_step: String,
+    /// What the job waits for, if it is down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_cause: Option<WaitCause>,
+    /// Why the job's checkpoints fail or are late.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint_cause: Option<CheckpointCause>,
 }
 
 /// The rules of the verdict.
@@ -234,6 +240,8 @@ impl Reason {
             problem: problem.into(),
             detail: String::new(),
             next_step: String::new(),
+            wait_cause: None,
+            checkpoint_cause: None,
         }
     }
 
@@ -310,6 +318,21 @@ mod tests {
         for (kind, name, verdict) in ReasonKind::rules() {
             assert_eq!(json!([kind, verdict]), json!([name, verdict.as_str()]));
         }
+    }
+
+    #[test]
+    fn causes_are_codes_that_may_be_absent_or_unknown() {
+        let mut reason = json!(Reason::new(ReasonKind::JobDown, "job", "is down"));
+        let causes = |reason: &serde_json::Value| {
+            let reason = Reason::deserialize(reason).unwrap();
+            (reason.wait_cause, reason.checkpoint_cause)
+        };
+        assert_eq!((reason.get("wait-cause"), reason.get("checkpoint-cause")), (None, None));
+        assert_eq!(causes(&reason), (None, None));
+        (reason["wait-cause"], reason["checkpoint-cause"]) = (json!("artifact-too-old"), json!("busy-subtask"));
+        assert_eq!(causes(&reason), (Some(WaitCause::ArtifactTooOld), Some(CheckpointCause::BusySubtask)));
+        (reason["wait-cause"], reason["checkpoint-cause"]) = (json!("added-later"), json!("added-later"));
+        assert_eq!(causes(&reason), (Some(WaitCause::Other), Some(CheckpointCause::Other)));
     }
 
     #[test]

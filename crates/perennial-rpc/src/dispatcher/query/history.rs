@@ -60,6 +60,7 @@ mod tests {
             location: Some("here".to_owned()),
             discarded: false,
             failure: None,
+            failure_cause: None,
             vertices: vec![vertex.clone()],
         };
         let all = CheckpointStatistics { completed: 7, history: vec![stats(7), stats(6)], ..Default::default() };

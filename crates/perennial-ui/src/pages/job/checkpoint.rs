@@ -146,6 +146,7 @@ mod tests {
             location: Some("/a b/chk-4".to_owned()),
             discarded: false,
             failure: None,
+            failure_cause: None,
             vertices: vec![VertexCheckpoint { vertex, subtasks }],
         }
     }
