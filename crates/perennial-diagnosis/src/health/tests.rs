@@ -61,7 +61,7 @@ impl Cluster {
         let members = ids.map(|id| StoredAt { id, files: 3, bytes: 9 }).into();
         Self {
             view: status(JobManagerId(1)),
-            replies: ids.map(|id| (id, Ok(status(id)).into())).into(),
+            replies: ids.map(|id| (id, Ok(status(id)))).into(),
             leader_answers: true,
             round_trip_ms: 150,
             stall_s: 0,
