@@ -52,15 +52,15 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<DeploymentStatus
 }
 
 async fn abort(client: &Client, name: &str, timeout: Duration) -> Result<(), Failure> {
-    let roll_back = format!("perennial deployment rollback {name} returns to the previous version");
     let status = find(client, name).await?;
     let Some(number) = status.history.last().filter(|_| status.phase.is_some()).map(|last| last.number) else {
-        return Err(Failure::new(Exit::Refused, anyhow!("deployment {name} has no change in progress")).hint(roll_back));
+        return Err(too_late(Exit::Refused, anyhow!("deployment {name} has no change in progress"), &status));
     };
     client.abort_deployment(name.to_owned(), number).await?;
     let start = Instant::now();
     loop {
-        let revision = find(client, name).await?.history.into_iter().find(|revision| revision.number == number);
+        let status = find(client, name).await?;
+        let revision = status.history.iter().find(|revision| revision.number == number);
         match revision.map(|revision| revision.outcome) {
             Some(RevisionOutcome::InProgress) if start.elapsed() > timeout => {
                 let error = anyhow!("revision {number} of the deployment {name} is still being rolled back");
@@ -72,11 +72,20 @@ async fn abort(client: &Client, name: &str, timeout: Duration) -> Result<(), Fai
                     "revision {number} of the deployment {name} was deployed before it could be \
                     aborted"
                 );
-                return Err(Failure::new(Exit::Failed, error).hint(roll_back));
+                return Err(too_late(Exit::Failed, error, &status));
             }
             _ => return output::line(format_args!("Aborted revision {number} of {name}.")),
         }
     }
+}
+
+/// The failure of an abort whose change has ended. A first version or a rebuild leaves no version to roll back to.
+fn too_late(exit: Exit, error: anyhow::Error, status: &DeploymentStatus) -> Failure {
+    let failure = Failure::new(exit, error);
+    if status.previous_revisions.is_empty() {
+        return failure;
+    }
+    failure.hint(format!("perennial deployment rollback {} returns to the previous version", status.name))
 }
 
 fn overview(all: &[DeploymentStatus]) -> String {
@@ -126,4 +135,19 @@ fn history(status: &DeploymentStatus) -> String {
 
 fn cell(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_abort_suggests_a_rollback_only_if_there_is_a_version_for_it() {
+        let mut status = DeploymentStatus::default();
+        status.name = "orders".to_owned();
+        let printed = |status: &DeploymentStatus| too_late(Exit::Failed, anyhow!("too late"), status).to_string();
+        assert!(!printed(&status).contains("rollback"), "{}", printed(&status));
+        status.previous_revisions.push(1);
+        assert!(printed(&status).contains("perennial deployment rollback orders"), "{}", printed(&status));
+    }
 }
