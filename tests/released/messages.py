@@ -4,7 +4,6 @@
     messages.py control TRACE DIR         an executor's connections, and the leader's messages to its TaskManager
     messages.py relay TRACE DIR BLOBS     a request of each kind with its answer, checked against the blob store
     messages.py verifier TRACE DIR        the connections of a source and a sink to `perennial chaos`
-    messages.py refusal TRACE FILE        the reason for which the leader has refused a client's restore
 
 Each fails if the log lacks what the fixture is for. The formats are decoded here from their documentation, without the product's code.
 """
@@ -162,15 +161,6 @@ def verifier(trace: Path, to: Path) -> None:
         (to / f"to-{end}").write_bytes(sent["->".join(reversed(name.split("->")))])
 
 
-def refusal(trace: Path, to: Path) -> None:
-    bodies = [body for socket in sockets(trace) for body in http2_bodies(bytes(socket.received)).values()]
-    # A refusal has the field `cannot_restore`, and no other.
-    messages = [message for body in bodies for message in frames(body, ">xI") if message.startswith(bytes([6 << 3 | 2]))]
-    require(messages, "the leader has refused no restore")
-    (text,) = fields(messages[0], 6)
-    to.write_bytes(text)
-
-
 def main() -> None:
     match sys.argv[1:]:
         case ["control", trace, to]:
@@ -179,8 +169,6 @@ def main() -> None:
             relay(Path(trace), Path(to), Path(blobs))
         case ["verifier", trace, to]:
             verifier(Path(trace), Path(to))
-        case ["refusal", trace, to]:
-            refusal(Path(trace), Path(to))
         case _:
             sys.exit(__doc__)
 
