@@ -1,6 +1,6 @@
 //! Snapshots that are asked for.
 
-use perennial_client::{SnapshotProgress, SnapshotStatus};
+use perennial_client::{DisposeSavepointError, RequestSnapshotError, SnapshotProgress, SnapshotStatus, TakeSnapshot};
 use perennial_types::{CheckpointId, SnapshotKind};
 
 use super::*;
