@@ -66,8 +66,6 @@ pub use perennial_exchange::{Counters, KeyHash, Payload, Route};
 pub use perennial_state::{ByOwned, ByRef, KeySelector, prefetch_slice};
 pub use restore::{OperatorState, Restored, StateContext};
 pub use snapshot::{Durable, Flushing, SnapshotWriter};
-pub use source::{RawSplit, ReaderAdapter, Source, SourceHead, SourceOutput, SourceStatus, splits_state};
-#[expect(deprecated, reason = "released API")]
-pub use source::{SourceReader, SplitReader};
+pub use source::{RawSplit, Source, SourceHead, SourceOutput, SourceStatus, splits_state};
 pub use timers::{TimeDomain, Timer, Timers};
 pub use vertex::{Delivered, ExecutableJob, Head, TaskContext, VertexFactory};

@@ -2,7 +2,6 @@
 
 mod backfill;
 mod head;
-mod legacy;
 mod raw_split;
 
 use std::time::Duration;
@@ -11,8 +10,6 @@ use perennial_types::layout::{SPLITS, StateLayout};
 use perennial_types::{CheckpointId, Record};
 
 pub use self::head::SourceHead;
-#[expect(deprecated, reason = "released API")]
-pub use self::legacy::{ReaderAdapter, SourceReader, SplitReader};
 pub use self::raw_split::RawSplit;
 use crate::{RuntimeContext, SuppressRestarts, UserError};
 
@@ -90,8 +87,8 @@ pub trait Source<T>: Send {
 
     /// Whether splits are stored without a description of their type, so that a restore neither checks nor converts them.
     ///
-    /// A source that was a `SourceReader` returns true to restore its older savepoints. The encoding of [`Split`](Self::Split) has to
-    /// match the bytes that it stored, which [`RawSplit`] always does.
+    /// A source returns true to restore savepoints in which its splits are plain bytes. The encoding of [`Split`](Self::Split) has to
+    /// match those bytes, which [`RawSplit`] always does.
     fn has_opaque_splits() -> bool
     where
         Self: Sized,

@@ -64,8 +64,6 @@ pub use perennial_runtime::{
 };
 #[doc(hidden)]
 pub use perennial_runtime::{Lease, LeaseError, WriteMode};
-#[expect(deprecated, reason = "released API")]
-pub use perennial_runtime::{SourceReader, SplitReader};
 #[cfg(feature = "serde")]
 pub use perennial_types::Serde;
 pub use perennial_types::layout::{Shape, Types};
@@ -106,8 +104,6 @@ mod refused_derives {
 
 /// What a job usually needs: `use perennial::prelude::*`.
 pub mod prelude {
-    #[expect(deprecated, reason = "released API")]
-    pub use crate::SourceReader;
     pub use crate::windows::{
         ContinuousEventTimeTrigger, ContinuousProcessingTimeTrigger, CountTrigger, EventTimeSessionWindows,
         EventTimeTrigger, GlobalWindows, ProcessingTimeSessionWindows, ProcessingTimeTrigger, PurgingTrigger,

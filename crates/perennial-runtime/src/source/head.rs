@@ -12,16 +12,13 @@ use perennial_types::planted::Bug;
 use perennial_types::{CheckpointId, Record};
 
 use super::backfill::Backfill;
-use super::legacy::RestoreError;
 use super::{SPLITS, Source, SourceOutput, SourceStatus};
 use crate::batch::batch_records;
 use crate::event_time::PausedSplits;
 use crate::head::records;
 use crate::pacing::CallCost;
 use crate::settings::configuration;
-use crate::{
-    ChainEvent, Delivered, Head, Output, RuntimeContext, StateContext, SuppressRestarts, TaskError, UserError,
-};
+use crate::{ChainEvent, Delivered, Head, Output, RuntimeContext, StateContext, SuppressRestarts, TaskError};
 
 /// Decodes a batch from the enumerator and adds its splits to the source.
 type AddSplits<S> = Box<dyn FnMut(&mut S, usize, &mut Payload) -> Result<Delivered, TaskError> + Send>;
@@ -110,7 +107,7 @@ impl<T: Send + 'static, S: Source<T>> SourceHead<T, S> {
         first: Box<dyn Output<T>>,
     ) -> Result<Self, TaskError> {
         let restored = restored.filter(|_| !Bug::SourceForgetsPosition.is_planted());
-        source.open(context, restored).map_err(|error| open_error(&of, error))?;
+        source.open(context, restored).map_err(|error| TaskError::user(&of.name, error))?;
         let config = configuration(context.config()).ok();
         Ok(Self {
             of,
@@ -133,19 +130,19 @@ impl<T: Send + 'static, S: Source<T>> SourceHead<T, S> {
         })
     }
 
-    /// Lets the source take splits from the task's input, through `add_split`.
+    /// Lets the source take splits from the task's input, through [`Source::add_split`].
     ///
     /// Splits and barriers are handled between two polls, so a checkpoint never waits for the end of a split.
-    pub fn enumerated<I: Record>(self, add_split: fn(&mut S, I) -> Result<(), UserError>) -> Self
+    pub fn enumerated(self) -> Self
     where
         S: 'static,
     {
         let name = self.of.name.clone();
-        let mut decoded = Vec::new();
+        let mut decoded: Vec<S::Split> = Vec::new();
         let add: AddSplits<S> = Box::new(move |source, input, payload| {
             let (splits, delivered) = records(input, payload, &mut decoded)?;
             for split in splits.drain(..) {
-                add_split(source, split).map_err(|error| TaskError::user(&name, error))?;
+                source.add_split(split).map_err(|error| TaskError::user(&name, error))?;
             }
             // Splits do not count as records.
             Ok(Delivered { records: 0, bytes: 0, ..delivered })
@@ -165,13 +162,6 @@ impl<T: Send + 'static, S: Source<T>> SourceHead<T, S> {
             ALLOW_UNALIGNED_SOURCE_SPLITS.key
         );
         Err(TaskError::user(&self.of.name, SuppressRestarts::new(problem)))
-    }
-}
-
-fn open_error(of: &StateContext, error: UserError) -> TaskError {
-    match error.downcast::<RestoreError>() {
-        Ok(error) => of.error(error.0),
-        Err(error) => TaskError::user(&of.name, error),
     }
 }
 
@@ -287,7 +277,7 @@ mod tests {
     use perennial_types::{OperatorId, SnapshotKind};
 
     use super::*;
-    use crate::SnapshotWriter;
+    use crate::{SnapshotWriter, UserError};
 
     /// Reads ranges of numbers.
     #[derive(Default)]
@@ -349,7 +339,7 @@ mod tests {
         let (seen, of) = (Seen::default(), StateContext::fresh(OperatorId::of_uid("reader"), "reader"));
         let context = RuntimeContext::for_tests();
         let head = SourceHead::new(of, Ranges::default(), &context, Arc::default(), Box::new(seen.clone()));
-        let mut head = head.unwrap().enumerated(Ranges::add_split);
+        let mut head = head.unwrap().enumerated();
         while head.proceed(10).unwrap() != SourceStatus::Finished {}
         assert!(!head.has_more());
         assert_eq!(head.deliver(0, &mut splits(&[(0, 3), (10, 11)])).unwrap().records, 0);

@@ -3,7 +3,6 @@
 mod collection;
 mod divide;
 mod generator;
-mod legacy;
 mod sequence;
 mod shared;
 
@@ -109,16 +108,8 @@ impl<S: Record> Splits<S> {
         E: Into<UserError>,
         F: Fn(&TaskContext) -> Result<R, E> + Send + Sync + 'static,
     {
-        self.add_readers(make, R::add_split)
-    }
-
-    fn add_readers<T: Record, R: Source<T> + 'static, E: Into<UserError>>(
-        self,
-        make: impl Fn(&TaskContext) -> Result<R, E> + Send + Sync + 'static,
-        add_split: fn(&mut R, S) -> Result<(), UserError>,
-    ) -> DataStream<T> {
         let Self { env, name, node: splits, balanced, .. } = self;
-        let readers = env.add_source_node(&name, type_name::<S>(), make, move |head| head.enumerated(add_split));
+        let readers = env.add_source_node(&name, type_name::<S>(), make, SourceHead::enumerated);
         env.update(splits, |node| {
             (node.parallel, node.parallelism, node.enumerates) = (false, 1, Some(readers));
         });
