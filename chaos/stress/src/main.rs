@@ -4,7 +4,6 @@
 //! Every run starts its own processes on 127.0.0.1, prints a table of what was asked and what was seen, and ends with exit code
 //! 1 when something does not hold.
 
-mod compose;
 mod group;
 mod interrupt;
 mod jobs;
@@ -48,8 +47,6 @@ enum Run {
     Node(node::Options),
     /// Kill the leader of hundreds of jobs: the next one adopts them all within seconds.
     ManyJobs(many_jobs::Options),
-    /// Test the image and the Compose files with the suite `tests/images`. Needs a Docker engine.
-    Compose(compose::Options),
 }
 
 fn main() -> Result<ExitCode> {
@@ -64,7 +61,6 @@ fn main() -> Result<ExitCode> {
         Run::PowerCuts(options) => power_cuts::run(binary, &options)?,
         Run::Node(options) => return node::run(options),
         Run::ManyJobs(options) => many_jobs::run(&binary()?, &options)?,
-        Run::Compose(options) => return Err(compose::run(&binary()?, &options)),
     };
     Ok(report.finish())
 }
