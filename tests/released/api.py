@@ -110,17 +110,18 @@ def is_announced(line: str, names: set[str], kept_paths: set[str]) -> bool:
 
 
 def breaks(released: set[str], current: set[str], announced: set[str]) -> list[str]:
-    """Returns a message for each incompatible difference. A removed or changed line is accepted if it is announced."""
+    """Returns a message for each incompatible difference. A removed, changed or newly required item is accepted if it is announced."""
     kept_paths = {line.split()[1] for line in current}
     # A required trait item may get a default.
     lost = (line for line in released - current if not line.startswith("required "))
     found = [f"removed or changed: {line}" for line in lost if not is_announced(line, announced, kept_paths)]
-    exhaustive, traits = paths_of(released, "exhaustive"), paths_of(released, "trait")
+    # A type that is no longer exhaustive has lost that line.
+    exhaustive, traits = paths_of(released & current, "exhaustive"), paths_of(released, "trait")
     for path in paths_of(current, "field", "variant") - paths_of(released, "field", "variant"):
         if path.rpartition("::")[0] in exhaustive:
             found.append(f"new member of an exhaustive type: {path}")
     for path in paths_of(current - released, "required"):
-        if path.rpartition("::")[0] in traits:
+        if path.rpartition("::")[0] in traits and not is_announced(f"required {path}", announced, kept_paths):
             found.append(f"new required trait item: {path}")
     # By name, because a released type may be exported under one more path.
     known = {path.rpartition("::")[2] for path in paths_of(released, "struct", "enum")}

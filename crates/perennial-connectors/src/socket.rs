@@ -102,22 +102,10 @@ pub trait SocketSources {
     }
 
     /// What the source describes.
-    ///
-    /// # Panics
-    ///
-    /// Unless it is overridden. The default exists for implementations that only have `socket_text_stream`.
-    fn read_socket<T: Record>(&self, source: SocketSource<T>) -> DataStream<T> {
-        panic!("cannot read {}: this `SocketSources` does not implement `read_socket`", source.address)
-    }
+    fn read_socket<T: Record>(&self, source: SocketSource<T>) -> DataStream<T>;
 
     /// What the source describes, and beside it the messages that are no such records.
-    ///
-    /// # Panics
-    ///
-    /// Unless it is overridden. The default exists for implementations that only have `socket_text_stream`.
-    fn read_socket_and_bad_rows<T: Record>(&self, source: SocketSource<T>) -> (DataStream<T>, DataStream<BadRow>) {
-        panic!("cannot read {}: this `SocketSources` does not implement `read_socket_and_bad_rows`", source.address)
-    }
+    fn read_socket_and_bad_rows<T: Record>(&self, source: SocketSource<T>) -> (DataStream<T>, DataStream<BadRow>);
 }
 
 impl SocketSources for StreamExecutionEnvironment {

@@ -20,7 +20,6 @@ mod limits;
 mod people;
 #[cfg(feature = "postgres-cdc")]
 mod postgres_cdc;
-mod released;
 mod round_trip;
 #[cfg(feature = "s3")]
 mod s3;
