@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::Duration;
 
 use perennial::prelude::*;
-use perennial::{CheckpointId, Prepared, Reopened, TwoPhaseSink};
+use perennial::{CheckpointId, Prepared, TwoPhaseSink};
 
 /// Builds the job.
 pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobError> {
@@ -62,10 +62,6 @@ impl Sink<u64> for Nowhere {
 
 impl TwoPhaseSink<u64> for Nowhere {
     type Transaction = u64;
-
-    fn open(&mut self, _: Option<Reopened<'_, u64>>) -> Result<(), UserError> {
-        Ok(())
-    }
 
     fn write(&mut self, batch: &mut Vec<u64>) -> Result<(), UserError> {
         batch.clear();

@@ -15,7 +15,7 @@ use perennial_types::{
 };
 
 use crate::mailbox::{Mailbox, TaskCommand};
-use crate::operators::{Prepared, Reopened, TwoPhaseOperator, TwoPhaseSink};
+use crate::operators::{Prepared, Reopened, SinkInit, TwoPhaseOperator, TwoPhaseSink};
 use crate::settings::TaskSettings;
 use crate::slot::{NewTask, Slot, TaskEvent};
 use crate::upload::{SnapshotOf, Taken, Uploaded, upload};
@@ -542,8 +542,8 @@ struct Transactions {
 impl TwoPhaseSink<u64> for Transactions {
     type Transaction = (u64, u64);
 
-    fn open(&mut self, restored: Option<Reopened<'_, (u64, u64)>>) -> Result<(), UserError> {
-        let restored = restored.map(|Reopened { checkpoint, transactions, .. }| (checkpoint.0, transactions));
+    fn initialize(&mut self, init: SinkInit<'_, (u64, u64)>) -> Result<(), UserError> {
+        let restored = init.restored.map(|Reopened { checkpoint, transactions, .. }| (checkpoint.0, transactions));
         self.log.lock().unwrap().push(format!("open {restored:?}"));
         Ok(())
     }

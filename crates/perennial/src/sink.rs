@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use std::io::{Write, stdout};
 use std::sync::{Arc, Mutex};
 
-use perennial_runtime::operators::{Prepared, Reopened, Sink, TwoPhaseSink};
+use perennial_runtime::operators::{Prepared, Sink, TwoPhaseSink};
 use perennial_runtime::{TaskContext, UserError};
 use perennial_types::{CheckpointId, lock};
 
@@ -109,10 +109,6 @@ impl<T: Send> Sink<T> for Collect<T> {
 
 impl<T: Send> TwoPhaseSink<T> for Collect<T> {
     type Transaction = u64;
-
-    fn open(&mut self, _restored: Option<Reopened<'_, u64>>) -> Result<(), UserError> {
-        Ok(())
-    }
 
     fn write(&mut self, batch: &mut Vec<T>) -> Result<(), UserError> {
         self.open.append(batch);

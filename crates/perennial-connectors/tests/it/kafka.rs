@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use perennial::prelude::*;
 use perennial::testing::TestJob;
-use perennial::{CheckpointId, Prepared, Reopened, TwoPhaseSink};
+use perennial::{CheckpointId, Prepared, TwoPhaseSink};
 use perennial_connectors::prelude::*;
 use perennial_kafka::consumer::{ConsumerOptions, TopicPartition, find_positions};
 use perennial_kafka::producer::{Producer, await_commits, open_transactions};
@@ -210,10 +210,6 @@ struct NeverReady(Vec<Sender<()>>);
 
 impl TwoPhaseSink<u64> for NeverReady {
     type Transaction = u64;
-
-    fn open(&mut self, _: Option<Reopened<'_, u64>>) -> Result<(), UserError> {
-        Ok(())
-    }
 
     fn write(&mut self, _: &mut Vec<u64>) -> Result<(), UserError> {
         Ok(())

@@ -81,18 +81,9 @@ pub trait TwoPhaseSink<T>: Send {
 
     /// Opens the sink. Called once, first; the restored transactions are committed next. The sink should abort what earlier attempts
     /// left and the checkpoint does not have.
-    ///
-    /// The default calls [`set_runtime_context`](Self::set_runtime_context), [`recall`](Self::recall) and [`open`](Self::open), in
-    /// this order. Nothing else calls them.
     fn initialize(&mut self, init: SinkInit<'_, Self::Transaction>) -> Result<(), UserError> {
-        self.set_runtime_context(init.context);
-        self.recall(init.notes);
-        self.open(init.restored)
-    }
-
-    /// Receives [`SinkInit::context`] from the default [`initialize`](Self::initialize).
-    fn set_runtime_context(&mut self, context: &RuntimeContext) {
-        let _ = context;
+        let _ = init;
+        Ok(())
     }
 
     /// Whether calls may take long, `commit` included. Then all of them are made on a thread of the sink's own, and nothing else waits.
@@ -104,17 +95,6 @@ pub trait TwoPhaseSink<T>: Send {
     /// all others.
     fn note(&self) -> Option<Vec<u8>> {
         None
-    }
-
-    /// Receives [`SinkInit::notes`] from the default [`initialize`](Self::initialize).
-    fn recall(&mut self, notes: Vec<Vec<u8>>) {
-        let _ = notes;
-    }
-
-    /// Receives [`SinkInit::restored`] from the default [`initialize`](Self::initialize).
-    fn open(&mut self, restored: Option<Reopened<'_, Self::Transaction>>) -> Result<(), UserError> {
-        let _ = restored;
-        Ok(())
     }
 
     /// Takes all records of the batch; whatever is left in it is dropped by the caller.
@@ -325,10 +305,6 @@ mod tests {
     impl TwoPhaseSink<u64> for Notes {
         type Transaction = u64;
 
-        fn open(&mut self, _restored: Option<Reopened<'_, u64>>) -> Result<(), UserError> {
-            Ok(())
-        }
-
         fn write(&mut self, _batch: &mut Vec<u64>) -> Result<(), UserError> {
             Ok(())
         }
@@ -395,35 +371,5 @@ mod tests {
         sink.control(&mut ChainEvent::End).unwrap();
         let expect = [(1, false), (2, false), (3, true), (4, true), (0, true), (0, true)];
         assert_eq!(*notes.0.lock().unwrap(), expect);
-    }
-
-    #[test]
-    fn a_sink_without_initialize_gets_the_three_released_calls() {
-        struct Calls(Vec<&'static str>);
-        impl TwoPhaseSink<u64> for Calls {
-            type Transaction = u64;
-            fn set_runtime_context(&mut self, _: &RuntimeContext) {
-                self.0.push("context");
-            }
-            fn recall(&mut self, _: Vec<Vec<u8>>) {
-                self.0.push("recall");
-            }
-            fn open(&mut self, _: Option<Reopened<'_, u64>>) -> Result<(), UserError> {
-                self.0.push("open");
-                Ok(())
-            }
-            fn write(&mut self, _: &mut Vec<u64>) -> Result<(), UserError> {
-                Ok(())
-            }
-            fn prepare(&mut self, _: CheckpointId, _: bool) -> Result<Option<Prepared<u64>>, UserError> {
-                Ok(None)
-            }
-            fn commit(&mut self, _: &u64) -> Result<(), UserError> {
-                Ok(())
-            }
-        }
-        let state = StateContext::fresh(OperatorId::of_uid("sink"), "sink");
-        let operator = TwoPhaseOperator::new(state, Calls(Vec::new()), &RuntimeContext::for_tests(), Arc::default());
-        assert_eq!(operator.unwrap().sink.0, ["context", "recall", "open"]);
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use perennial::prelude::*;
-use perennial::{CheckpointId, Prepared, Reopened, TwoPhaseSink};
+use perennial::{CheckpointId, Prepared, TwoPhaseSink};
 use perennial_connectors::RollingPolicy;
 use perennial_connectors::prelude::*;
 use tempfile::TempDir;
@@ -77,10 +77,6 @@ struct InMemory {
 
 impl TwoPhaseSink<u64> for InMemory {
     type Transaction = Vec<u64>;
-
-    fn open(&mut self, _: Option<Reopened<'_, Vec<u64>>>) -> Result<(), UserError> {
-        Ok(())
-    }
 
     fn write(&mut self, batch: &mut Vec<u64>) -> Result<(), UserError> {
         self.is_open = true;

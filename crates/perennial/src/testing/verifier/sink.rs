@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use perennial_runtime::operators::{Prepared, Reopened, TwoPhaseSink};
-use perennial_runtime::{RuntimeContext, UserError};
+use perennial_runtime::UserError;
+use perennial_runtime::operators::{Prepared, SinkInit, TwoPhaseSink};
 use perennial_types::CheckpointId;
 
 use super::link::{Link, task};
@@ -13,14 +13,13 @@ pub(super) struct Results<T> {
     address: String,
     line: fn(&T) -> String,
     wraps_sink: bool,
-    context: Option<RuntimeContext>,
     link: Option<Link>,
     lines: String,
 }
 
 impl<T> Results<T> {
     pub(super) fn new(address: &str, line: fn(&T) -> String, wraps_sink: bool) -> Self {
-        Self { address: address.to_owned(), line, wraps_sink, context: None, link: None, lines: String::new() }
+        Self { address: address.to_owned(), line, wraps_sink, link: None, lines: String::new() }
     }
 
     fn link(&mut self) -> Result<&mut Link, UserError> {
@@ -31,20 +30,15 @@ impl<T> Results<T> {
 impl<T> TwoPhaseSink<T> for Results<T> {
     type Transaction = u64;
 
-    fn set_runtime_context(&mut self, context: &RuntimeContext) {
-        self.context = Some(context.clone());
-    }
-
     fn is_blocking(&self) -> bool {
         true
     }
 
-    fn open(&mut self, restored: Option<Reopened<'_, u64>>) -> Result<(), UserError> {
-        let context = self.context.as_ref().ok_or("the sink has no runtime context")?;
-        let restored = restored.map(|restored| restored.checkpoint.0);
+    fn initialize(&mut self, init: SinkInit<'_, u64>) -> Result<(), UserError> {
+        let restored = init.restored.map(|restored| restored.checkpoint.0);
         self.link = Some(Link::open(
             &self.address,
-            Task { restored, wraps_sink: self.wraps_sink, ..task(End::Sink, context) },
+            Task { restored, wraps_sink: self.wraps_sink, ..task(End::Sink, init.context) },
         )?);
         Ok(())
     }

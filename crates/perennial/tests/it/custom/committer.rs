@@ -7,7 +7,7 @@ use std::time::UNIX_EPOCH;
 
 use perennial::operator::{Operator, OperatorSetup};
 use perennial::prelude::*;
-use perennial::{CheckpointId, Prepared, Reopened, TwoPhaseSink};
+use perennial::{CheckpointId, Prepared, TwoPhaseSink};
 
 use super::{assert_complete, fail_and_rescale, numbers};
 
@@ -55,10 +55,6 @@ struct Committer {
 
 impl TwoPhaseSink<String> for Committer {
     type Transaction = Vec<String>;
-
-    fn open(&mut self, _: Option<Reopened<'_, Vec<String>>>) -> Result<(), UserError> {
-        Ok(())
-    }
 
     fn write(&mut self, files: &mut Vec<String>) -> Result<(), UserError> {
         self.files.append(files);
