@@ -28,6 +28,7 @@ const IDLE_WAIT: Duration = Duration::from_secs(60);
 
 /// Why a socket source failed.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum SocketError {
     /// The other side was not reached, or the connection broke that often.
     #[error("cannot read from {address} after {CONNECT_ATTEMPTS} attempts")]

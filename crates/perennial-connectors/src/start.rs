@@ -148,7 +148,6 @@ impl Start {
 
 #[cfg(test)]
 mod tests {
-    use perennial::TaskContext;
     use perennial_types::JobId;
 
     use super::*;
@@ -156,7 +155,8 @@ mod tests {
     /// How a job begins, from a checkpoint with this history or anew.
     fn start(job: u8, restored: Option<&History>) -> Start {
         let any = RuntimeContext::for_tests();
-        let task = TaskContext { job: JobId::from_bytes([job; 16]), ..any.task().clone() };
+        let mut task = any.task().clone();
+        task.job = JobId::from_bytes([job; 16]);
         let context = RuntimeContext::new(task, any.operator(), any.metrics().clone(), any.waker());
         Start::new(&context.starting_from(restored.map(|_| JobOrigin::default())), restored)
     }

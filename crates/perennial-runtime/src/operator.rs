@@ -6,7 +6,7 @@ use perennial_exchange::ExchangeError;
 use perennial_state::{KeyedStore, Pages, StateFileError, TimeQueue};
 use perennial_types::frozen_text::NOT_RESTORED;
 use perennial_types::layout::Unreadable;
-use perennial_types::{CheckpointId, DecodeError, Key, Record};
+use perennial_types::{CheckpointId, DecodeError, Key, Record, TaskManagerId};
 
 use crate::{SnapshotWriter, StateContext};
 
@@ -30,6 +30,7 @@ impl SuppressRestarts {
 
 /// Why a task ends in FAILED.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum TaskError {
     /// The user's code returned an error.
     #[error("operator `{operator}` failed")]
@@ -52,6 +53,17 @@ pub enum TaskError {
         peer: String,
         /// What happened.
         reason: String,
+    },
+    /// The network does not lead to another executor of the job.
+    #[error("exchange with {peer} failed: {reason}")]
+    #[non_exhaustive]
+    Unreachable {
+        /// The TaskManager of the other executor.
+        taskmanager: TaskManagerId,
+        /// The other executor.
+        peer: Box<str>,
+        /// What happened.
+        reason: Box<str>,
     },
     /// Records of another executor are not what the job's types say.
     #[error("a batch of records received on the task's input {input} cannot be deserialized")]
@@ -104,8 +116,13 @@ impl From<StateFileError> for TaskError {
 }
 
 impl From<ExchangeError> for TaskError {
-    fn from(error: ExchangeError) -> Self {
-        Self::Exchange { peer: error.peer, reason: error.reason }
+    fn from(ExchangeError { peer, reason, unreachable }: ExchangeError) -> Self {
+        match unreachable {
+            Some(name) => {
+                Self::Unreachable { taskmanager: TaskManagerId(name.into()), peer: peer.into(), reason: reason.into() }
+            }
+            None => Self::Exchange { peer, reason },
+        }
     }
 }
 

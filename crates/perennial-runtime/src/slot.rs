@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use perennial_exchange::{Cork, Room, Signal};
-use perennial_types::{ExecutionAttemptId, ExecutionState, TaskManagerId};
+use perennial_exchange::{Cork, Signal};
+use perennial_types::{ExecutionAttemptId, ExecutionState};
 
 use crate::builder::TaskBuilder;
 use crate::cancellation::Cancellation;
@@ -53,22 +53,12 @@ pub(crate) struct TaskEvent {
     pub(crate) input_ended: bool,
     /// Why; only with FAILED.
     pub(crate) error: Option<TaskError>,
-    /// The TaskManager that the failed task cannot reach. The released [`TaskError::Exchange`] has no field for it.
-    pub(crate) unreachable: Option<TaskManagerId>,
 }
 
 impl TaskEvent {
     fn new(attempt: ExecutionAttemptId, state: ExecutionState, error: Option<TaskError>) -> Self {
-        Self { attempt, state, input_ended: false, error, unreachable: None }
+        Self { attempt, state, input_ended: false, error }
     }
-}
-
-/// Looks up the error of a task among the failures of its channels.
-fn unreachable_peer(error: &TaskError, room: &Room, input: &Input) -> Option<TaskManagerId> {
-    let TaskError::Exchange { peer, reason } = error else { return None };
-    let mut failures = room.failure().into_iter().chain(input.gate().and_then(|(gate, _)| gate.failure()));
-    let failure = failures.find(|failure| failure.peer == *peer && failure.reason == *reason)?;
-    failure.unreachable.as_deref().map(|name| TaskManagerId(name.to_owned()))
 }
 
 #[derive(Default)]
@@ -290,7 +280,6 @@ impl SlotThread {
         mut task: Task,
         (state, error): (ExecutionState, Option<TaskError>),
     ) {
-        let unreachable = error.as_ref().and_then(|error| unreachable_peer(error, &task.room, &task.input));
         task.input.close();
         task.cancelled.ended();
         task.ended.store(true, Ordering::Release);
@@ -306,7 +295,7 @@ impl SlotThread {
             (None, Err(error)) if state == ExecutionState::Finished => {
                 TaskEvent::new(attempt, ExecutionState::Failed, Some(error))
             }
-            (error, _) => TaskEvent { unreachable, ..TaskEvent::new(attempt, state, error) },
+            (error, _) => TaskEvent::new(attempt, state, error),
         };
         if event.state == ExecutionState::Failed {
             (self.tell)(event);
@@ -396,9 +385,7 @@ impl SlotThread {
                     input.close();
                     cancelled.ended();
                     ended.store(true, Ordering::Release);
-                    let unreachable = unreachable_peer(&error, &room, &input);
-                    let event = TaskEvent::new(attempt, ExecutionState::Failed, Some(error));
-                    (self.tell)(TaskEvent { unreachable, ..event });
+                    (self.tell)(TaskEvent::new(attempt, ExecutionState::Failed, Some(error)));
                 }
             }
         }
@@ -423,7 +410,7 @@ fn poll_or_cancel(task: &mut Task, now: Instant, must_flush: bool) -> Result<Opt
 mod tests {
     use std::net::TcpListener;
 
-    use perennial_exchange::{ChannelKey, Network, Peer};
+    use perennial_exchange::{ChannelKey, Network, Peer, Room};
     use perennial_types::JobId;
 
     use super::*;
@@ -434,7 +421,7 @@ mod tests {
         let network =
             Network::start(own, JobId::random(), "a".to_owned(), 2, None, Duration::from_millis(100)).unwrap();
         let peer = Peer { name: "b".to_owned(), address: silent.local_addr().unwrap().to_string() };
-        let (room, input) = (Arc::new(Room::new(Arc::default())), Input::Source(None));
+        let room = Arc::new(Room::new(Arc::default()));
         let key = ChannelKey { edge: 0, producer: (0, 0), consumer: (0, 0) };
         let _sender = network.open(&peer, &key, Arc::clone(&room)).unwrap();
         let deadline = Instant::now() + Duration::from_secs(60);
@@ -442,8 +429,7 @@ mod tests {
             std::thread::sleep(Duration::from_millis(10));
         }
         let error = TaskError::from(room.failure().unwrap().clone());
-        assert_eq!(unreachable_peer(&error, &room, &input), Some(TaskManagerId("b".to_owned())));
-        let other = TaskError::Exchange { peer: "c".to_owned(), reason: "closed".to_owned() };
-        assert_eq!(unreachable_peer(&other, &room, &input), None);
+        assert!(matches!(&error, TaskError::Unreachable { taskmanager, .. } if taskmanager.0 == "b"), "{error:?}");
+        assert_eq!(error.to_string(), room.failure().unwrap().to_string());
     }
 }

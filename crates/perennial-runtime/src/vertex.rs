@@ -27,6 +27,7 @@ pub trait VertexFactory: Send + Sync {
 
 /// Which subtask an operator is part of.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct TaskContext {
     /// The job.
     pub job: JobId,

@@ -6,6 +6,7 @@ use perennial_types::config::SetError;
 
 /// Why a job could not be built, planned or run.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum JobError {
     /// An operator cannot be what the builder says.
     #[error("operator `{operator}`: {problem}; {remedy}")]

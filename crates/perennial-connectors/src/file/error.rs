@@ -13,6 +13,7 @@ use crate::abbreviate::abbreviate_error;
 
 /// Why a file could not be read or written.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum FileError {
     /// The system refused.
     #[error("cannot {action} {}{}", path.display(), hint(path))]

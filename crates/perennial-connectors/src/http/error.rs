@@ -4,6 +4,7 @@ use perennial::{SuppressRestarts, UserError};
 
 /// Why a batch was not taken.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum HttpError {
     /// The server was not reached, or was in trouble, for as long as the sink tries. The next attempt of the task may find it.
     #[error("{server} does not accept records")]

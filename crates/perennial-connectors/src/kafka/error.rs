@@ -12,6 +12,7 @@ use super::BadRecord;
 
 /// Why a Kafka source or sink has failed.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum KafkaError {
     /// The brokers do not answer, or refuse.
     #[error(transparent)]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use perennial::{
     CheckpointId, JobOrigin, Reopened, RuntimeContext, SinkInit, StreamExecutionEnvironment, SuppressRestarts,
-    TaskContext, TwoPhaseSink, UserError,
+    TwoPhaseSink, UserError,
 };
 use perennial_formats::Text;
 use perennial_kafka::producer::{EndError, await_commits};
@@ -25,11 +25,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The only subtask of a sink, in a job of a cluster. Cluster 0 is none.
 fn context(cluster: u8, job: u8, attempt: u32, accepts: bool) -> RuntimeContext {
     let any = RuntimeContext::for_tests();
-    let mut task = TaskContext {
-        cluster: (cluster > 0).then(|| ClusterId::from_bytes([cluster; 16])),
-        job: JobId::from_bytes([job; 16]),
-        ..any.task().clone()
-    };
+    let mut task = any.task().clone();
+    task.cluster = (cluster > 0).then(|| ClusterId::from_bytes([cluster; 16]));
+    task.job = JobId::from_bytes([job; 16]);
     task.attempt.attempt = attempt;
     let option = "execution.state-recovery.accept-inexact-output".to_owned();
     task.config = Arc::new(BTreeMap::from([(option, accepts.to_string())]));
@@ -297,7 +295,8 @@ fn a_released_snapshot_is_refused_only_if_records_were_written_since() {
     // The job goes on at another parallelism, from what it has left open.
     let rescaled = {
         let context = context(0, 1, 1, false);
-        let task = TaskContext { parallelism: 2, ..context.task().clone() };
+        let mut task = context.task().clone();
+        task.parallelism = 2;
         RuntimeContext::new(task, context.operator(), context.metrics().clone(), context.waker())
     };
     let mut first = Resumable(open(broker, topic, &rescaled, Some(&taken[2])).unwrap().0.without_notes());

@@ -10,6 +10,7 @@ use crate::fence::FenceError;
 
 /// Why a sink could not write to PostgreSQL.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum PostgresError {
     /// The server was not reached, or was in trouble, for as long as the sink tries. The next attempt of the task may find it.
     #[error("PostgreSQL at {server} is not available")]

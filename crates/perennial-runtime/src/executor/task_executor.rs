@@ -154,7 +154,7 @@ impl TaskExecutor {
 
     /// A slot's thread says how far a task is.
     pub(crate) fn on_task(&mut self, event: &TaskEvent) {
-        let TaskEvent { attempt, state, input_ended, ref error, ref unreachable } = *event;
+        let TaskEvent { attempt, state, input_ended, ref error } = *event;
         let Some(execution) = self.executions.get_mut(attempt) else { return };
         let new_state = execution.state.may_become(state);
         if !new_state && (!input_ended || execution.state.is_terminal()) {
@@ -164,8 +164,11 @@ impl TaskExecutor {
         if new_state {
             execution.state = state;
         }
-        execution.peer_lost = matches!(error, Some(TaskError::Exchange { .. }));
-        execution.unreachable.clone_from(unreachable);
+        execution.peer_lost = matches!(error, Some(TaskError::Exchange { .. } | TaskError::Unreachable { .. }));
+        execution.unreachable = match error {
+            Some(TaskError::Unreachable { taskmanager, .. }) => Some(taskmanager.clone()),
+            _ => None,
+        };
         execution.unrecoverable = error.as_ref().is_some_and(TaskError::is_unrecoverable);
         execution.failure = error.as_ref().map(|error| match panics::take_elsewhere() {
             Some(panic) => format!("{}; before that, {panic}", error_chain(error)),

@@ -416,7 +416,8 @@ fn a_later_attempt_replaces_the_output_of_its_own_job_and_of_no_other() {
         let parts = Parts::new();
         let run = |job: u8, attempt: u32, record: u64| -> Result<(), UserError> {
             let any = RuntimeContext::for_tests();
-            let task = TaskContext { job: JobId::from_bytes([job; 16]), ..any.task().clone() };
+            let mut task = any.task().clone();
+            task.job = JobId::from_bytes([job; 16]);
             let mut sink = parts.attempt(0, attempt);
             sink.in_sight = is_in_sight.then(|| PartInSight::new(0, 1));
             let context = RuntimeContext::new(task, any.operator(), any.metrics().clone(), any.waker());
@@ -586,7 +587,8 @@ fn subtask(
     savepoint: Option<&(FileTransaction, Vec<u8>)>,
 ) -> Result<Sink, UserError> {
     let any = RuntimeContext::for_tests();
-    let task = TaskContext { job: JobId::from_bytes([job; 16]), ..any.task().clone() };
+    let mut task = any.task().clone();
+    task.job = JobId::from_bytes([job; 16]);
     let context = RuntimeContext::new(task, any.operator(), any.metrics().clone(), any.waker());
     let context = context.starting_from(savepoint.map(|_| JobOrigin::default()));
     let notes = savepoint.iter().map(|(_, note)| note.clone()).collect();

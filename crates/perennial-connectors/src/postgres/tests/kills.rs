@@ -8,7 +8,7 @@ use std::time::Duration;
 use perennial::testing::TestJob;
 use perennial::{
     CheckpointId, JobOrigin, PreparedOutput, Reopened, RuntimeContext, SinkInit, StreamExecutionEnvironment,
-    SuppressRestarts, TaskContext, TwoPhaseSink, UserError,
+    SuppressRestarts, TwoPhaseSink, UserError,
 };
 use perennial_test_seeds::seed_or;
 use perennial_test_servers::postgres::Server;
@@ -156,7 +156,8 @@ fn a_savepoint_does_not_write_rows_twice_and_another_database_is_noticed() {
     let (settings, note) = (Arc::clone(&job.settings), job.sink.note().unwrap());
     let start = |job: u8, checkpoint, transactions: &[PostgresTransaction], note: &[u8]| {
         let any = RuntimeContext::for_tests();
-        let task = TaskContext { job: JobId::from_bytes([job; 16]), ..any.task().clone() };
+        let mut task = any.task().clone();
+        task.job = JobId::from_bytes([job; 16]);
         let context = RuntimeContext::new(task, any.operator(), any.metrics().clone(), any.waker());
         let mut sink = Resumable(ExactlyOnceSink::new(Arc::clone(&settings), context.task()).unwrap());
         let context = context.starting_from(Some(JobOrigin::default()));
