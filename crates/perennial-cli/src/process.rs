@@ -12,7 +12,6 @@ mod probes;
 mod reporter;
 mod service;
 mod standalone_job;
-mod startup_pages;
 mod taskmanager;
 
 use std::pin::{Pin, pin};

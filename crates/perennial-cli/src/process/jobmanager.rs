@@ -22,7 +22,7 @@ use tracing::{info, warn};
 use super::reporter;
 use super::service::Service;
 use super::standalone_job::{self, Application};
-use super::{archivist, checkpoints, listener, startup_pages};
+use super::{archivist, checkpoints, listener};
 
 /// Time the REST listener has to end its requests, beyond what it gives them itself.
 const LISTENER_GRACE: Duration = Duration::from_secs(2);
@@ -151,7 +151,6 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
         jobmanager.advertised_address()
     ))?;
     service.ready();
-    startup_pages::release(&tasks);
     let local = listener::from_here(rest_address).to_string();
     let job = async {
         match application {
