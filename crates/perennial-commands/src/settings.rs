@@ -78,12 +78,12 @@ pub(crate) fn unread_file_note(global: &Global, installed: &Path) -> Option<Stri
     })
 }
 
-/// Reads a text file in UTF-8 or UTF-16, without its byte order mark.
+/// Reads a text file in UTF-8, or in UTF-16 with a byte order mark.
 pub fn read_text(path: &Path) -> io::Result<String> {
-    let text = perennial_config::job_file::decode(&std::fs::read(path)?).map_err(|line| {
-        io::Error::new(ErrorKind::InvalidData, format!("line {line} is not UTF-8 or UTF-16; save the file as UTF-8"))
-    })?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    perennial_config::decode_text(&std::fs::read(path)?).map_err(|line| {
+        let problem = format!("line {line} is not UTF-8, or UTF-16 with a byte order mark; save the file as UTF-8");
+        io::Error::new(ErrorKind::InvalidData, problem)
+    })
 }
 
 fn file(global: &Global) -> Option<PathBuf> {

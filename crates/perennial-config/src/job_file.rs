@@ -95,7 +95,7 @@ const OPERATOR_KEYS: [&str; 4] = ["apiVersion", "kind", "labels", "annotations"]
 enum Mistake {
     #[error(transparent)]
     Load(#[from] LoadError),
-    #[error("{0}: the text is not UTF-8 or UTF-16; save the file as UTF-8")]
+    #[error("{0}: the text is not UTF-8, or UTF-16 with a byte order mark; save the file as UTF-8")]
     Encoding(Origin),
     #[error("{origin}: unknown field `{key}`; {}", suggestion(key))]
     Unknown { origin: Origin, key: String },
@@ -121,9 +121,8 @@ impl JobFile {
     pub fn parse(path: &str, bytes: &[u8]) -> Result<Self, JobFileError> {
         let file = Self { path: path.to_owned(), ..Self::default() };
         let only = |mistake| JobFileError { mistakes: vec![mistake] };
-        let text = decode(bytes).map_err(|line| only(Mistake::Encoding(file.at(line))))?;
-        let text = text.trim_start_matches('\u{feff}');
-        let root = yaml::root(text).map_err(|error| {
+        let text = crate::decode_text(bytes).map_err(|line| only(Mistake::Encoding(file.at(line))))?;
+        let root = yaml::root(&text).map_err(|error| {
             only(Mistake::Load(match error {
                 YamlError::Invalid { line, problem } => LoadError::Yaml { origin: file.at(line), problem },
                 YamlError::NotAMap { line, found } => LoadError::NotOptions { origin: file.at(line), found },
@@ -158,26 +157,6 @@ impl JobFile {
     fn at(&self, line: u32) -> Origin {
         Origin::File { path: self.path.clone(), line }
     }
-}
-
-/// Detects UTF-16 as the YAML specification does. The error is the line of the first invalid character.
-pub fn decode(bytes: &[u8]) -> Result<String, u32> {
-    let line_after = |valid: &str| yaml::line_number(valid.matches('\n').count() as u64 + 1);
-    let unit = match bytes {
-        [0xff, 0xfe, ..] | [_, 0, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] | [0, _, ..] => u16::from_be_bytes,
-        _ => {
-            let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-            return if valid.len() == bytes.len() { Ok(valid.to_owned()) } else { Err(line_after(valid)) };
-        }
-    };
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let mut text = String::new();
-    for character in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        let character = character.map_err(|_| line_after(&text))?;
-        text.push(character);
-    }
-    if rest.is_empty() { Ok(text) } else { Err(line_after(&text)) }
 }
 
 fn suggestion(key: &str) -> String {

@@ -6,6 +6,7 @@
 mod expand;
 mod flink;
 pub mod job_file;
+mod text;
 mod yaml;
 
 use std::borrow::Cow;
@@ -13,6 +14,8 @@ use std::collections::BTreeMap;
 
 use perennial_types::config::{Configuration, Origin, SetError, options, shown};
 use perennial_types::with_port;
+
+pub use self::text::decode_text;
 
 /// The variable that holds several options as YAML, as in Flink's images.
 const PROPERTIES_VARIABLE: &str = "FLINK_PROPERTIES";

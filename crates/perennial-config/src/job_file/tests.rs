@@ -91,7 +91,12 @@ fn files_from_windows_are_read() {
         let text = format!("{mark}name: a\r\nartifact: größe\r\nparallelism: 12\r\nargs:\r\n");
         let utf16 = |to_bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>();
         for bytes in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-            let file = JobFile::parse("job.yaml", &bytes).unwrap();
+            let file = JobFile::parse("job.yaml", &bytes);
+            if mark.is_empty() && bytes != text.as_bytes() {
+                assert!(file.unwrap_err().to_string().contains("with a byte order mark"));
+                continue;
+            }
+            let file = file.unwrap();
             assert_eq!((file.artifact.as_str(), file.parallelism), ("größe", NonZeroU32::new(12)));
             assert_eq!(file.origin(Field::Parallelism).to_string(), "job.yaml:3");
         }

@@ -33,21 +33,7 @@ pub(crate) fn check_size(name: &str, bytes: usize) -> Result<(), SqlError> {
 /// Decodes UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes.
 pub fn decode(name: &str, bytes: &[u8]) -> Result<String, SqlError> {
     check_size(name, bytes.len())?;
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd) = bytes.as_chunks();
-        char::decode_utf16(pairs.iter().copied().map(unit))
-            .collect::<Result<String, _>>()
-            .ok()
-            .filter(|_| odd.is_empty())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
-    };
-    text.filter(|text| !text.contains('\0')).ok_or_else(|| {
-        let is_valid = |line: &&[u8]| !line.contains(&0) && str::from_utf8(line).is_ok();
-        let line = bytes.split(|byte| *byte == b'\n').take_while(is_valid).count() + 1;
+    perennial_config::decode_text(bytes).map_err(|line| {
         SqlError::new(Span::default(), format!("{name}:{line} is not UTF-8 text")).hint("save the script as UTF-8")
     })
 }
