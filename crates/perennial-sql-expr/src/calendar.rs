@@ -1,14 +1,11 @@
 //! The proleptic Gregorian calendar over the whole range of a timestamp, where jiff's ends at the year 9999.
 
+use perennial_types::{civil, days_from_civil};
+
 pub(crate) const SECOND: i64 = 1000;
 pub(crate) const MINUTE: i64 = 60 * SECOND;
 pub(crate) const HOUR: i64 = 60 * MINUTE;
 pub(crate) const DAY: i64 = 24 * HOUR;
-
-/// The calendar repeats after 400 years.
-const DAYS_PER_ERA: i64 = 146_097;
-/// From 1 March of the year 0. Years are counted from March so that the leap day comes last.
-const DAYS_TO_1970: i64 = 719_468;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Date {
@@ -19,16 +16,8 @@ pub(crate) struct Date {
 
 impl Date {
     pub(crate) fn from_millis(millis: i64) -> Self {
-        let days = millis.div_euclid(DAY) + DAYS_TO_1970;
-        let of_era = days.rem_euclid(DAYS_PER_ERA);
-        let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-        let of_year = of_era - (365 * year + year / 4 - year / 100);
-        let from_march = (5 * of_year + 2) / 153;
-        Self {
-            year: days.div_euclid(DAYS_PER_ERA) * 400 + year + i64::from(from_march >= 10),
-            month: (from_march + 2) % 12 + 1,
-            day: of_year - (153 * from_march + 2) / 5 + 1,
-        }
+        let (year, month, day) = civil(millis.div_euclid(DAY));
+        Self { year, month, day }
     }
 
     /// The first day of a month, counted from January of the year 0.
@@ -43,11 +32,7 @@ impl Date {
     /// Days since 1970. A day beyond the end of the month rolls over.
     #[inline(always)]
     pub(crate) fn days(self) -> i64 {
-        let year = self.year - i64::from(self.month <= 2);
-        // Small unsigned numbers are divided faster.
-        let (of_era, from_march) = (year.rem_euclid(400) as u32, (self.month as u32).wrapping_add(9) % 12);
-        let before_month = of_era * 365 + of_era / 4 - of_era / 100 + (153 * from_march + 2) / 5;
-        year.div_euclid(400) * DAYS_PER_ERA + i64::from(before_month) + self.day - 1 - DAYS_TO_1970
+        days_from_civil(self.year, self.month, self.day)
     }
 
     #[inline]

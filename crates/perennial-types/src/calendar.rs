@@ -1,9 +1,15 @@
 //! Dates without a library: jobs link this crate, and need no more than this.
 
+/// The calendar repeats after 400 years.
+const DAYS_PER_ERA: i64 = 146_097;
+/// From 1 March of the year 0. Years are counted from March so that the leap day comes last.
+const DAYS_TO_1970: i64 = 719_468;
+
 /// Year, month and day of a number of days since 1970, in the Gregorian calendar: Howard Hinnant's `civil_from_days`.
+#[inline]
 pub fn civil(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let (era, of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
+    let days = days + DAYS_TO_1970;
+    let (era, of_era) = (days.div_euclid(DAYS_PER_ERA), days.rem_euclid(DAYS_PER_ERA));
     let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
     // From the first of March on.
     let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
@@ -11,6 +17,16 @@ pub fn civil(days: i64) -> (i64, i64, i64) {
     let day = of_year - (153 * from_march + 2) / 5 + 1;
     let month = if from_march < 10 { from_march + 3 } else { from_march - 9 };
     (year_of_era + era * 400 + i64::from(month <= 2), month, day)
+}
+
+/// The inverse of [`civil`]. A day beyond the end of the month rolls over.
+#[inline(always)]
+pub fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
+    let year = year - i64::from(month <= 2);
+    // Small unsigned numbers are divided faster.
+    let (of_era, from_march) = (year.rem_euclid(400) as u32, (month as u32).wrapping_add(9) % 12);
+    let before_month = of_era * 365 + of_era / 4 - of_era / 100 + (153 * from_march + 2) / 5;
+    year.div_euclid(400) * DAYS_PER_ERA + i64::from(before_month) + day - 1 - DAYS_TO_1970
 }
 
 /// A time in ms since 1970 as `2026-12-21 10:42:07`, in UTC.
