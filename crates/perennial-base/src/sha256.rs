@@ -74,7 +74,7 @@ mod tests {
         hasher.update(b"a");
         io::copy(&mut &b"bc"[..], &mut hasher).unwrap();
         for digest in [hasher.finalize(), Sha256::digest(b"abc")] {
-            let text: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+            let text = perennial_types::hex(&digest);
             assert_eq!(text, "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad");
         }
     }

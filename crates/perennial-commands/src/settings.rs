@@ -181,7 +181,7 @@ pub fn identify_server(config: &Configuration, usages: &[Usage]) -> Result<(), F
 pub(crate) fn new_token() -> Result<String, Failure> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(|error| anyhow::anyhow!("cannot generate random bytes: {error}"))?;
-    Ok(bytes.iter().fold("prn_".to_owned(), |token, byte| token + &format!("{byte:02x}")))
+    Ok(format!("prn_{}", perennial_types::hex(&bytes)))
 }
 
 fn identify(config: &Configuration, members: Option<Members>, token: Option<Bearer>, certificates: ShownCertificates) {

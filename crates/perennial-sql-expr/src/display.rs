@@ -86,7 +86,7 @@ fn literal(value: &Value, ty: &DataType) -> String {
     let text = text::format(value, ty, &Zone::default());
     match (value, ty) {
         (Value::String(_), _) => format!("'{}'", text.replace('\'', "''")),
-        (Value::Bytes(bytes), _) => format!("X'{}'", text::hex(bytes)),
+        (Value::Bytes(bytes), _) => format!("X'{}'", perennial_types::hex(bytes)),
         (Value::Float(number), _) if number.is_finite() && !text.contains('E') => format!("{text}E0"),
         (Value::Timestamp(_), _) => format!("TIMESTAMP '{text}'"),
         (Value::Int(_), DataType::Date) => format!("DATE '{text}'"),

@@ -297,12 +297,3 @@ pub fn parse_timestamp(text: &str) -> Option<Timestamp> {
     };
     date.is_valid().then(|| Timestamp { millis: date.millis() + time.millis, ..time })
 }
-
-/// Two lower-case digits for each byte.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let mut out = String::with_capacity(bytes.len() * 2);
-    out.extend(
-        bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).filter_map(|digit| char::from_digit(digit.into(), 16)),
-    );
-    out
-}

@@ -22,6 +22,7 @@ mod fence;
 pub mod frozen_text;
 #[doc(hidden)]
 pub mod heap;
+mod hex;
 mod id;
 mod job_graph;
 mod key_group;
@@ -66,6 +67,7 @@ pub use directory::sync_directory;
 pub use error_chain::error_chain;
 pub use exception::{ExceptionEntry, ExceptionKind, FailedTask, JobException, JobExceptions, RestartMemory};
 pub use fence::{Fence, LeaderEpoch};
+pub use hex::hex;
 pub use id::{
     AllocationId, ArtifactDigest, CheckpointId, ClusterId, ExecutionAttemptId, Incarnation, JobId, JobManagerId,
     OperatorId, ParseIdError, RequestId, SlotIndex, TaskManagerId, VertexId,

@@ -182,7 +182,7 @@ async fn restore(
 fn sha256(file: &Path) -> Result<String, Failure> {
     let digest = std::fs::File::open(file).and_then(|file| Sha256::of_file(&file));
     let digest = digest.with_context(|| format!("could not read {}", file.display()))?;
-    Ok(digest.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(perennial_types::hex(&digest))
 }
 
 /// How an error about files ends a command.

@@ -92,7 +92,7 @@ impl Column {
         match self.kind {
             Kind::Binary => {
                 out.push_str("\\x");
-                write_hex(value, out);
+                out.push_str(&perennial_types::hex(value));
             }
             Kind::Float => _ = write!(out, "{:?}", number() as f32),
             Kind::Double => _ = write!(out, "{:?}", number()),
@@ -137,7 +137,7 @@ impl Column {
             (Value::Null, _) => out.push_str("NULL"),
             (Value::Bytes(bytes), _) => {
                 out.push_str("_binary x'");
-                write_hex(bytes, out);
+                out.push_str(&perennial_types::hex(bytes));
                 out.push('\'');
             }
             (Value::Text(text), Kind::Integer | Kind::Decimal) if is_number(text) => out.push_str(text),
@@ -166,11 +166,6 @@ pub(super) fn write_string(text: &str, out: &mut String) {
         out.push(character);
     }
     out.push('\'');
-}
-
-pub(super) fn write_hex(bytes: &[u8], out: &mut String) {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    out.extend(digits.filter_map(|digit| char::from_digit(digit.into(), 16)));
 }
 
 #[cfg(test)]

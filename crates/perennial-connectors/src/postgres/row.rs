@@ -100,7 +100,9 @@ fn convert(value: &str, column_type: &str) -> serde_json::Result<Option<Box<RawV
         }
         ("smallint" | "integer" | "bigint", Some(_)) => Ok(whole_number(value)),
         // The server would store the characters of `[1,2]`.
-        ("bytea", Some(b'[')) => to_raw_value(&hex(&serde_json::from_str::<Vec<u8>>(value)?)).map(Some),
+        ("bytea", Some(b'[')) => {
+            to_raw_value(&format!("\\x{}", perennial_types::hex(&serde_json::from_str::<Vec<u8>>(value)?))).map(Some)
+        }
         ("bytea[]", Some(b'[')) if !value.contains('"') => {
             let items: Vec<Option<Vec<u8>>> = serde_json::from_str(value)?;
             to_raw_value(&Vec::from_iter(items.iter().map(|item| item.as_deref().map(hex)))).map(Some)
@@ -138,12 +140,6 @@ fn sorted(json: &str, depth: u8) -> serde_json::Result<Box<RawValue>> {
 fn document(text: &str) -> Option<Box<RawValue>> {
     let document: Box<RawValue> = serde_json::from_str(text).ok()?;
     document.get().starts_with(['{', '[']).then_some(document)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let digits =
-        bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).filter_map(|digit| char::from_digit(digit.into(), 16));
-    "\\x".chars().chain(digits).collect()
 }
 
 #[cfg(test)]

@@ -247,7 +247,10 @@ impl Logical for Uuid {
     }
 
     fn text(&self) -> String {
-        let dash = |at| if matches!(at, 4 | 6 | 8 | 10) { "-" } else { "" };
-        self.0.iter().enumerate().map(|(at, byte)| format!("{}{byte:02x}", dash(at))).collect()
+        let mut text = perennial_types::hex(&self.0);
+        for offset in [20, 16, 12, 8].into_iter().filter(|offset| *offset < 2 * self.0.len()) {
+            text.insert(offset, '-');
+        }
+        text
     }
 }

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use base64::Engine;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use md5::{Digest, Md5};
+use perennial_types::hex;
 use ring::digest::{Algorithm, SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA384, SHA512};
 use ring::rand::{SecureRandom, SystemRandom};
 
@@ -13,7 +14,6 @@ use super::compile::{string, string_or_null};
 use super::signature::Parameter::{Any, Binary, Integer, Text};
 use super::{Arguments, Checked, Evaluated, Function, Signature, compiled, strict};
 use crate::error::check_size;
-use crate::text::hex;
 use crate::{DataType, EvalError, Value};
 
 pub(super) fn table() -> Vec<Function> {

@@ -39,7 +39,7 @@ pub enum Style {
 /// A value other than null, as Flink's SQL client shows it.
 pub(crate) fn plain_text(value: &Value, ty: &DataType, zone: &Zone) -> String {
     match value {
-        Value::Bytes(bytes) => bytes.iter().fold("x'".to_owned(), |hex, byte| hex + &format!("{byte:02x}")) + "'",
+        Value::Bytes(bytes) => format!("x'{}'", perennial_types::hex(bytes)),
         _ => text::format(value, ty, zone),
     }
 }

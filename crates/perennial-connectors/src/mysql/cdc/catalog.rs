@@ -108,7 +108,7 @@ pub(super) async fn find_tables(
     let condition = |column: &str, filter| {
         let (NameFilter::Exact(text) | NameFilter::Pattern(text)) = filter;
         let text = if let NameFilter::Exact(_) = filter { format!("\\Q{text}\\E") } else { text.to_owned() };
-        let hex = String::from_iter(format!("^(?:{text})$").bytes().map(|byte| format!("{byte:02x}")));
+        let hex = perennial_types::hex(format!("^(?:{text})$").as_bytes());
         format!(
             "REGEXP_LIKE(CONVERT({column} USING utf8mb4), CONVERT(X'{hex}' USING utf8mb4), IF(@@lower_case_table_names, 'i', 'c'))"
         )

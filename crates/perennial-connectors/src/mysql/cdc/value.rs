@@ -7,10 +7,10 @@ use mysql_async::Value;
 use mysql_async::binlog::value::BinlogValue;
 use mysql_async::consts::ColumnType::{self, *};
 use mysql_common::io::ParseBuf;
-use perennial_types::civil;
+use perennial_types::{civil, hex};
 
 use super::json;
-use crate::mysql::column::{Kind, write_hex};
+use crate::mysql::column::Kind;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Charset {
@@ -219,7 +219,7 @@ impl Encoding {
             Some(Charset::Latin1) => out.push_str(&encoding_rs::WINDOWS_1252.decode_without_bom_handling(bytes).0),
             Some(Charset::Binary) | None => {
                 out.push_str("\\x");
-                write_hex(bytes, out);
+                out.push_str(&hex(bytes));
             }
         }
     }

@@ -19,10 +19,7 @@ pub(crate) fn is_supported(ty: &DataType) -> bool {
 pub(super) fn write(value: &Value, ty: &DataType, zone: &Zone) -> Option<String> {
     Some(match (value, ty) {
         (Value::Null, _) => return None,
-        (Value::Bytes(bytes), _) => {
-            let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-            "\\x".chars().chain(digits.filter_map(|digit| char::from_digit(digit.into(), 16))).collect()
-        }
+        (Value::Bytes(bytes), _) => format!("\\x{}", perennial_types::hex(bytes)),
         (Value::Timestamp(time), DataType::TimestampLtz(_)) => {
             with_offset(Timestamp { millis: zone.to_local(time.millis), ..*time }, time.millis)
         }
