@@ -176,7 +176,8 @@ fn set(items: impl IntoIterator<Item = String>, separator: &str) -> String {
 fn depends_on_zone(expr: &Expr) -> bool {
     let ExprKind::Call(name, operands) = &expr.kind else { return false };
     let has_instant = operands.iter().chain([expr]).any(|it| matches!(it.ty, DataType::TimestampLtz(_)));
-    name.contains("UNIX") || (has_instant && expr.ty != DataType::Boolean)
+    // Stored definitions have the zone for a program's function with such a name too, whose calls are in lower case.
+    name.to_ascii_uppercase().contains("UNIX") || (has_instant && expr.ty != DataType::Boolean)
 }
 
 fn conjuncts(expr: &Expr) -> Vec<&Expr> {

@@ -27,7 +27,7 @@ pub struct SqlProgram {
 enum RegistrationError {
     #[error("`{0}` is not a valid name for a function; use ASCII letters, digits and `_`, and start with a letter")]
     InvalidName(String),
-    #[error("`{0}` is a built-in function; register yours under another name")]
+    #[error("`{0}` is a built-in function that cannot be replaced; register yours under another name")]
     BuiltIn(String),
     #[error("the function `{0}` is registered twice; names are case-insensitive, and cannot be overloaded")]
     Duplicate(String),
@@ -133,7 +133,7 @@ mod tests {
         let refusal = |name| SqlProgram::new().function("one", || 1).function(name, || 2).install().unwrap_err();
         assert!(matches!(refusal("a b"), RegistrationError::InvalidName(_)));
         assert!(matches!(refusal("ONE"), RegistrationError::Duplicate(_)));
-        for name in ["upper", "sum", "row_number", "tumble", "tumble_start"] {
+        for name in ["trim", "cast", "json_value", "row", "not", "sum", "row_number", "tumble", "tumble_start"] {
             assert!(matches!(refusal(name), RegistrationError::BuiltIn(_)), "{name}");
         }
     }
@@ -150,6 +150,8 @@ mod tests {
             .function("earlier", |time: SystemTime| time - Duration::from_micros(1500))
             .function("to_number", |text: &str| text.parse::<i32>())
             .function("sha224", |_: &str| "own".to_owned())
+            .function("sha256", |_: &str| "own".to_owned())
+            .function("coalesce", |_: Option<i32>, _: Option<i32>| -1)
             .function("inverse", |n: i32| 100 / n)
             .function("ticket", || fastrand::i64(..))
             .volatile();
@@ -166,6 +168,9 @@ mod tests {
             ("SELECT CASE WHEN n <> 0 THEN inverse(n) END FROM (VALUES (0), (5)) AS t (n)", "=-|20"),
             ("SELECT n FROM (VALUES (0), (5)) AS t (n) WHERE n <> 0 AND inverse(n) > 1", "=5"),
             ("SELECT sha224('a'), SUBSTRING(SHA2('a', 224), 1, 6)", "=own|abd375"),
+            ("SELECT sha256('a'), SUBSTRING(SHA2('a', 256), 1, 6)", "=own|ca9781"),
+            ("SELECT COALESCE(n, 1), IFNULL(n, 1) FROM (VALUES (CAST(NULL AS INT)), (2)) AS t (n)", "=-1|1|-1|2"),
+            ("CREATE FUNCTION md5 AS 'domain' LANGUAGE RUST; SELECT md5('a://b')", "=b"),
             ("SELECT ticket() = ticket()", "=FALSE"),
             ("SELECT inverse(0)", "the function `INVERSE` panicked: attempt to divide by zero"),
             ("SELECT to_number('a')", "the function `TO_NUMBER` failed: invalid digit"),
@@ -173,7 +178,7 @@ mod tests {
             ("SELECT domian('a')", "did you mean `DOMAIN`?"),
             (&format!("SELECT * FROM {texts}, LATERAL TABLE(domain(s))"), "is not a table function"),
             ("CREATE FUNCTION f AS 'g' LANGUAGE RUST", "its functions are DOMAIN(STRING), OR_ELSE(BIGINT, BIGINT)"),
-            ("CREATE FUNCTION md5 AS 'domain' LANGUAGE RUST", "is a built-in function"),
+            ("CREATE FUNCTION ceil AS 'domain' LANGUAGE RUST", "is a built-in function"),
             (&format!("SELECT SUM(n + ticket()) FROM (SELECT COUNT(*) AS n FROM {texts})"), "is not deterministic"),
         ] {
             let answer = answer(script);
@@ -185,6 +190,7 @@ mod tests {
         for (query, expected) in [
             ("SELECT COUNT(*) FROM t GROUP BY domain(s)", "DOMAIN@2("),
             ("SELECT COUNT(site) FROM t", "DOMAIN@2("),
+            ("SELECT COUNT(*) FROM t GROUP BY sha224(s)", "SHA224("),
             ("SELECT COUNT(f0) FROM t, LATERAL TABLE(words(s))", "WORDS@3("),
         ] {
             let script = format!(

@@ -122,7 +122,7 @@ fn check_sha2(s: Signature) -> Checked {
             s.arguments.pop();
             s.means(&format!("SHA{bits}"))
         }
-        // The name SHA224 may belong to a program's function.
+        // Savepoints identify this call as `SHA2(x, 224)`.
         Some(Value::Int(bits)) if bits != 224 => Err(s.mismatch()),
         _ => s.takes(&[Binary, Integer])?.returns(DataType::String),
     }

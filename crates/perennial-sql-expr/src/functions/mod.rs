@@ -37,7 +37,7 @@ type Compiled = Result<Node, EvalError>;
 /// A scalar function or operator.
 #[derive(Debug)]
 pub struct Function {
-    /// The name that [`call`] takes.
+    /// In upper case. [`call`] takes it, unless the function is a program's.
     pub name: &'static str,
     /// How it is written in SQL.
     pub syntax: &'static str,
@@ -56,7 +56,7 @@ enum Body {
     Strict(fn(&Arguments) -> Evaluated),
     Compiled(fn(Call) -> Compiled),
     Rewritten,
-    User(&'static user::UserFunction),
+    User { function: &'static user::UserFunction, call_name: &'static str },
 }
 
 /// A function that the type rule rewrites to calls of others. Its name is what precedes the parenthesis in `syntax`.
@@ -150,12 +150,11 @@ pub fn all() -> &'static [Function] {
     &TABLE
 }
 
-/// A program's function comes first, because it may be older than the built-in one of its name.
 fn find(name: &str) -> Option<&'static Function> {
     user::find(name).or_else(|| all().iter().find(|function| function.name == name))
 }
 
-/// Checks a call by upper-case name, and casts its arguments to the types that the function needs.
+/// Checks a call of a built-in function by upper-case name, or of a program's by [`user::call_name`], and casts its arguments to the types that the function needs.
 pub fn call(name: &str, arguments: Vec<Expr>) -> Result<Expr, TypeError> {
     let function = find(name).ok_or_else(|| TypeError::UnknownFunction(name.into()))?;
     (function.check)(Signature { function, arguments })
@@ -191,7 +190,7 @@ pub(crate) fn compile(name: &str, expr: &Expr, nodes: Vec<Node>, zone: &Zone) ->
     let node = match function.map(|function| &function.body) {
         Some(Body::Strict(body)) => call.strict(*body),
         Some(Body::Compiled(body)) => body(call),
-        Some(Body::User(function)) => Ok(function.compile(call.nodes)),
+        Some(Body::User { function, .. }) => Ok(function.compile(call.nodes)),
         Some(Body::Rewritten) | None => Err(EvalError::argument("function", name, "it is not allowed here")),
     };
     let node = node.unwrap_or_else(Node::failure);

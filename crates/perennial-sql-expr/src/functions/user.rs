@@ -1,4 +1,7 @@
-//! Functions that a program brings. It installs them once, before it plans, and expressions then name them like built-in ones.
+//! Functions that a program brings. It installs them once, before it plans, and expressions then call them like built-in ones.
+//!
+//! Such a function may have the name of a built-in one. Expressions call it by its name in lower case, so the calls that the planner adds
+//! itself, such as `COALESCE` for `IFNULL`, keep their meaning.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -54,9 +57,9 @@ pub fn install(functions: Vec<UserFunction>) -> bool {
         let function: &'static UserFunction = Box::leak(Box::new(function));
         let Declaration { name, parameters, is_volatile, .. } = &function.declaration;
         let syntax = format!("{name}({})", Vec::from_iter(parameters.iter().map(ToString::to_string)).join(", "));
+        let body = Body::User { function, call_name: name.to_ascii_lowercase().leak() };
         // Any call may fail, so none is moved out of the condition that guards it.
-        Function { body: Body::User(function), is_deterministic: !is_volatile, ..rewritten(syntax.leak(), "", check) }
-            .fallible()
+        Function { body, is_deterministic: !is_volatile, ..rewritten(syntax.leak(), "", check) }.fallible()
     };
     INSTALLED.set(functions.into_iter().map(row).collect()).is_ok()
 }
@@ -66,29 +69,35 @@ pub fn all() -> &'static [Function] {
     INSTALLED.get().map_or(&[], Vec::as_slice)
 }
 
+/// The installed function with this [call name](call_name).
 pub(super) fn find(name: &str) -> Option<&'static Function> {
-    all().iter().find(|function| function.name == name)
+    all().iter().find(|function| matches!(function.body, Body::User { call_name, .. } if call_name == name))
 }
 
-/// The installed function with this upper-case name.
-pub fn declaration(name: &str) -> Option<&'static Declaration> {
-    if let Body::User(function) = find(name)?.body { Some(&function.declaration) } else { None }
+/// What [`call`](super::call) takes for the installed function with this upper-case name.
+pub fn call_name(name: &str) -> Option<&'static str> {
+    all().iter().find_map(|function| match function.body {
+        Body::User { call_name, .. } if function.name == name => Some(call_name),
+        _ => None,
+    })
 }
 
-/// The name of any function in the texts by which savepoints identify expressions.
+/// The name of any called function in the texts by which savepoints identify expressions.
 pub fn versioned_name(name: &str) -> String {
-    match declaration(name).map_or(0, |declared| declared.version) {
-        0 => name.to_owned(),
-        version => format!("{name}@{version}"),
+    let Some(Body::User { function, .. }) = find(name).map(|function| &function.body) else { return name.to_owned() };
+    match &function.declaration {
+        Declaration { name, version: 0, .. } => name.clone(),
+        Declaration { name, version, .. } => format!("{name}@{version}"),
     }
 }
 
 fn check(call: Signature) -> Checked {
-    let Declaration { parameters, result, .. } = declaration(call.function.name).ok_or_else(|| call.mismatch())?;
+    let Body::User { function, call_name } = call.function.body else { return Err(call.mismatch()) };
+    let Declaration { parameters, result, .. } = &function.declaration;
     call.require(call.arguments.len() == parameters.len())?;
     let arguments = call.arguments.iter().zip(parameters).map(|(argument, ty)| assign(argument.clone(), ty));
     let arguments = arguments.collect::<Result<_, _>>().map_err(|_| call.mismatch())?;
-    Ok(Expr { kind: ExprKind::Call(call.function.name, arguments), ty: result.clone() })
+    Ok(Expr { kind: ExprKind::Call(call_name, arguments), ty: result.clone() })
 }
 
 impl UserFunction {

@@ -10,6 +10,7 @@ use super::syntax::Call;
 use super::{Binder, Result, build, literal, window};
 use crate::SqlError;
 use crate::logical::Ranking;
+use crate::parse::dialect::has_keyword_arguments;
 use crate::parse::query::types::{self, Length};
 
 impl Block<'_> {
@@ -143,14 +144,13 @@ impl Block<'_> {
     }
 }
 
-/// Whether a call of this upper-case name means something other than a user's function.
+/// Whether a call of this upper-case name means something other than a user's function. Built-in scalar functions are not reserved, so a
+/// new one breaks no program, unless the parser reads their calls in a way of its own.
 pub fn is_reserved_function_name(name: &str) -> bool {
-    const SYNTAX: &str =
-        "CAST TRY_CAST GROUPING GROUPING_ID LAG TUMBLE HOP SESSION CUMULATE TABLE DESCRIPTOR UNNEST EXPLODE";
-    // Programs of earlier releases could use these names, and keep their own functions.
-    const ADDED_LATER: [&str; 1] = ["SHA224"];
-    let built_in = functions::all().iter().map(|function| function.name).filter(|name| !ADDED_LATER.contains(name));
-    SYNTAX.split(' ').chain(built_in).any(|known| known == name)
+    const SYNTAX: &str = "GROUPING GROUPING_ID LAG TUMBLE HOP SESSION CUMULATE TABLE DESCRIPTOR UNNEST EXPLODE \
+        AND OR NOT IN LIKE CASE ROW ARRAY MAP PROCTIME CURRENT_TIMESTAMP CURRENT_DATE CURRENT_TIME LOCALTIME LOCALTIMESTAMP";
+    SYNTAX.split(' ').any(|known| known == name)
+        || has_keyword_arguments(name)
         || aggregate::by_name(name).is_some()
         || Ranking::by_name(name).is_some()
         || window::auxiliary_function(name).is_some()

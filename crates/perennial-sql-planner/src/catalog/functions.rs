@@ -20,13 +20,13 @@ fn alias(target: &Target) -> Result<String, SqlError> {
 }
 
 fn registered(name: &str) -> Option<&'static str> {
-    user::declaration(name).map(|declared| declared.name.as_str())
+    user::all().iter().map(|function| function.name).find(|known| *known == name)
 }
 
 impl Catalog {
-    /// The registered function that an upper-case name stands for.
+    /// The [call name](user::call_name) of the registered function that an upper-case name stands for.
     pub(crate) fn user_function(&self, name: &str) -> Option<&'static str> {
-        self.function_aliases.get(name).copied().or_else(|| registered(name))
+        user::call_name(self.function_aliases.get(name).copied().unwrap_or(name))
     }
 
     pub(crate) fn user_function_names(&self) -> impl Iterator<Item = &str> {
@@ -52,7 +52,10 @@ impl Catalog {
             })
         })?;
         if is_reserved_function_name(&name) {
-            let error = SqlError::new(name_span(&target.name), format!("`{name}` is a built-in function"));
+            let error = SqlError::new(
+                name_span(&target.name),
+                format!("`{name}` is a built-in function that cannot be replaced"),
+            );
             return Err(error.hint("choose another name"));
         }
         if self.function_aliases.contains_key(&name) {

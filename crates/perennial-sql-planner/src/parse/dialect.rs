@@ -14,6 +14,7 @@ use sqlparser::dialect::{Dialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 
+pub(crate) use self::calls::has_keyword_arguments;
 type Parsed<T> = Result<T, ParserError>;
 
 /// Names are case-sensitive and quoted with backticks; strings have no backslash escapes.

@@ -9,9 +9,15 @@ use super::words::{self, accept, accept_any, expect};
 use super::{FlinkDialect, Parsed, json};
 use crate::parse::query::{parser_error, types};
 
-/// Parses a call from its opening parenthesis. `keyword` is the name in upper case, or empty if it was quoted.
-pub(super) fn parse(parser: &mut Parser, name: Ident, keyword: &str) -> Parsed<Expr> {
-    let arguments: fn(&mut Parser) -> Parsed<Vec<Expr>> = match keyword {
+type ParseArguments = fn(&mut Parser) -> Parsed<Vec<Expr>>;
+
+/// Whether the calls of this upper-case name have a grammar of their own.
+pub(crate) fn has_keyword_arguments(name: &str) -> bool {
+    keyword_arguments(name).is_some()
+}
+
+fn keyword_arguments(name: &str) -> Option<ParseArguments> {
+    let arguments: ParseArguments = match name {
         "CAST" | "TRY_CAST" => |parser| Ok(vec![parser.parse_expr()?, target(parser, "AS")?]),
         "EXTRACT" => |parser| Ok(vec![unit(parser)?, after(parser, "FROM")?]),
         "FLOOR" | "CEIL" | "CEILING" => floor,
@@ -28,8 +34,14 @@ pub(super) fn parse(parser: &mut Parser, name: Ident, keyword: &str) -> Parsed<E
         "JSON_VALUE" => json::value,
         "JSON_QUERY" => json::query,
         "JSON_EXISTS" => json::exists,
-        _ => return parser.parse_function(vec![name].into()),
+        _ => return None,
     };
+    Some(arguments)
+}
+
+/// Parses a call from its opening parenthesis. `keyword` is the name in upper case, or empty if it was quoted.
+pub(super) fn parse(parser: &mut Parser, name: Ident, keyword: &str) -> Parsed<Expr> {
+    let Some(arguments) = keyword_arguments(keyword) else { return parser.parse_function(vec![name].into()) };
     parser.expect_token(&Token::LParen)?;
     let arguments = arguments(parser)?;
     parser.expect_token(&Token::RParen)?;
