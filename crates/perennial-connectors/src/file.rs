@@ -47,9 +47,12 @@ pub(crate) use bad_row::explain;
 pub use bucket::BucketAssigner;
 pub use compression::Compression;
 pub use error::FileError;
+pub(crate) use part::{Part, PartNames};
 pub use rolling::RollingPolicy;
+pub(crate) use seen::Fingerprint;
 pub use sink::FileSink;
 pub use source::FileSource;
+pub(crate) use two_phase::FileTransaction;
 
 #[cfg(feature = "s3")]
 use ahead::ReadAhead;

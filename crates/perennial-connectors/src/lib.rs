@@ -45,6 +45,7 @@ mod iceberg;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod lines;
+mod migrate;
 #[cfg(feature = "mysql")]
 #[doc(hidden)]
 pub mod mysql;

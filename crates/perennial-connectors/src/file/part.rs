@@ -20,7 +20,7 @@ const WRITTEN: &str = ".written";
 
 /// What the names of parts begin and end with. Flink's `OutputFileConfig`.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
-pub(super) struct PartNames {
+pub(crate) struct PartNames {
     pub(super) prefix: String,
     pub(super) suffix: String,
 }
@@ -35,15 +35,15 @@ impl Default for PartNames {
 ///
 /// An attempt is known by [`attempt_of`] a job: jobs that start from the same savepoint count their checkpoints alike.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
-pub(super) struct Part {
-    pub(super) subtask: u32,
-    pub(super) attempt: u32,
+pub(crate) struct Part {
+    pub(crate) subtask: u32,
+    pub(crate) attempt: u32,
     /// The first checkpoint it is in.
-    pub(super) checkpoint: u64,
-    pub(super) counter: u32,
-    pub(super) bucket: String,
+    pub(crate) checkpoint: u64,
+    pub(crate) counter: u32,
+    pub(crate) bucket: String,
     /// The newest checkpoint with records that the one before does not have. 0: its version did not say.
-    pub(super) newest: u64,
+    pub(crate) newest: u64,
 }
 
 /// Bits for the number of an attempt. Those above tell jobs apart.

@@ -8,16 +8,17 @@ use std::collections::BTreeMap;
 use perennial::{Record, UserError};
 
 use super::find::FoundFile;
+use crate::migrate;
 
 /// Shortest time between two warnings about changed files, and how many of them one warning names.
 const WARNING_INTERVAL_MS: u64 = 10_000;
 const WARNING_NAMES_MAX: usize = 10;
 
-/// Version of what follows the names in an element of the state. Older releases write nothing there, and ignore it.
+/// Version of what follows the names in an element of the state.
 const DETAILS_VERSION: u8 = 1;
 
-/// Of a file when it was read or last reported. `None` if an older release has read it.
-type Fingerprint = Option<u32>;
+/// Of a file when it was read or last reported. `None` until a listing shows a file that was restored without one.
+pub(crate) type Fingerprint = Option<u32>;
 
 /// The files that were given to readers.
 #[derive(Default)]
@@ -69,7 +70,7 @@ pub(super) fn encode_details<'a>(files: impl Iterator<Item = &'a Fingerprint>, e
 /// Reads what follows so many names.
 pub(super) fn decode_details(rest: &[u8], count: usize) -> Result<Vec<Fingerprint>, UserError> {
     // The names are enough to read no file twice, so details of another version are left out.
-    let Some(mut rest) = rest.strip_prefix(&[DETAILS_VERSION]) else { return Ok(vec![None; count]) };
+    let Some(mut rest) = rest.strip_prefix(&[DETAILS_VERSION]) else { return Ok(migrate::fingerprints(count)) };
     (0..count).map(|_| Ok(Fingerprint::decode(&mut rest)?)).collect()
 }
 

@@ -54,16 +54,16 @@ const DESCRIPTORS_MAX: usize = 32;
 
 /// What one checkpoint has of a subtask. All is empty when only earlier commits had to be made durable.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
-pub(super) struct FileTransaction {
+pub(crate) struct FileTransaction {
     /// Where its parts are, by what that directory is known, and what they are called.
-    directory: String,
-    mark: String,
-    names: PartNames,
-    checkpoint: u64,
+    pub(crate) directory: String,
+    pub(crate) mark: String,
+    pub(crate) names: PartNames,
+    pub(crate) checkpoint: u64,
     /// Parts it commits.
-    finished: Vec<Part>,
+    pub(crate) finished: Vec<Part>,
     /// Parts that go on, and how many bytes of each are in this checkpoint.
-    going_on: Vec<(Part, u64)>,
+    pub(crate) going_on: Vec<(Part, u64)>,
 }
 
 impl FileTransaction {
@@ -445,7 +445,7 @@ impl<T> ResumableSink<T> for TwoPhaseParts<T> {
     const IS_BLOCKING: bool = false;
 
     fn former_transaction(bytes: &[u8]) -> Option<FileTransaction> {
-        first_release::transaction(bytes)
+        crate::migrate::file_transaction(bytes)
     }
 
     fn resume(&mut self, opening: Opening<'_, FileTransaction, History>) -> Result<(), UserError> {
@@ -479,7 +479,6 @@ impl<T> ResumableSink<T> for TwoPhaseParts<T> {
     }
 }
 
-mod first_release;
 mod home;
 mod in_sight;
 mod open_part;

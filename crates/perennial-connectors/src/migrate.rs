@@ -1,11 +1,11 @@
-//! Transactions as the first release wrote them. Its checkpoints have no layouts, so nobody else knows which fields have come since.
+//! Converts the state that earlier releases stored, where schema evolution cannot. Only decoders call this module.
 
 use perennial::Record;
 use perennial_types::layout::decoded;
 
-use super::FileTransaction;
-use crate::file::part::{Part, PartNames};
+use crate::file::{FileTransaction, Fingerprint, Part, PartNames};
 
+/// A [`FileTransaction`] of release 0.1.0. Its checkpoints have no layouts, so a restore cannot add the later fields.
 #[derive(Clone, Record)]
 struct FirstTransaction {
     directory: String,
@@ -31,19 +31,22 @@ impl From<FirstPart> for Part {
     }
 }
 
-/// The transaction in these bytes, if the first release wrote them.
-pub(super) fn transaction(bytes: &[u8]) -> Option<FileTransaction> {
+/// The transaction in these bytes, if release 0.1.0 wrote them.
+pub(crate) fn file_transaction(bytes: &[u8]) -> Option<FileTransaction> {
     let FirstTransaction { directory, mark, names, checkpoint, finished, going_on } = decoded(bytes).ok()?;
     let finished = finished.into_iter().map(Part::from).collect();
     let going_on = going_on.into_iter().map(|(part, bytes)| (part.into(), bytes)).collect();
     Some(FileTransaction { directory, mark, names, checkpoint, finished, going_on })
 }
 
+/// The fingerprints of so many monitored files, of which releases up to 0.1.2 stored only the names. The next listing supplies them.
+pub(crate) fn fingerprints(count: usize) -> Vec<Fingerprint> {
+    vec![None; count]
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::TwoPhaseParts;
     use super::*;
-    use crate::resumable::ResumableSink;
 
     /// From a savepoint of commit 0459bb9: two parts are finished, and one goes on.
     const WRITTEN: &[u8] =
@@ -63,8 +66,7 @@ mod tests {
             bucket: "bucket=0".to_owned(),
             newest: 0,
         };
-        let FileTransaction { directory, finished, going_on, .. } =
-            TwoPhaseParts::<u64>::former_transaction(WRITTEN).unwrap();
+        let FileTransaction { directory, finished, going_on, .. } = file_transaction(WRITTEN).unwrap();
         assert_eq!(directory, "/tmp/out");
         assert_eq!(finished, [part(1, 0), part(2, 0)]);
         assert_eq!(going_on, [(part(2, 1), 540)]);
