@@ -41,12 +41,6 @@ pub(super) struct Accumulator {
 }
 
 impl Accumulator {
-    fn loaded_sums(&mut self) -> Option<&mut ExactSums> {
-        let sums = self.exact.as_deref_mut()?;
-        sums.load(&self.value, self.count);
-        Some(sums)
-    }
-
     pub(super) fn sets(&self) -> Option<Range<i64>> {
         (self.first_set != 0).then(|| self.first_set..self.first_set + SET_COUNT)
     }
@@ -251,7 +245,7 @@ impl Call {
 
     /// Adds one number, or removes it if `sign` is -1.
     fn add_exactly(&self, acc: &mut Accumulator, number: &Value, sign: i64) {
-        let Some(sums) = acc.loaded_sums() else { return };
+        let Some(sums) = &mut acc.exact else { return };
         let number = numeric::float(number);
         sums.add(number, sign);
         if is_variance(&self.spec.function) {
@@ -261,9 +255,9 @@ impl Call {
         self.round(acc);
     }
 
-    fn merge_exactly(&self, acc: &mut Accumulator, mut other: Accumulator) {
-        let Some((sums, other_sums)) = acc.loaded_sums().zip(other.loaded_sums()) else { return };
-        sums.merge(std::mem::take(other_sums));
+    fn merge_exactly(&self, acc: &mut Accumulator, other: Accumulator) {
+        let Some((sums, other_sums)) = acc.exact.as_mut().zip(other.exact) else { return };
+        sums.merge(*other_sums);
         acc.count += other.count;
         self.round(acc);
     }

@@ -1,7 +1,8 @@
 //! Sums of floating-point numbers that depend only on which numbers they contain, so that a retraction leaves no trace.
 
+mod migrate;
+
 use perennial::Record;
-use perennial_sql_expr::Value;
 
 use super::dyadic::Dyadic;
 use super::numeric::Moments;
@@ -9,9 +10,9 @@ use super::numeric::Moments;
 /// The exact form of an accumulator's sum or moments. The accumulator has the rounded form, from which results are computed.
 #[derive(Clone, Debug, Default, Record)]
 pub(super) struct ExactSums {
-    /// False in state of a release that stored only the rounded form, until that is [loaded](Self::load).
+    /// Whether it has had a term. This tells it from the default that a restore adds to older state, which [`migrate`] fills.
     is_loaded: bool,
-    /// The loaded form was not finite, so the finite terms in it are unknown.
+    /// The migrated form was not finite, so the finite terms in it are unknown.
     has_lost_terms: bool,
     nans: i64,
     positive_infinities: i64,
@@ -23,30 +24,9 @@ pub(super) struct ExactSums {
 }
 
 impl ExactSums {
-    /// Takes the rounded form of `count` numbers as exact, unless the exact sums are known.
-    pub(super) fn load(&mut self, rounded: &Value, count: i64) {
-        if std::mem::replace(&mut self.is_loaded, true) {
-            return;
-        }
-        match rounded {
-            Value::Float(sum) => {
-                self.add(*sum, 1);
-                self.has_lost_terms = !sum.is_finite();
-            }
-            Value::List(_) => self.load_moments(&Moments::of(rounded), count),
-            _ => {}
-        }
-    }
-
-    fn load_moments(&mut self, moments: &Moments, count: i64) {
-        match [moments.origin, moments.sum, moments.squares].map(Dyadic::from_float) {
-            [Some(origin), Some(sum), Some(squares)] => (self.sum, self.squares) = shift(sum, squares, count, &origin),
-            _ => self.has_lost_terms = true,
-        }
-    }
-
     /// Adds a number, or removes it if `sign` is -1.
     pub(super) fn add(&mut self, number: f64, sign: i64) {
+        self.is_loaded = true;
         match Dyadic::from_float(number) {
             Some(term) => self.sum.add(signed(term, sign)),
             None if number.is_nan() => self.nans += sign,
@@ -63,6 +43,7 @@ impl ExactSums {
     }
 
     pub(super) fn merge(&mut self, other: Self) {
+        self.is_loaded = true;
         self.has_lost_terms |= other.has_lost_terms;
         self.nans += other.nans;
         self.positive_infinities += other.positive_infinities;

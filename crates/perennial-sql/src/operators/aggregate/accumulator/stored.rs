@@ -47,7 +47,8 @@ impl super::Accumulator {
     pub(in crate::operators::aggregate) fn decode(fields: &mut &[u8]) -> Result<Self, DecodeError> {
         let Accumulator { count, value, extra, first_set } = Accumulator::decode(fields)?;
         let has_exact_sums = fields.starts_with(&EXACT_MARKER.to_le_bytes());
-        let exact = if has_exact_sums { Some(Box::new(ExactField::decode(fields)?.sums)) } else { None };
+        let exact = if has_exact_sums { Some(ExactField::decode(fields)?.sums) } else { None };
+        let exact = exact.map(|sums| Box::new(sums.migrated(&value, count)));
         Ok(Self { count, value, extra, first_set, exact })
     }
 

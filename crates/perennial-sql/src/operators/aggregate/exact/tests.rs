@@ -183,8 +183,7 @@ fn a_retracted_outlier_leaves_an_exact_variance_of_integers_and_decimals() {
 #[test]
 fn an_older_sum_is_one_term_unless_it_is_not_finite() {
     let after = |stored: f64, number: f64, sign: i64| {
-        let mut sums = ExactSums::default();
-        sums.load(&Value::Float(stored), 2);
+        let mut sums = ExactSums::default().migrated(&Value::Float(stored), 2);
         sums.add(number, sign);
         sums.rounded_sum()
     };
