@@ -128,7 +128,7 @@ impl JobFile {
                 YamlError::NotAMap { line, found } => LoadError::NotOptions { origin: file.at(line), found },
             }))
         })?;
-        let mut parser = Parser { text, file, mistakes: Vec::new() };
+        let mut parser = Parser { text: &text, file, mistakes: Vec::new() };
         parser.fields(root);
         let Parser { file, mut mistakes, .. } = parser;
         let is_sql = file.lines.contains_key(&Field::Sql);
