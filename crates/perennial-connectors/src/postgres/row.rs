@@ -100,12 +100,10 @@ fn convert(value: &str, column_type: &str) -> serde_json::Result<Option<Box<RawV
         }
         ("smallint" | "integer" | "bigint", Some(_)) => Ok(whole_number(value)),
         // The server would store the characters of `[1,2]`.
-        ("bytea", Some(b'[')) => {
-            to_raw_value(&format!("\\x{}", perennial_types::hex(&serde_json::from_str::<Vec<u8>>(value)?))).map(Some)
-        }
+        ("bytea", Some(b'[')) => to_raw_value(&bytea(&serde_json::from_str::<Vec<u8>>(value)?)).map(Some),
         ("bytea[]", Some(b'[')) if !value.contains('"') => {
             let items: Vec<Option<Vec<u8>>> = serde_json::from_str(value)?;
-            to_raw_value(&Vec::from_iter(items.iter().map(|item| item.as_deref().map(hex)))).map(Some)
+            to_raw_value(&Vec::from_iter(items.iter().map(|item| item.as_deref().map(bytea)))).map(Some)
         }
         (_, Some(b'{' | b'[')) if column_type != "jsonb" && value.contains('{') => sorted(value, DEPTH_MAX).map(Some),
         _ => Ok(None),
@@ -140,6 +138,10 @@ fn sorted(json: &str, depth: u8) -> serde_json::Result<Box<RawValue>> {
 fn document(text: &str) -> Option<Box<RawValue>> {
     let document: Box<RawValue> = serde_json::from_str(text).ok()?;
     document.get().starts_with(['{', '[']).then_some(document)
+}
+
+fn bytea(bytes: &[u8]) -> String {
+    format!("\\x{}", perennial_types::hex(bytes))
 }
 
 #[cfg(test)]
