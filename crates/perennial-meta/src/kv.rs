@@ -187,7 +187,7 @@ pub(crate) mod testing {
     where
         K::Value: PartialEq + Debug,
     {
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        let hex = perennial_types::hex;
         assert_eq!(hex(&K::key(key)), key_hex, "key of {}", K::NAME);
         let bytes = K::encode(value);
         assert_eq!(hex(&bytes), value_hex, "value of {}", K::NAME);

@@ -258,7 +258,7 @@ mod tests {
 
     #[test]
     fn layout_is_frozen() {
-        let hex: String = marker().encode().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex: String = perennial_types::hex(&marker().encode());
         assert_eq!(
             hex,
             "504d524b03010101010101010101010101010101010102030505050505050505050505050505050501070901010404040404040404040404040404040402ac02046a6d2d32ac02514141b4"

@@ -341,7 +341,7 @@ fn the_entry_of_the_feature_gate_keeps_its_bytes() {
 
 #[test]
 fn commands_keep_their_bytes() {
-    let hex = |command: Command| command.encode().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let hex = |command: Command| perennial_types::hex(&command.encode());
     let cluster = ClusterId::from_bytes([1; 16]);
     assert_eq!(hex(Command::Bootstrap { cluster }), format!("0100{}", "01".repeat(16)));
     assert_eq!(hex(Command::Lead { leader: JobManagerId(2), at_ms: 300 }), "010102ac02");

@@ -54,7 +54,7 @@ fn append(indexes: [u64; 3]) -> raft::AppendRequest {
 #[track_caller]
 fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, golden: &str) -> T {
     let bytes = wire::encode(value);
-    assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), format!("01{golden}"));
+    assert_eq!(perennial_types::hex(&bytes), format!("01{golden}"));
     for length in 0..bytes.len() {
         assert!(wire::decode::<T>(&bytes[..length]).is_err(), "cut at {length}");
     }

@@ -74,7 +74,7 @@ mod tests {
             r#""context":"d","dependencies":[{"database":"d"},{"connection":["d","c"]}],"columns":[["n","INT"]],"#,
             r#""table":{"sql":"c","secrets":[]},"options":{"k":"v"},"slots":["s"]}"#
         );
-        let hex: String = postcard::to_stdvec(json).unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex: String = perennial_types::hex(&postcard::to_stdvec(json).unwrap());
         let entry = Stored(serde_json::from_str(json).unwrap());
         check_golden::<Entries>(&entry.0.name, &entry, "220201640174", &format!("01{hex}"));
         let head = Head { version: 7, requests: vec![RequestId::from_bytes([2; 16])] };

@@ -41,7 +41,7 @@ mod tests {
     #[test]
     fn bytes_are_stable() {
         let json = r#"{"name":"a","index":7,"current":null,"rollout":null,"job":null,"restore":null,"has_run":false,"is_deleting":false,"history":[]}"#;
-        let hex: String = json.bytes().map(|byte| format!("{byte:02x}")).collect();
+        let hex: String = perennial_types::hex(json.as_bytes());
         let value = Stored(Deployment { name: "a".to_owned(), index: 7, ..Deployment::default() });
         check_golden::<Deployments>(&"a".to_owned(), &value, "2161", &format!("017f{hex}"));
     }

@@ -277,7 +277,7 @@ fn checkpoints_of_one_job_are_none_of_another() {
 
 #[test]
 fn commands_keep_their_bytes() {
-    let hex = |command: Command| command.encode().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let hex = |command: Command| perennial_types::hex(&command.encode());
     let id = "01".repeat(16);
     let reserve = reserve_kind(300, SnapshotKind::Suspend { drain: true }, "/s", &[2, 3]);
     assert_eq!(hex(reserve), format!("010b{id}ac020201022f7300020203ac02"));

@@ -157,9 +157,9 @@ fn requests_and_answers_are_bounded() {
 
 #[test]
 fn commands_keep_their_bytes() {
-    let hex = |command: Command| command.encode().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let hex = |command: Command| perennial_types::hex(&command.encode());
     let (id, five) = ("01".repeat(16), "05".repeat(16));
-    let directory: String = "/s/savepoint-0badc0".bytes().map(|byte| format!("{byte:02x}")).collect();
+    let directory: String = perennial_types::hex("/s/savepoint-0badc0".as_bytes());
     assert_eq!(hex(ask(5)), format!("010f{id}{five}010113{directory}0028"));
     assert_eq!(hex(fail(5)), format!("0110{id}{five}03776879"));
 }
