@@ -48,6 +48,8 @@ pub(crate) enum Bug {
     VoteForgotten,
     /// A member that restarts has forgotten entries it had synced.
     ForgetsSynced,
+    /// A member that restarts after a failed sync builds on records that only the page cache has.
+    TrustsPageCache,
     /// The state of a member loses a change now and then.
     LosesAChange,
     /// A TaskManager obeys a deposed leader.

@@ -9,7 +9,8 @@
 //! ```
 //!
 //! What is found there is made durable before it is read: a member that was killed between writing and syncing would
-//! otherwise acknowledge, after its restart, what a power cut still takes away.
+//! otherwise acknowledge, after its restart, what a power cut still takes away. A sync does not make up for one that
+//! has failed, so the log writes its last file again. Marker and snapshots get their names only after a successful sync.
 
 use std::fs::{File, OpenOptions};
 use std::io;

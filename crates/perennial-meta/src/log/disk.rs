@@ -9,7 +9,7 @@ use super::record::{StoredLogId, StoredPayload, StoredVote};
 use crate::raft::Entry;
 
 /// Records in order. They are durable as far as the newest flush that has ended; after a crash there are those, and of
-/// the later ones any first part.
+/// the later ones any first part. All records of a log that was just opened are durable, also those of a failed flush.
 ///
 /// Two implementations: [`super::wal`], and the simulation's model. A call per batch, so that the choice costs an entry
 /// nothing.

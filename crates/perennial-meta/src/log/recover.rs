@@ -8,11 +8,16 @@
 //!   is zeros. So of a torn record one sector at least is zeros as far as the record reaches; of a record with a flipped bit
 //!   none is, unless the body has zeros of that length.
 //!
+//! What is read may be in the page cache only: after a failed sync, Linux keeps the pages readable but marks them clean, so
+//! no later sync writes them (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020). The last file is
+//! therefore written again. The others are durable, because the writer leaves a file only after a successful sync.
+//!
 //! Behind this stands the marker, which refuses a log that ends before what this member knew to be committed
 //! ([`crate::marker`]).
 
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::index::Index;
@@ -73,15 +78,15 @@ fn list(dir: &Path) -> io::Result<Vec<u32>> {
     Ok(segments)
 }
 
-/// Opens the file of the end for writing, with zeros after it: a record that is left there must not be taken for one that
-/// follows what is written next. `bytes` is what the file has.
+/// Opens the file of the end for writing, and writes all of it again from `bytes`, which were read from it. Zeros follow the end:
+/// a record that is left there must not be taken for one that follows what is written next.
+///
+/// The records keep their bytes and their blocks, so a crash meanwhile cannot damage a durable record.
 fn make_ready(dir: &Path, end: Place, bytes: &[u8]) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).open(path_of(dir, end.segment))?;
-    let is_clean = bytes.iter().skip(end.offset as usize).all(|byte| *byte == 0);
-    if !is_clean || bytes.len() < SEGMENT_BYTES {
-        writer::write_zeros(&file, end.offset as usize, bytes.len().max(SEGMENT_BYTES))?;
-        file.sync_all()?;
-    }
+    file.write_all_at(bytes.get(..end.offset as usize).unwrap_or(bytes), 0)?;
+    writer::write_zeros(&file, end.offset as usize, bytes.len().max(SEGMENT_BYTES))?;
+    file.sync_all()?;
     Ok(file)
 }
 
@@ -202,4 +207,24 @@ fn is_torn(rest: &[u8], end: Place) -> bool {
         (at, rest) = (at + part, after);
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The file stands for the disk, and `cached` for the page cache after a failed sync.
+    #[test]
+    fn records_and_zeros_that_only_the_page_cache_had_are_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, end) = (path_of(dir.path(), 1), Place { segment: 1, offset: 20_000 });
+        let mut cached = vec![7; end.offset as usize];
+        cached.resize(SEGMENT_BYTES, 0);
+        let mut on_disk = cached.clone();
+        on_disk[8192..16_384].fill(0);
+        on_disk[24_576..28_672].fill(9);
+        std::fs::write(&path, on_disk).unwrap();
+        make_ready(dir.path(), end, &cached).unwrap();
+        assert!(std::fs::read(&path).unwrap() == cached);
+    }
 }

@@ -2,6 +2,9 @@
 //!
 //! A crash leaves of the unsynced records any first part, as of the unflushed batches. Marker and snapshots are real
 //! files in memory; a crash comes before or after a change of theirs, never in its middle.
+//!
+//! The page cache may outlive a process that ends for a failed sync. The records of that sync then stay readable, and later syncs
+//! succeed without writing them. Unless they are written again, the next crash cuts the log off before them.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -43,6 +46,8 @@ struct State {
     log_sync: Option<Duration>,
     /// The next sync fails.
     broken: bool,
+    /// A sync of the running process has failed.
+    has_failed: bool,
 }
 
 /// What a crash took.
@@ -65,10 +70,16 @@ impl Disk {
             stalled: false,
             log_sync: None,
             broken: false,
+            has_failed: false,
         })))
     }
 
+    /// Writes the end of the log again, as the recovery of the files does.
     pub(super) fn open_log(&self) -> Box<dyn LogDisk> {
+        let mut state = self.lock();
+        if state.bug != Some(Bug::TrustsPageCache) {
+            state.log.hole = None;
+        }
         Box::new(LogModel(self.clone()))
     }
 
@@ -110,7 +121,7 @@ impl Disk {
     /// The process is gone: forgets a part of what was not synced.
     pub(super) fn crash(&self) -> Lost {
         let mut state = self.lock();
-        let State { rng, bug, log, tree, .. } = &mut *state;
+        let State { rng, bug, log, tree, has_failed, .. } = &mut *state;
         let mut kept = rng.random_range(log.synced..=log.journal.len());
         if *bug == Some(Bug::VoteForgotten) {
             kept = log.synced;
@@ -118,9 +129,17 @@ impl Disk {
         if *bug == Some(Bug::ForgetsSynced) {
             kept = log.synced.saturating_sub(rng.random_range(0..12));
         }
+        let mut hole = None;
+        if std::mem::take(has_failed) && rng.random_ratio(2, 3) {
+            hole = log.hole.or((kept < log.journal.len()).then_some(kept));
+            kept = log.journal.len();
+        } else if let Some(first_lost) = log.hole {
+            kept = kept.min(first_lost);
+        }
         let records = log.journal.len() - kept;
         log.journal.truncate(kept);
         log.rebuild();
+        log.hole = hole;
         let kept = rng.random_range(0..=tree.unflushed.len());
         let batches = tree.unflushed.len() - kept;
         tree.unflushed.truncate(kept);
@@ -159,6 +178,8 @@ struct Log {
     journal: Vec<Record>,
     /// Records that a crash leaves.
     synced: usize,
+    /// The first record that only the page cache has, although it counts as synced.
+    hole: Option<usize>,
     positions: Positions,
     entries: BTreeMap<u64, (StoredLogId, StoredPayload)>,
     syncs: u64,
@@ -274,6 +295,7 @@ impl LogDisk for LogModel {
         perennial_base::spawn(async move {
             tokio::time::sleep(delay).await;
             if std::mem::take(&mut disk.lock().broken) {
+                disk.lock().has_failed = true;
                 return flush.done(Err(io::Error::from_raw_os_error(5)));
             }
             match bug {

@@ -223,6 +223,12 @@ fn a_member_that_forgets_what_it_synced_is_caught() {
 
 #[test]
 #[ignore = "slow: takes several CPU-seconds"]
+fn trusting_the_page_cache_after_a_failed_sync_is_caught() {
+    catch(Bug::TrustsPageCache, "has lost data");
+}
+
+#[test]
+#[ignore = "slow: takes several CPU-seconds"]
 fn a_state_that_loses_a_change_is_caught() {
     catch(Bug::LosesAChange, "differs from the others");
 }
