@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Stdio;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use perennial_types::config::options;
 use perennial_types::with_port;
+use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
@@ -66,6 +68,9 @@ pub(crate) fn environment(config: &BTreeMap<String, String>) -> Vec<(OsString, O
 /// fetched artifact open until its exec, which is over at once.
 const BUSY_RETRIES: u32 = 50;
 const BUSY_WAIT: Duration = Duration::from_millis(2);
+
+/// How often `/proc` is read for an adopted process that has no pidfd.
+const POLL_PERIOD: Duration = Duration::from_millis(20);
 
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,6 +140,8 @@ pub(crate) struct Process {
 enum Kind {
     Child(Child),
     Adopted(pipe::Receiver),
+    /// Adopted without a pidfd: Linux has none before 5.3, and a seccomp profile may forbid it.
+    Polled,
 }
 
 impl Process {
@@ -176,15 +183,19 @@ impl Process {
     /// The process with this id and start time, if it is alive.
     pub(crate) fn adopt(pid: i32, start_ticks: u64) -> Option<Self> {
         let pid = Pid::from_raw(pid)?;
-        let handle = pidfd_open(pid, PidfdFlags::NONBLOCK).ok()?;
+        // Linux before 5.10 refuses `NONBLOCK`, which is not needed because the handle is never read.
+        Self::adopt_with(pid, start_ticks, pidfd_open(pid, PidfdFlags::empty()).ok())
+    }
+
+    fn adopt_with(pid: Pid, start_ticks: u64, handle: Option<OwnedFd>) -> Option<Self> {
         // Compared after opening: from here on the handle cannot come to mean another process.
         if self::start_ticks(pid).ok()? != start_ticks || !is_running(pid) {
             return None;
         }
         // A process handle becomes readable when the process ends. tokio's pipe waits for that on any descriptor, and
         // unlike its `AsyncFd` without unsafe code.
-        let handle = pipe::Receiver::from_owned_fd_unchecked(handle).ok()?;
-        Some(Self { pid, start_ticks, kind: Kind::Adopted(handle) })
+        let handle = handle.and_then(|handle| pipe::Receiver::from_owned_fd_unchecked(handle).ok());
+        Some(Self { pid, start_ticks, kind: handle.map_or(Kind::Polled, Kind::Adopted) })
     }
 
     /// Process id.
@@ -218,6 +229,12 @@ impl Process {
                 _ = handle.readable().await;
                 Ended::Unknown
             }
+            Kind::Polled => {
+                while !has_ended(self.pid, self.start_ticks) {
+                    tokio::time::sleep(POLL_PERIOD).await;
+                }
+                Ended::Unknown
+            }
         }
     }
 
@@ -236,6 +253,14 @@ fn start_ticks(pid: Pid) -> io::Result<u64> {
 /// Neither ended nor waiting to be collected by its parent.
 fn is_running(pid: Pid) -> bool {
     stat_field(pid, 3).is_ok_and(|state| state != "Z" && state != "X")
+}
+
+/// Whether the process with this start time is known to have ended. Other errors, such as a lack of file descriptors, prove nothing.
+fn has_ended(pid: Pid, started: u64) -> bool {
+    match start_ticks(pid) {
+        Ok(ticks) => ticks != started || stat_field(pid, 3).is_ok_and(|state| state == "Z" || state == "X"),
+        Err(error) => matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::SRCH)),
+    }
 }
 
 fn stat_field(pid: Pid, number: usize) -> io::Result<String> {
@@ -326,5 +351,18 @@ mod tests {
         assert_eq!(adopted.ended().await, Ended::Unknown);
         child.ended().await;
         assert!(Process::adopt(child.pid(), child.start_ticks()).is_none());
+    }
+
+    #[tokio::test]
+    async fn a_process_is_adopted_and_watched_without_a_pidfd() {
+        let tmp = tempfile::tempdir().unwrap();
+        let mut child = spawn(tmp.path(), "exec sleep 600").await;
+        assert!(Process::adopt_with(child.pid, child.start_ticks + 1, None).is_none());
+        let mut adopted = Process::adopt_with(child.pid, child.start_ticks, None).unwrap();
+        assert!(tokio::time::timeout(3 * POLL_PERIOD, adopted.ended()).await.is_err(), "it still runs");
+        adopted.kill();
+        assert_eq!(adopted.ended().await, Ended::Unknown, "its parent has not collected it yet");
+        child.ended().await;
+        assert_eq!(adopted.ended().await, Ended::Unknown);
     }
 }
