@@ -7,6 +7,8 @@
 //!
 //! - A peer that remembers another directory refuses. One that remembers a later position says so, and a member that finds
 //!   itself behind it refuses itself. Either is final: a person has to act.
+//! - A process of another cluster at a peer's address, or any other that is not that peer, knows nothing about this directory. It counts as
+//!   unreached. Only if a quorum of the addresses lead to such processes is this member the stranger, and ends.
 //! - A *returning* directory is admitted when so many peers have agreed that they form a quorum with this member; with
 //!   fewer it could not do anything anyway.
 //! - A *new* directory might be an emptied one, and only a peer that has met the old one can tell. It is admitted when a
@@ -82,6 +84,8 @@ pub(crate) enum Greeted {
     },
     /// It does not, for good.
     Refused(String),
+    /// The process at its address belongs to another cluster or group, or is another member.
+    Foreign(String),
     /// It could not be asked.
     Unreached(String),
 }
@@ -125,10 +129,17 @@ pub(crate) fn decide(directory: Directory, answers: &[Greeted]) -> Decision {
     if admitted {
         return Decision::Admit;
     }
+    let mut foreign = answers.iter().filter_map(|answer| match answer {
+        Greeted::Foreign(reason) => Some(reason),
+        _ => None,
+    });
+    if let Some(reason) = foreign.nth(quorum - 1) {
+        return Decision::Refuse(reason.clone());
+    }
     let missing: Vec<&str> = answers
         .iter()
         .filter_map(|answer| match answer {
-            Greeted::Unreached(reason) => Some(reason.as_str()),
+            Greeted::Unreached(reason) | Greeted::Foreign(reason) => Some(reason.as_str()),
             _ => None,
         })
         .collect();
@@ -238,7 +249,15 @@ async fn greet(
                 }
             }
         }
-        Err(RaftRpcError::Refused(reason)) => Greeted::Refused(format!("{name} refuses this JobManager: {reason}")),
+        Err(RaftRpcError::Refused(reason)) => {
+            let reason = format!("{name} refuses this JobManager: {reason}");
+            // A greeting is refused for the caller's identity or for its directory, with the same error. A watch checks only the identity.
+            match peers.watch(peer, GREETING_DEADLINE).await {
+                Ok(_) => Greeted::Refused(reason),
+                Err(RaftRpcError::Refused(_)) => Greeted::Foreign(reason),
+                Err(_) => Greeted::Unreached(reason),
+            }
+        }
         Err(error) => Greeted::Unreached(format!("{name}: {error}")),
     }
 }
@@ -285,6 +304,26 @@ mod tests {
     fn one_refusal_is_final() {
         let answers = [welcome(false), Greeted::Refused("no".to_owned()), welcome(false)];
         assert_eq!(decide(Directory::Returning, &answers), Decision::Refuse("no".to_owned()));
+    }
+
+    #[test]
+    fn foreign_processes_count_as_unreached_unless_they_are_a_quorum() {
+        let foreign = || Greeted::Foreign("foreign".to_owned());
+        let wait = |missing: &str| Decision::Wait(missing.to_owned());
+        let refuse = || Decision::Refuse("foreign".to_owned());
+        for directory in [Directory::New, Directory::Returning] {
+            for (answers, decision) in [
+                (vec![foreign()], wait("foreign")),
+                (vec![foreign(), welcome(true)], Decision::Admit),
+                (vec![foreign(), away()], wait("foreign; away")),
+                (vec![foreign(), foreign()], refuse()),
+                (vec![foreign(), foreign(), welcome(true), welcome(true)], Decision::Admit),
+                (vec![foreign(), foreign(), welcome(true), away()], wait("foreign; foreign; away")),
+                (vec![foreign(), foreign(), foreign(), welcome(true)], refuse()),
+            ] {
+                assert_eq!(decide(directory, &answers), decision, "{directory:?} {answers:?}");
+            }
+        }
     }
 
     #[test]

@@ -170,7 +170,7 @@ impl Identity {
     pub(crate) fn check(&self, from: &RaftIdentity) -> Result<(), RaftRpcError> {
         if self.is_for_predecessor(from) {
             self.check_removed(from.from)?;
-            // A refusal would end the caller, whose membership is merely outdated.
+            // A refusal could end the caller, whose membership is merely outdated.
             return Err(RaftRpcError::NotReady(format!(
                 "{} has replaced the JobManager that the request was meant for (Raft member number {})",
                 self.name, from.to.0

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt;
-use perennial_rpc::raft::{PayloadStream, RaftCall, RaftGateway};
+use perennial_rpc::raft::{PayloadStream, RaftCall, RaftGateway, RaftRpcError};
 use perennial_rpc::taskmanager::{Action, Command as TaskCommand, FromTaskManager};
 use perennial_types::{ExecutionAttemptId, Fence, JobId, LeaderEpoch};
 use rand::rngs::SmallRng;
@@ -580,7 +580,10 @@ impl World {
             Delivery::Open { conn, from, to, identity, transfer } => {
                 self.note(format!("{from} opens {conn} to {to} for {transfer:?}"));
                 let Some(gateway) = self.members[to].store().map(|store| store.gateway()) else {
-                    return self.net.give_up(conn);
+                    return match self.foreign_refusal(to) {
+                        Some(refusal) => self.net.push(conn, Way::Down, Frame::Answer(Err(refusal))),
+                        None => self.net.give_up(conn),
+                    };
                 };
                 let (net, heard) = (self.net.clone(), self.net.listen(conn));
                 let payloads = Box::pin(futures_util::stream::unfold(heard, |mut heard| async move {
@@ -609,14 +612,20 @@ impl World {
         }
     }
 
+    /// With every third seed, a process of another cluster answers at the address of the last member while that member is down.
+    fn foreign_refusal(&self, to: Node) -> Option<RaftRpcError> {
+        let is_foreign = self.seed % 3 == 2 && to == self.members.len() - 1;
+        is_foreign.then(|| RaftRpcError::Refused("this process belongs to another cluster".to_owned()))
+    }
+
     fn request(&mut self, request: Request) {
         let Request { id, from, to, call, identity, payload } = request;
         self.note(format!("{from} asks {to}: {call:?}, {} bytes", payload.len()));
         let Some(gateway) = self.members[to].store().map(|store| store.gateway()) else {
-            let refused = perennial_rpc::raft::RaftRpcError::Unreachable {
+            let refused = self.foreign_refusal(to).unwrap_or_else(|| RaftRpcError::Unreachable {
                 peer: perennial_types::JobManagerId(to as u64 + 1),
                 reason: "connection refused".to_owned(),
-            };
+            });
             return self.net.reply(id, to, from, Err(refused));
         };
         let (net, said) = (self.net.clone(), self.said.clone());

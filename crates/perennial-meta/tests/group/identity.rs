@@ -114,6 +114,35 @@ async fn a_member_of_another_cluster_is_refused() {
     ours.write(2).await;
 }
 
+/// The cluster is set up anew while one member is off. That member returns with its old directory.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_of_an_earlier_cluster_ends_no_member_of_the_new_one() {
+    let mut group = Group::started(3).await;
+    group.write(1).await;
+    group.await_artifact(2, 1).await;
+    group.stop_all().await;
+    for n in [0, 1] {
+        group.replace_disk(n);
+        group.start(n).await;
+    }
+    group.write(2).await;
+    for n in [0, 1] {
+        group.await_artifact(n, 2).await;
+    }
+    group.start(2).await;
+    let reason = fatal(&group, 2).await;
+    assert!(reason.contains("to cluster"), "{reason}");
+    // The old member still answers, and a member greets all others when it starts.
+    group.stop(0).await;
+    group.start(0).await;
+    tokio::select! {
+        biased;
+        reason = group.store(0).fatal() => panic!("{reason}"),
+        reason = group.store(1).fatal() => panic!("{reason}"),
+        _ = group.write(3) => {}
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_of_another_member_or_group_is_not_opened() {
     // Its peer list is another one and its group was never founded: the list says who is in it.
