@@ -5,6 +5,14 @@
 //! Whatever else is simulated must not depend on anything that this module does not hand out: no other threads, no other
 //! clock than tokio's, no order of a hash map, and a `biased` in each `select!`.
 
+use perennial_rpc::transport::{Fallback, resolve};
+
+/// Connects over the real network, and hangs up.
+pub(crate) async fn connect_tcp(address: &str) -> std::io::Result<()> {
+    let resolved = resolve(address, Fallback::LastGood).await.map_err(std::io::Error::other)?;
+    tokio::net::TcpStream::connect(resolved.addresses.as_slice()).await.map(drop)
+}
+
 #[cfg(not(test))]
 mod real {
     use std::path::Path;
@@ -28,7 +36,7 @@ mod real {
 
     /// Connects to a process, only to see whether it listens.
     pub(crate) async fn connect(address: &str) -> std::io::Result<()> {
-        tokio::net::TcpStream::connect(address).await.map(drop)
+        super::connect_tcp(address).await
     }
 
     /// Opens what the log is written to.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use perennial_rpc::group::{GroupClient, GroupError, GroupGateway, Place};
-use perennial_rpc::transport::member;
+use perennial_rpc::transport::{Fallback, member, resolve};
 use tokio::time::Instant;
 
 use crate::config::{MetaConfig, Peer, peer_list};
@@ -88,6 +88,10 @@ async fn ask(peer: &Peer, name: &str) -> Round {
         Ok(channel) => channel,
         Err(error) => return Round::NoGroup(error.to_string()),
     };
+    // The deadline begins after the lookup, whose result the connection reuses.
+    if let Err(error) = resolve(&peer.address, Fallback::None).await {
+        return Round::NoGroup(format!("{}: {error}", peer.address));
+    }
     let client = GroupClient::new(channel, &peer.address);
     let began = Instant::now();
     let overdue = async {

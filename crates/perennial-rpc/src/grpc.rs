@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tonic::transport::Endpoint;
 
-use crate::transport::{members, peer_timeout};
+use crate::transport::peer_timeout;
 
 /// Time a peer has to accept a connection.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -22,13 +22,9 @@ pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// Largest message in bytes, both ways: a registration with 10,000 executions is below 4 MiB.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// How a peer at `host:port` is dialled: without delay for small messages, and noticing when the peer vanishes.
+/// A peer at `host:port`, whose connection notices when it vanishes.
 pub(crate) fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
-    // The kernel accepts a connection however busy its process is, but a TLS handshake needs the process.
-    let connect_timeout = if members().is_some() { peer_timeout(CONNECT_TIMEOUT) } else { CONNECT_TIMEOUT };
     Ok(Endpoint::from_shared(format!("http://{address}"))?
-        .connect_timeout(connect_timeout)
-        .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(peer_timeout(KEEP_ALIVE))
         .keep_alive_while_idle(true))

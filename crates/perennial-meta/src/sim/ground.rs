@@ -49,7 +49,7 @@ impl Here {
 pub(crate) async fn connect(address: &str) -> std::io::Result<()> {
     match (Here::current(), super::member::at(address)) {
         (Some(here), Some(to)) => here.net.connect(here.node, to).await,
-        _ => tokio::net::TcpStream::connect(address).await.map(drop),
+        _ => crate::ground::connect_tcp(address).await,
     }
 }
 

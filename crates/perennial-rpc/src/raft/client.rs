@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use hyper_util::rt::TokioIo;
 use perennial_base::BoxFuture;
 use perennial_types::{Incarnation, JobManagerId};
 use tokio_stream::{Stream, StreamExt};
@@ -11,7 +12,7 @@ use tonic::{Code, Response, Status};
 
 use super::{MESSAGE_BYTES_MAX, PayloadStream, Payloads, RaftCall, RaftIdentity, RaftRpcError};
 use crate::grpc::client::Caller;
-use crate::transport::{Whom, connect_lazy};
+use crate::transport::{Dialer, Fallback, Whom};
 use crate::wire::pb::raft_client::RaftClient as Stub;
 use crate::wire::{id, pb};
 
@@ -22,7 +23,7 @@ pub struct RaftClientConfig {
     pub peer: JobManagerId,
     /// Its RPC address, `host:port`.
     pub address: String,
-    /// Time it has to accept a connection.
+    /// Time it has to accept a connection, after the lookup of its host name.
     pub connect_timeout: Duration,
     /// Silence after which a ping is sent, and time the answer has.
     pub keep_alive: Duration,
@@ -44,12 +45,13 @@ impl RaftClient {
         let peer = config.peer;
         let endpoint = Endpoint::from_shared(format!("http://{}", config.address))
             .map_err(|error| RaftRpcError::Unreachable { peer, reason: format!("`{}`: {error}", config.address) })?
-            .connect_timeout(config.connect_timeout)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(config.keep_alive)
             .keep_alive_timeout(config.keep_alive)
             .keep_alive_while_idle(true);
-        let stub = Stub(Caller::new(connect_lazy(&endpoint, Whom::Member)).message_bytes_max(MESSAGE_BYTES_MAX));
+        // Every call names the member that it is for, so a process that has inherited an old address refuses it.
+        let dialer = Dialer { whom: Whom::Member, timeout: config.connect_timeout, fallback: Fallback::LastGood };
+        let dial = tower::service_fn(move |uri| async move { dialer.dial(uri).await.map(TokioIo::new) });
+        let stub = Stub(Caller::new(endpoint.connect_with_connector_lazy(dial)).message_bytes_max(MESSAGE_BYTES_MAX));
         Ok(Self { peer, stub })
     }
 

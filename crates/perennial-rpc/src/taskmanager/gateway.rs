@@ -135,14 +135,14 @@ pub type Attached = (mpsc::Sender<FromTaskManager>, Incoming<ToTaskManager>);
 /// four seconds. These times grow with `heartbeat.timeout`.
 ///
 /// # Errors
-/// [`AttachError::Unreachable`] with the exact cause, at the latest after a second for the connection and another for
-/// the answer.
+/// [`AttachError::Unreachable`] with the exact cause, at the latest after the lookup of the host name, a second for the
+/// connection and two for the answer.
 pub fn attach(address: &str) -> BoxFuture<'_, Result<Attached, AttachError>> {
     Box::pin(async move {
         let unreachable = |reason: String| AttachError::Unreachable { address: address.to_owned(), reason };
         let endpoint = grpc::endpoint(address).map_err(|error| unreachable(grpc::causes(&error)))?;
+        let channel = connect(&endpoint, Whom::Member).await.map_err(|error| unreachable(grpc::causes(&error)))?;
         let dial = async {
-            let channel = connect(&endpoint, Whom::Member).await.map_err(|error| grpc::causes(&error))?;
             let client =
                 TaskManagerGatewayClient(Caller::new(channel).padded().message_bytes_max(grpc::MESSAGE_BYTES_MAX));
             let (sender, outgoing) = mpsc::channel::<FromTaskManager>(STREAM_CAPACITY);

@@ -1,11 +1,12 @@
 //! How this process reaches others: in the clear, or with TLS.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
+use std::time::Duration;
 use std::{fmt, io};
 
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::connect::dns::GaiResolver;
 use hyper_util::rt::TokioIo;
 use perennial_base::BoxFuture;
 use perennial_security::rustls::ClientConfig;
@@ -13,6 +14,7 @@ use perennial_security::rustls::pki_types::ServerName;
 use perennial_security::{Members, RestTrust, ShownCertificates, explain};
 use perennial_types::CertificateEnd;
 use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use tonic::codegen::http::Uri;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
@@ -20,7 +22,8 @@ use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, Service, ServiceExt};
 
 use super::stream::{Connection, Secured};
-use crate::grpc::CONNECT_TIMEOUT;
+use super::{Fallback, Resolved, peer_timeout, resolve};
+use crate::grpc::{CONNECT_TIMEOUT, causes};
 
 /// How this process proves who it is, and whom it believes.
 #[derive(Debug, Default)]
@@ -126,23 +129,51 @@ fn tls(whom: Whom, protocols: &[&[u8]]) -> io::Result<Arc<ClientConfig>> {
 
 /// A channel that connects when first used, and again after a loss.
 pub(crate) fn connect_lazy(endpoint: &Endpoint, whom: Whom) -> Channel {
-    if is_clear(whom) {
-        return endpoint.connect_lazy();
-    }
     endpoint.connect_with_connector_lazy(tower::service_fn(move |uri| dial(uri, whom)))
 }
 
 /// A channel that is connected.
 pub(crate) async fn connect(endpoint: &Endpoint, whom: Whom) -> Result<Channel, tonic::transport::Error> {
-    if is_clear(whom) {
-        return endpoint.connect().await;
-    }
     endpoint.connect_with_connector(tower::service_fn(move |uri| dial(uri, whom))).await
 }
 
-async fn dial(uri: Uri, whom: Whom) -> Result<TokioIo<Secured>, BoxError> {
-    // A proxy without HTTP/2 takes the second one, and then says in plain text that it does not understand.
-    Ok(TokioIo::new(secure(connect_tcp(&uri).await?, &uri, tls(whom, &[b"h2", b"http/1.1"])?).await?))
+async fn dial(uri: Uri, whom: Whom) -> Result<TokioIo<Box<dyn Connection>>, BoxError> {
+    // The kernel accepts a connection however busy its process is, but a TLS handshake needs the process.
+    let timeout = if members().is_some() { peer_timeout(CONNECT_TIMEOUT) } else { CONNECT_TIMEOUT };
+    Ok(TokioIo::new(Dialer { whom, timeout, fallback: Fallback::None }.dial(uri).await?))
+}
+
+/// Makes connections for HTTP/2. Their endpoint must have no connect timeout, because tonic would count the lookup towards it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Dialer {
+    pub(crate) whom: Whom,
+    /// Time for TCP and TLS, after the lookup of the host name.
+    pub(crate) timeout: Duration,
+    pub(crate) fallback: Fallback,
+}
+
+impl Dialer {
+    pub(crate) async fn dial(self, uri: Uri) -> Result<Box<dyn Connection>, BoxError> {
+        let Resolved { addresses, stale } = resolve(&host_and_port(&uri), self.fallback).await?;
+        match (self.connect(&uri, addresses).await, stale) {
+            (Err(error), Some(stale)) => {
+                Err(format!("{stale}, and its last address fails: {}", causes(&*error)).into())
+            }
+            (connected, _) => connected,
+        }
+    }
+
+    async fn connect(self, uri: &Uri, addresses: Vec<SocketAddr>) -> Result<Box<dyn Connection>, BoxError> {
+        let deadline = Instant::now() + self.timeout;
+        let socket = connect_tcp(uri, addresses, self.timeout.min(CONNECT_TIMEOUT)).await?;
+        if is_clear(self.whom) {
+            return Ok(Box::new(socket));
+        }
+        // A proxy without HTTP/2 takes the second one, and then says in plain text that it does not understand.
+        let secured = timeout_at(deadline, secure(socket, uri, tls(self.whom, &[b"h2", b"http/1.1"])?)).await;
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake has not finished in time");
+        Ok(Box::new(secured.map_err(late)??))
+    }
 }
 
 /// Connects to a REST port, or to a proxy before it, for HTTP/1.1. Does TLS when the address says so.
@@ -160,7 +191,8 @@ impl Service<Uri> for DialHttp1 {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         Box::pin(async move {
-            let socket = connect_tcp(&uri).await?;
+            let resolved = resolve(&host_and_port(&uri), Fallback::None).await?;
+            let socket = connect_tcp(&uri, resolved.addresses, CONNECT_TIMEOUT).await?;
             let https = uri.scheme_str() == Some("https");
             let connection: Box<dyn Connection> = match https {
                 true => Box::new(secure(socket, &uri, tls(Whom::Rest { https }, &[b"http/1.1"])?).await?),
@@ -171,21 +203,18 @@ impl Service<Uri> for DialHttp1 {
     }
 }
 
-/// Connects to whichever address of the host answers.
-async fn connect_tcp(uri: &Uri) -> Result<TcpStream, BoxError> {
-    let mut connector = HttpConnector::new_with_resolver(GaiResolver::new().map_err(unresolved));
-    connector.enforce_http(false);
-    connector.set_nodelay(true);
-    connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    Ok(connector.oneshot(uri.clone()).await?.into_inner())
+fn host_and_port(uri: &Uri) -> String {
+    format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80))
 }
 
-/// Docker and Kubernetes remove the name of a stopped container, which the resolver's own message does not suggest.
-fn unresolved(error: io::Error) -> io::Error {
-    if error.raw_os_error().is_some() {
-        return error;
-    }
-    io::Error::new(error.kind(), "the host name does not resolve (stopped container, wrong name or DNS failure)")
+/// Connects to whichever address of the host answers.
+async fn connect_tcp(uri: &Uri, addresses: Vec<SocketAddr>, timeout: Duration) -> Result<TcpStream, BoxError> {
+    let resolved = tower::service_fn(move |_| std::future::ready(io::Result::Ok(addresses.clone().into_iter())));
+    let mut connector = HttpConnector::new_with_resolver(resolved);
+    connector.enforce_http(false);
+    connector.set_nodelay(true);
+    connector.set_connect_timeout(Some(timeout));
+    Ok(connector.oneshot(uri.clone()).await?.into_inner())
 }
 
 async fn secure(socket: TcpStream, uri: &Uri, config: Arc<ClientConfig>) -> io::Result<Secured> {
