@@ -1,4 +1,4 @@
-//! The side that calls: openraft's network traits over one long-lived connection per peer.
+//! The side that calls: openraft's network traits over long-lived connections to each peer.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +18,7 @@ use perennial_rpc::raft::{PayloadStream, RaftCall, RaftClientConfig, RaftRpcErro
 use perennial_types::planted::Bug;
 use perennial_types::{Incarnation, JobManagerId};
 use serde::Serialize;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::format::{self, SnapshotHeader};
@@ -25,7 +26,7 @@ use crate::ground::RaftClient;
 use crate::identity::Identity;
 use crate::probe::RoundTrips;
 use crate::raft::{
-    AppendRequest, AppendResult, TransferRequest, TransferResult, TypeConfig, Vote, VoteRequest, VoteResponse,
+    AppendRequest, AppendResult, Payload, TransferRequest, TransferResult, TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 use crate::snapshot::SnapshotFile;
 use crate::{save, wire};
@@ -39,6 +40,9 @@ const KEEP_ALIVE: Duration = Duration::from_millis(500);
 
 /// Time a peer has to accept a pipeline of appends: a connection attempt and an answer.
 const STREAM_DEADLINE: Duration = Duration::from_millis(400);
+
+/// Most bytes of commands in the append that opens a pipeline. They have to arrive within [`STREAM_DEADLINE`] on the slowest link.
+const OPENING_BYTES_MAX: usize = 4 << 10;
 
 /// Time a peer has at least to answer a heartbeat. It must not depend on the measured round trip alone, which lags behind a sudden
 /// rise. The next heartbeat waits for it, so it is shorter than the silence after which followers elect.
@@ -55,10 +59,10 @@ const BACKOFF: Duration = Duration::from_millis(20);
 /// name stands for then.
 const REFUSED_AFTER: Duration = Duration::from_secs(1);
 
-/// Time for a snapshot transfer, in addition to what its size takes at [`SNAPSHOT_BYTES_PER_SECOND`].
+/// Time for each chunk of a snapshot. The answer after the last one has as long, and what the size takes at [`SNAPSHOT_BYTES_PER_SECOND`].
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(60);
 
-/// The slowest rate at which a snapshot is sent and installed.
+/// The slowest rate at which a snapshot is installed.
 const SNAPSHOT_BYTES_PER_SECOND: u64 = 1 << 20;
 
 /// Connections to all other members. Deadlines are given for a near member, and extended here by the measured round trip.
@@ -117,6 +121,13 @@ impl Peers {
         let deadline = self.round_trips.to(to).extend(deadline, 1);
         let watched = self.client(to)?.watch(self.identity.toward(to), deadline).await;
         self.note(to, watched)
+    }
+
+    /// See [`perennial_rpc::raft::RaftClient::prepare_transfers`].
+    pub(crate) async fn prepare_transfers(&self, to: JobManagerId, deadline: Duration) {
+        if let Ok(client) = self.client(to) {
+            client.prepare_transfers(self.identity.toward(to), deadline).await;
+        }
     }
 
     /// The connection to a member, made when it is first needed and when its address has changed.
@@ -215,15 +226,53 @@ impl Network {
         if self.peers.is_silent() {
             return Err(silent());
         }
-        let peers = self.peers.clone();
-        let requests = stream::iter([first]).chain(input.take_while(move |_| std::future::ready(!peers.is_silent())));
+        let (opening, deferred) = split_opening(first);
+        let (has_deferred, peers) = (deferred.is_some(), self.peers.clone());
+        let rest = stream::iter(deferred).chain(input).take_while(move |_| std::future::ready(!peers.is_silent()));
+        // The rest waits until the pipeline is open. Otherwise each failed attempt would leave bytes on the link that delay the next one.
+        let (release, released) = oneshot::channel();
+        let rest = stream::once(async move { stream::iter(released.await.ok().map(|()| rest)).flatten() }).flatten();
+        let requests = stream::iter([opening]).chain(rest);
         let requests = requests.map(|request| Bytes::from(wire::encode(&format::AppendRequest::from(request))));
         let client = self.peers.client(self.to).map_err(rpc_error)?;
         let deadline = self.peers.round_trips.to(self.to).extend(STREAM_DEADLINE, 1);
         let opened = client.append_stream(self.peers.identity.toward(self.to), Box::pin(requests), deadline).await;
         let answers = self.peers.note(self.to, opened).map_err(rpc_error)?;
         let read = |bytes: Bytes| wire::read::<format::AppendResponse, _>(&bytes);
-        Ok(Box::pin(answers.map(move |answer| answer.and_then(read).map_err(rpc_error))))
+        let mut answers = answers.map(move |answer| answer.and_then(read).map_err(rpc_error));
+        if has_deferred {
+            // openraft has not sent this append, so it is not told of a success. A refusal holds for the deferred append too.
+            match answers.next().await {
+                Some(Ok(AppendResult::Ok(_))) => {}
+                refusal => return Ok(Box::pin(stream::iter(refusal))),
+            }
+        }
+        // If the call has ended, its answers say so.
+        _ = release.send(());
+        Ok(Box::pin(answers))
+    }
+}
+
+/// The append that opens a pipeline, and the one that has to follow it. A large append is preceded by a copy without entries.
+fn split_opening(first: AppendRequest) -> (AppendRequest, Option<AppendRequest>) {
+    let sizes = first.entries.iter().map(|entry| match &entry.payload {
+        Payload::Normal(command) => command.0.len(),
+        Payload::Blank | Payload::Membership(_) => 0,
+    });
+    if sizes.sum::<usize>() <= OPENING_BYTES_MAX {
+        return (first, None);
+    }
+    let AppendRequest { vote, prev_log_id, leader_commit, .. } = first;
+    (AppendRequest { vote, prev_log_id, entries: Vec::new(), leader_commit }, Some(first))
+}
+
+/// Resolves when the transfer of a snapshot has stalled. `progress` changes with each chunk that is taken, and closes after the last.
+async fn stalled(mut progress: watch::Receiver<()>, snapshot_bytes: u64) {
+    while let Ok(changed) = tokio::time::timeout(SNAPSHOT_DEADLINE, progress.changed()).await {
+        if changed.is_err() {
+            let installation = Duration::from_secs(snapshot_bytes / SNAPSHOT_BYTES_PER_SECOND);
+            return tokio::time::sleep(SNAPSHOT_DEADLINE + installation).await;
+        }
     }
 }
 
@@ -284,14 +333,14 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let file = snapshot.snapshot.file.try_clone().map_err(|error| NetworkError::new(&error))?;
         let bytes = file.metadata().map_err(|error| NetworkError::new(&error))?.len();
         let header = wire::encode(&SnapshotHeader { vote: vote.into(), meta: (&snapshot.meta).into(), bytes });
-        let deadline = SNAPSHOT_DEADLINE + Duration::from_secs(bytes / SNAPSHOT_BYTES_PER_SECOND);
         // A read error ends the stream early, which the receiver notices by its length.
         let chunks = save::chunks(file).filter_map(|chunk| std::future::ready(chunk.ok()));
-        let payloads = stream::iter([Bytes::from(header)]).chain(chunks);
+        let (taken, progress) = watch::channel(());
+        let payloads = stream::iter([Bytes::from(header)]).chain(chunks).inspect(move |_| taken.send_replace(()));
         let client = self.peers.client(self.to).map_err(|error| StreamingError::from(rpc_error(error)))?;
-        let sent = client.install_snapshot(self.peers.identity.toward(self.to), Box::pin(payloads), deadline);
+        let sent = client.install_snapshot(self.peers.identity.toward(self.to), Box::pin(payloads));
         tokio::select! {
-            // In this order because a simulation needs one; the two have nothing to do with each other.
+            // In this order because a simulation needs one; they have nothing to do with each other.
             biased;
             answer = sent => {
                 let answer = self.peers.note(self.to, answer);
@@ -302,6 +351,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 answer.map_err(|error| StreamingError::from(rpc_error(error)))
             }
             closed = cancel => Err(StreamingError::Closed(closed)),
+            () = stalled(progress, bytes) => Err(StreamingError::from(rpc_error(RaftRpcError::Timeout { peer: self.to }))),
         }
     }
 
@@ -330,4 +380,32 @@ fn silent() -> RPCError<TypeConfig> {
 
 fn rpc_error(error: RaftRpcError) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::new(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Seconds until a snapshot of 10 MiB counts as stalled, if so many chunks are taken, one every 50 s.
+    async fn stalls_after(chunks: u32, is_complete: bool) -> u64 {
+        let (began, (taken, progress)) = (Instant::now(), watch::channel(()));
+        perennial_base::spawn(async move {
+            for _ in 0..chunks {
+                tokio::time::sleep(Duration::from_secs(50)).await;
+                taken.send_replace(());
+            }
+            if !is_complete {
+                taken.closed().await;
+            }
+        });
+        stalled(progress, 10 << 20).await;
+        began.elapsed().as_secs()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_snapshot_has_time_for_as_long_as_it_makes_progress() {
+        assert_eq!(stalls_after(0, false).await, 60);
+        assert_eq!(stalls_after(20, false).await, 1000 + 60);
+        assert_eq!(stalls_after(40, true).await, 2000 + 60 + 10);
+    }
 }

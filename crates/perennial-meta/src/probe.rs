@@ -87,4 +87,7 @@ async fn probe(peers: &Peers, member: JobManagerId) {
     let sent = Instant::now();
     let sample = peers.watch(member, DEADLINE).await.ok().map(|_| sent.elapsed());
     lock(&peers.round_trips.samples).entry(member).or_default().add(sample);
+    if sample.is_some() {
+        peers.prepare_transfers(member, DEADLINE).await;
+    }
 }

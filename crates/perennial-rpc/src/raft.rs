@@ -1,6 +1,7 @@
 //! JobManagers among themselves. What they say is encoded by the metadata store; here it is bytes with an identity.
 
 mod client;
+mod connections;
 mod server;
 
 use std::pin::Pin;

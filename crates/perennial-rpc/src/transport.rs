@@ -27,6 +27,7 @@ pub(crate) use dial::{Dialer, Whom, connect, connect_lazy, show_token};
 pub use resolver::{Fallback, LookupError, Resolved, resolve};
 pub use rest::{GetError, get};
 pub use serve::{Port, serve};
+pub(crate) use stream::Connection;
 pub use timeouts::{peer_timeout, replica_timeout, set_heartbeat_timeout};
 pub(crate) use web::HeldBack;
 

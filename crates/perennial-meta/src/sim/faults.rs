@@ -22,7 +22,7 @@ pub(super) enum Fault {
     Stop(Node),
     /// Nothing passes from the one to the other.
     Cut(Vec<(Node, Node)>),
-    /// Everything takes longer by up to so many milliseconds.
+    /// Everything takes longer by up to so many milliseconds, and transfers get 2 Mbit/s.
     Slow(Vec<(Node, Node)>, u64),
     /// All connections between two processes break.
     Reset(Node, Node),

@@ -52,6 +52,8 @@ struct State {
     cut: Vec<Vec<bool>>,
     /// Milliseconds that are added at most.
     slow: Vec<Vec<u64>>,
+    /// Bytes per millisecond for appends and snapshots, where they are limited. Calls have their own connection, and do not wait.
+    bandwidth: Vec<Vec<Option<u64>>>,
     /// Milliseconds that are added to every message.
     distance_ms: u64,
     /// Who hears nothing now, but will.
@@ -177,6 +179,7 @@ impl Net {
             rng,
             cut: vec![vec![false; nodes]; nodes],
             slow: vec![vec![0; nodes]; nodes],
+            bandwidth: vec![vec![None; nodes]; nodes],
             distance_ms: 0,
             frozen: vec![false; nodes],
             listening: vec![false; nodes],
@@ -200,6 +203,11 @@ impl Net {
 
     pub(super) fn slow(&self, from: Node, to: Node, extra_ms: u64) {
         self.lock().slow[from][to] = extra_ms;
+    }
+
+    /// Limits transfers one way to so many bytes per millisecond, or lifts the limit.
+    pub(super) fn limit(&self, from: Node, to: Node, bytes_per_ms: Option<u64>) {
+        self.lock().bandwidth[from][to] = bytes_per_ms;
     }
 
     /// Adds a constant time to every message.
@@ -242,9 +250,10 @@ impl Net {
     /// Everything passes again.
     pub(super) fn heal(&self) {
         let mut state = self.lock();
-        let State { cut, slow, .. } = &mut *state;
+        let State { cut, slow, bandwidth, .. } = &mut *state;
         cut.iter_mut().flatten().for_each(|cut| *cut = false);
         slow.iter_mut().flatten().for_each(|slow| *slow = 0);
+        bandwidth.iter_mut().flatten().for_each(|limit| *limit = None);
     }
 
     /// Messages that were held because of a cut, and those that were dropped.

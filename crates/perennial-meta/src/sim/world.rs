@@ -42,6 +42,9 @@ const NEVER_MS: (u64, u64) = (600_000, 1_200_000);
 const SERVE_WRITES: u64 = 15;
 const SERVE_MS: u64 = 5000;
 
+/// Bytes per millisecond of a slow link: 2 Mbit/s.
+const SLOW_LINK: u64 = 250;
+
 /// Pauses of TaskManagers.
 const HEARTBEAT_MS: u64 = 300;
 const DIAL_MS: u64 = 100;
@@ -443,7 +446,10 @@ impl World {
                 self.coverage.cuts += 1;
                 ways.iter().for_each(|(from, to)| self.net.cut(*from, *to, true));
             }
-            Fault::Slow(ways, extra) => ways.iter().for_each(|(from, to)| self.net.slow(*from, *to, *extra)),
+            Fault::Slow(ways, extra) => ways.iter().for_each(|(from, to)| {
+                self.net.slow(*from, *to, *extra);
+                self.net.limit(*from, *to, Some(SLOW_LINK));
+            }),
             Fault::Reset(a, b) => return self.net.reset(*a, *b),
             Fault::Freeze(node) if self.members[*node].runs() => {
                 self.coverage.freezes += 1;
@@ -465,7 +471,10 @@ impl World {
         match fault {
             Fault::CrashAfterVote => self.armed = false,
             Fault::Cut(ways) => ways.iter().for_each(|(from, to)| self.net.cut(*from, *to, false)),
-            Fault::Slow(ways, _) => ways.iter().for_each(|(from, to)| self.net.slow(*from, *to, 0)),
+            Fault::Slow(ways, _) => ways.iter().for_each(|(from, to)| {
+                self.net.slow(*from, *to, 0);
+                self.net.limit(*from, *to, None);
+            }),
             Fault::Freeze(node) => {
                 self.members[*node].frozen = false;
                 self.net.freeze(*node, false);

@@ -9,6 +9,8 @@ mod identity;
 #[cfg(test)]
 mod level;
 #[cfg(test)]
+mod links;
+#[cfg(test)]
 mod members;
 #[cfg(test)]
 mod serving;

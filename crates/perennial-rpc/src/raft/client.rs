@@ -1,20 +1,25 @@
 //! The side that asks.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper_util::rt::TokioIo;
 use perennial_base::BoxFuture;
 use perennial_types::{Incarnation, JobManagerId};
 use tokio_stream::{Stream, StreamExt};
 use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
+use super::connections::Connections;
 use super::{MESSAGE_BYTES_MAX, PayloadStream, Payloads, RaftCall, RaftIdentity, RaftRpcError};
 use crate::grpc::client::Caller;
 use crate::transport::{Dialer, Fallback, Whom};
 use crate::wire::pb::raft_client::RaftClient as Stub;
 use crate::wire::{id, pb};
+
+/// Time for the answer to a ping on the transfer connection. Flow control lets at most 1 MiB go before the ping, so a transfer fails
+/// only if it makes less progress than that in this time.
+const TRANSFER_PING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How a peer is reached.
 #[derive(Debug, Clone)]
@@ -25,20 +30,22 @@ pub struct RaftClientConfig {
     pub address: String,
     /// Time it has to accept a connection, after the lookup of its host name.
     pub connect_timeout: Duration,
-    /// Silence after which a ping is sent, and time the answer has.
+    /// Silence after which a ping is sent, and time the answer has on the control connection.
     pub keep_alive: Duration,
 }
 
-/// Speaks to one peer over one long-lived connection, made when it is first needed and made again when it breaks.
-/// Cheap to clone.
+/// Speaks to one peer over two long-lived connections, one for control calls and one for transfers. Each is made when it is first
+/// needed and made again when it breaks. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct RaftClient {
     peer: JobManagerId,
     stub: Stub,
+    transfer: Stub,
+    connections: Arc<Connections>,
 }
 
 impl RaftClient {
-    /// Prepares the connection. Has to be called within a tokio runtime.
+    /// Prepares the connections. Has to be called within a tokio runtime.
     ///
     /// Fails when the address is none.
     pub fn new(config: &RaftClientConfig) -> Result<Self, RaftRpcError> {
@@ -50,9 +57,32 @@ impl RaftClient {
             .keep_alive_while_idle(true);
         // Every call names the member that it is for, so a process that has inherited an old address refuses it.
         let dialer = Dialer { whom: Whom::Member, timeout: config.connect_timeout, fallback: Fallback::LastGood };
-        let dial = tower::service_fn(move |uri| async move { dialer.dial(uri).await.map(TokioIo::new) });
-        let stub = Stub(Caller::new(endpoint.connect_with_connector_lazy(dial)).message_bytes_max(MESSAGE_BYTES_MAX));
-        Ok(Self { peer, stub })
+        let connections = Arc::new(Connections::default());
+        let control = connections.control(&endpoint, dialer);
+        let transfer = connections.transfer(&endpoint.keep_alive_timeout(TRANSFER_PING_TIMEOUT), dialer);
+        let [stub, transfer] =
+            [control, transfer].map(|channel| Stub(Caller::new(channel).message_bytes_max(MESSAGE_BYTES_MAX)));
+        Ok(Self { peer, stub, transfer, connections })
+    }
+
+    /// Makes the transfer connection if there is none, so that a new leader need not wait for it. Call it regularly while the peer answers.
+    ///
+    /// After that connection has failed alone, a padded call goes over the control connection. If the link loses large packets, the call
+    /// blocks the heartbeats too, and a leader that cannot replicate is replaced.
+    pub fn prepare_transfers(&self, identity: RaftIdentity, deadline: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let request = || pb::RaftMessage { identity: Some(identity.into()), payload: Bytes::new() };
+            // The answers do not matter: a failure shows in the calls that follow.
+            let calls = async {
+                if self.connections.take_transfer_failure() {
+                    _ = Stub(self.stub.0.clone().padded()).watch(request()).await;
+                }
+                if !self.connections.has_transfer() {
+                    _ = self.transfer.watch(request()).await;
+                }
+            };
+            _ = tokio::time::timeout(deadline, calls).await;
+        })
     }
 
     /// Asks a question that has to be answered within `deadline`.
@@ -81,7 +111,8 @@ impl RaftClient {
         })
     }
 
-    /// Opens a pipeline of appends. The peer has `deadline` to accept it; it then lasts until either side ends it.
+    /// Opens a pipeline of appends. The peer has `deadline` to receive the first one and accept the pipeline, which then lasts until
+    /// either side ends it.
     pub fn append_stream(
         &self,
         identity: RaftIdentity,
@@ -89,7 +120,7 @@ impl RaftClient {
         deadline: Duration,
     ) -> BoxFuture<'_, Result<PayloadStream, RaftRpcError>> {
         Box::pin(async move {
-            let stub = &self.stub;
+            let stub = &self.transfer;
             let messages = identified(identity, requests);
             let opened = tokio::time::timeout(deadline, async move { stub.append_stream(messages).await });
             let answers = opened.await.map_err(|_| RaftRpcError::Timeout { peer: self.peer })?;
@@ -103,17 +134,15 @@ impl RaftClient {
         })
     }
 
-    /// Sends a snapshot: its header, then its bytes. The peer has `deadline` for all of it.
+    /// Sends a snapshot: its header, then its bytes. Payloads are taken as the peer receives them, and the caller limits the time by that.
     pub fn install_snapshot(
         &self,
         identity: RaftIdentity,
         payloads: Payloads,
-        deadline: Duration,
     ) -> BoxFuture<'_, Result<Bytes, RaftRpcError>> {
         Box::pin(async move {
-            let stub = &self.stub;
-            let messages = identified(identity, payloads);
-            self.payload_within(deadline, async move { stub.install_snapshot(messages).await }).await
+            let answer = self.transfer.install_snapshot(identified(identity, payloads)).await;
+            answer.map(|answer| answer.into_inner().payload).map_err(|status| refusal(self.peer, &status))
         })
     }
 

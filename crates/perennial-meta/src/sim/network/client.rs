@@ -64,15 +64,16 @@ impl RaftClient {
         &self,
         identity: RaftIdentity,
         payloads: impl Stream<Item = Bytes> + Send + 'static,
-        deadline: Duration,
     ) -> Result<Bytes, RaftRpcError> {
         let mut answers = self.open(identity, Transfer::Snapshot, payloads);
-        match tokio::time::timeout(deadline, answers.frames.recv()).await {
-            Ok(Some(Frame::Answer(answer))) => answer,
-            Ok(_) => Err(self.gone()),
-            Err(_) => Err(RaftRpcError::Timeout { peer: self.peer }),
+        match answers.frames.recv().await {
+            Some(Frame::Answer(answer)) => answer,
+            _ => Err(self.gone()),
         }
     }
+
+    /// The model has no connections to prepare.
+    pub(crate) async fn prepare_transfers(&self, _: RaftIdentity, _: Duration) {}
 
     pub(crate) async fn watch(
         &self,
@@ -96,12 +97,26 @@ impl RaftClient {
         transfer: Transfer,
         payloads: impl Stream<Item = Bytes> + Send + 'static,
     ) -> Answers {
-        let (conn, frames, gone) = self.net.open(self.from, self.node(), identity, transfer);
-        let net = self.net.clone();
+        let (conn, frames, gone) = self.net.open(self.from, self.node());
+        let (net, from, to) = (self.net.clone(), self.from, self.node());
+        // The identity travels with the first payload, so the called side learns of a transfer only when that has arrived.
+        let mut opening = Some(Frame::Open(identity, transfer));
+        if let Some(opening) = opening.take_if(|_| transfer == Transfer::Watch) {
+            net.push(conn, Way::Up, opening);
+        }
         perennial_base::spawn(async move {
             let mut payloads = std::pin::pin!(payloads);
             while let Some(Some(payload)) = gone.run_until_cancelled(payloads.next()).await {
-                net.push(conn, Way::Up, Frame::Payload(payload));
+                let bytes_per_ms = net.lock().bandwidth[from][to];
+                if let Some(bytes_per_ms) = bytes_per_ms {
+                    tokio::time::sleep(Duration::from_millis(payload.len() as u64 / bytes_per_ms)).await;
+                }
+                if gone.is_cancelled() {
+                    return;
+                }
+                for frame in opening.take().into_iter().chain([Frame::Payload(payload)]) {
+                    net.push(conn, Way::Up, frame);
+                }
             }
             net.push(conn, Way::Up, Frame::End);
         });
@@ -160,17 +175,10 @@ impl Net {
         answer
     }
 
-    fn open(
-        &self,
-        from: Node,
-        to: Node,
-        identity: RaftIdentity,
-        transfer: Transfer,
-    ) -> (ConnId, mpsc::UnboundedReceiver<Frame>, CancellationToken) {
+    fn open(&self, from: Node, to: Node) -> (ConnId, mpsc::UnboundedReceiver<Frame>, CancellationToken) {
         let (sender, frames) = mpsc::unbounded_channel();
         let mut state = self.lock();
         let conn = state.open((from, to), Some(sender));
-        state.push(conn, Way::Up, Frame::Open(identity, transfer));
         let gone = state.conns.get(&conn).map(|conn| conn.gone.clone());
         (conn, frames, gone.unwrap_or_default())
     }

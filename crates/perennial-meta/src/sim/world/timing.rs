@@ -1,11 +1,11 @@
-//! Groups whose members are far apart, or whose logs are slow.
+//! Groups whose members are far apart, or whose links or logs are slow.
 
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use bytes::Bytes;
 use perennial_rpc::raft::RaftGateway;
-use perennial_types::JobManagerId;
+use perennial_types::{ArtifactDigest, JobManagerId};
 
 use super::*;
 use crate::format::SnapshotHeader;
@@ -145,6 +145,33 @@ fn distant_members_replace_a_leader_however_it_fails() {
             world.end_without_violations();
         }
     }
+}
+
+/// The deadline for opening a pipeline included its first append before, so the follower never caught up.
+#[test]
+fn a_follower_catches_up_over_a_slow_link_and_completes_the_quorum() {
+    let (mut world, leader) = World::elected(THREE, 100, false);
+    world.pass(500, |_| false);
+    let [far, other] = [1, 2].map(|step| (leader + step) % world.members.len());
+    world.members[far].crash(&world.net);
+    let store = world.store(leader);
+    let written = world.begin(leader, async move {
+        for _ in 0..3 {
+            let (digest, holders) = (ArtifactDigest::from_bytes([1; 32]), Vec::new());
+            store.write(Command::AddArtifact { digest, name: "x".repeat(250_000), size: 1, holders }).await?;
+        }
+        Ok::<_, WriteError>(())
+    });
+    assert_eq!(world.finish(leader, &written), Ok(()));
+    world.net.limit(leader, far, Some(SLOW_LINK));
+    world.start(far);
+    assert!(world.pass(HEAL_MS, |world| world.members[far].follows().is_some()), "{}", world.standing());
+    world.pass(500, |_| false);
+    world.members[other].crash(&world.net);
+    let store = world.store(leader);
+    let written = world.begin(leader, async move { store.write(no_op()).await.map(drop) });
+    assert_eq!(world.finish(leader, &written), Ok(()));
+    world.end_without_violations();
 }
 
 /// A heartbeat acknowledges no entries, so its response must not wait for them.

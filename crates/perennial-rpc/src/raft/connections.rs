@@ -1,0 +1,150 @@
+//! The two connections to a peer: one for control calls, and one for transfers of entries and snapshots.
+//!
+//! On a slow link, a transfer fills its connection's buffers for seconds. Heartbeats, votes and pings must not wait behind it.
+//!
+//! The pings of the transfer connection wait there too, so they need a long timeout. To notice a lost peer as quickly as the control
+//! connection does, the transfer connection ends with it.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::Notify;
+use tokio::sync::futures::OwnedNotified;
+use tonic::transport::{Channel, Endpoint};
+use tower::BoxError;
+
+use crate::transport::{Connection, Dialer};
+
+/// What the two connections know of each other.
+#[derive(Debug, Default)]
+pub(super) struct Connections {
+    /// Notified when a control connection ends, or cannot be made.
+    control_ended: Arc<Notify>,
+    has_transfer: AtomicBool,
+    has_transfer_failed: AtomicBool,
+}
+
+impl Connections {
+    /// The channel for control calls.
+    pub(super) fn control(self: &Arc<Self>, endpoint: &Endpoint, dialer: Dialer) -> Channel {
+        self.channel(endpoint, dialer, || Role::Control)
+    }
+
+    /// The channel for transfers.
+    pub(super) fn transfer(self: &Arc<Self>, endpoint: &Endpoint, dialer: Dialer) -> Channel {
+        let control_ended = Arc::clone(&self.control_ended);
+        self.channel(endpoint, dialer, move || Role::Transfer(Box::pin(Arc::clone(&control_ended).notified_owned())))
+    }
+
+    /// Whether the transfer connection is established.
+    pub(super) fn has_transfer(&self) -> bool {
+        self.has_transfer.load(Ordering::Relaxed)
+    }
+
+    /// Whether a transfer connection has ended without the control connection since the last call.
+    pub(super) fn take_transfer_failure(&self) -> bool {
+        self.has_transfer_failed.swap(false, Ordering::Relaxed)
+    }
+
+    fn channel(
+        self: &Arc<Self>,
+        endpoint: &Endpoint,
+        dialer: Dialer,
+        role: impl Fn() -> Role + Send + Sync + 'static,
+    ) -> Channel {
+        let shared = Arc::new((Arc::clone(self), role));
+        endpoint.connect_with_connector_lazy(tower::service_fn(move |uri| {
+            let shared = Arc::clone(&shared);
+            async move {
+                let dialed = dialer.dial(uri).await;
+                let (connections, role) = (Arc::clone(&shared.0), shared.1());
+                match (&role, &dialed) {
+                    (Role::Control, Err(_)) => connections.control_ended.notify_waiters(),
+                    (Role::Transfer(_), Ok(_)) => connections.has_transfer.store(true, Ordering::Relaxed),
+                    _ => {}
+                }
+                Ok::<_, BoxError>(TokioIo::new(Paired { socket: dialed?, connections, role }))
+            }
+        }))
+    }
+}
+
+enum Role {
+    Control,
+    /// Resolves when the control connection has ended.
+    Transfer(Pin<Box<OwnedNotified>>),
+    /// A transfer connection that has ended with the control connection.
+    Aborted,
+}
+
+/// One of the two connections.
+struct Paired {
+    socket: Box<dyn Connection>,
+    connections: Arc<Connections>,
+    role: Role,
+}
+
+impl Paired {
+    /// The socket, unless the connection has to end. Writes check too, because HTTP/2 may not read while a write is blocked.
+    fn socket(&mut self, cx: &mut Context<'_>) -> io::Result<Pin<&mut Box<dyn Connection>>> {
+        if let Role::Transfer(control_ended) = &mut self.role
+            && control_ended.as_mut().poll(cx).is_ready()
+        {
+            self.role = Role::Aborted;
+        }
+        match self.role {
+            Role::Aborted => {
+                Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the connection for heartbeats has ended"))
+            }
+            _ => Ok(Pin::new(&mut self.socket)),
+        }
+    }
+}
+
+impl Drop for Paired {
+    fn drop(&mut self) {
+        let Connections { control_ended, has_transfer, has_transfer_failed } = &*self.connections;
+        if matches!(self.role, Role::Control) {
+            return control_ended.notify_waiters();
+        }
+        has_transfer.store(false, Ordering::Relaxed);
+        has_transfer_failed.fetch_or(matches!(self.role, Role::Transfer(_)), Ordering::Relaxed);
+    }
+}
+
+impl AsyncRead for Paired {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.socket(cx)?.poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Paired {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.socket(cx)?.poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.socket(cx)?.poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.socket(cx)?.poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.socket(cx)?.poll_shutdown(cx)
+    }
+}
