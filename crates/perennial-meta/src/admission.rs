@@ -230,8 +230,22 @@ async fn greet(
     now: impl Fn() -> Option<Floor>,
 ) -> Greeted {
     let payload = Bytes::from(wire::encode(&greeting));
-    let answer = peers.call(peer, RaftCall::Handshake, payload, GREETING_DEADLINE).await;
     let name = identity.name(peer);
+    let mut process = None;
+    let answer = loop {
+        let reason = match peers.call(peer, RaftCall::Handshake, payload.clone(), GREETING_DEADLINE).await {
+            Err(RaftRpcError::Refused(reason)) => format!("{name} refuses this JobManager: {reason}"),
+            answer => break answer,
+        };
+        // A greeting is refused for the caller's identity or for its directory, with the same error. A watch checks only the identity.
+        // The process at the address may change between calls, so a refusal is final only between two watches of the same process.
+        match peers.watch(peer, GREETING_DEADLINE).await {
+            Ok((incarnation, _)) if process == Some(incarnation) => return Greeted::Refused(reason),
+            Ok((incarnation, _)) => process = Some(incarnation),
+            Err(RaftRpcError::Refused(_)) => return Greeted::Foreign(reason),
+            Err(_) => return Greeted::Unreached(reason),
+        }
+    };
     match answer.and_then(|bytes| wire::decode::<Welcome>(&bytes)) {
         Ok(Welcome { empty, seen, directory, members }) => {
             identity.hear_of(members);
@@ -247,15 +261,6 @@ async fn greet(
                     identity.complain(peer, &format!("{name} is not accepted as a Raft peer: {reason}"));
                     Greeted::Unreached(format!("{name}: {reason}"))
                 }
-            }
-        }
-        Err(RaftRpcError::Refused(reason)) => {
-            let reason = format!("{name} refuses this JobManager: {reason}");
-            // A greeting is refused for the caller's identity or for its directory, with the same error. A watch checks only the identity.
-            match peers.watch(peer, GREETING_DEADLINE).await {
-                Ok(_) => Greeted::Refused(reason),
-                Err(RaftRpcError::Refused(_)) => Greeted::Foreign(reason),
-                Err(_) => Greeted::Unreached(reason),
             }
         }
         Err(error) => Greeted::Unreached(format!("{name}: {error}")),
