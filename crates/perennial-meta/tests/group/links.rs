@@ -21,7 +21,7 @@ enum Quality {
     Slow,
     /// A connection hangs for good at its first large packet.
     LosesLarge,
-    /// A connection hangs for good at its first packet, in both directions, and neither end learns that the other has closed it.
+    /// Every connection hangs for good in both directions, and neither end learns that the other has closed it.
     Cut,
 }
 
@@ -56,22 +56,24 @@ async fn forward(near: TcpStream, back: String, quality: watch::Receiver<Quality
     let Ok(far) = TcpStream::connect(back).await else { return };
     near.set_nodelay(true).unwrap();
     far.set_nodelay(true).unwrap();
-    let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-    let back_quality = || if *quality.borrow() == Quality::Cut { Quality::Cut } else { Quality::Good };
+    let ((mut near_in, mut near_out), (mut far_in, mut far_out)) = (near.into_split(), far.into_split());
+    let mut changes = quality.clone();
+    let cut = async { changes.wait_for(|quality| *quality == Quality::Cut).await.is_ok() };
     tokio::select! {
-        () = pass(near_in, far_out, || *quality.borrow()) => {}
-        () = pass(far_in, near_out, back_quality) => {}
+        biased;
+        true = cut => std::future::pending().await,
+        () = pass(&mut near_in, &mut far_out, || *quality.borrow()) => {}
+        () = pass(&mut far_in, &mut near_out, || Quality::Good) => {}
     }
 }
 
-async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, quality: impl Fn() -> Quality) {
+async fn pass(from: &mut OwnedReadHalf, to: &mut OwnedWriteHalf, quality: impl Fn() -> Quality) {
     let mut bytes = vec![0; 5000];
     while let Ok(count @ 1..) = from.read(&mut bytes).await {
         match quality() {
             Quality::Slow => tokio::time::sleep(Duration::from_millis(count as u64 / 250)).await,
             Quality::LosesLarge if count > 3000 => std::future::pending().await,
-            Quality::Cut => std::future::pending().await,
-            Quality::Good | Quality::LosesLarge => {}
+            Quality::Good | Quality::LosesLarge | Quality::Cut => {}
         }
         if to.write_all(&bytes[..count]).await.is_err() {
             return;
