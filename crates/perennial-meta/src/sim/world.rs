@@ -113,6 +113,8 @@ pub(super) struct World {
     phase: Phase,
     /// The next member that grants a vote dies.
     armed: bool,
+    /// The member at whose address a process of another cluster answers while it is down.
+    foreign: Option<Node>,
     /// What the JobMasters of each member have still to send, the oldest first. The commands of one process to one TaskManager leave
     /// through one stream in the order of their entries: were each planned for itself, those that wait while their process stands
     /// still could overtake each other.
@@ -150,6 +152,7 @@ impl World {
             said: Arc::default(),
             phase: Phase::Safety,
             armed: false,
+            foreign: None,
             orders: (0..members).map(|_| VecDeque::new()).collect(),
             coverage: Coverage::default(),
             trace: Vec::new(),
@@ -168,6 +171,7 @@ impl World {
     }
 
     pub(super) fn run(mut self) -> Report {
+        self.foreign = (self.seed % 3 == 2).then_some(self.members.len() - 1);
         self.pass(SAFETY_MS, |_| false);
         self.heal();
         if !self.pass(HEAL_MS, Self::has_converged) {
@@ -621,10 +625,9 @@ impl World {
         }
     }
 
-    /// With every third seed, a process of another cluster answers at the address of the last member while that member is down.
+    /// What answers in place of a member that is down, if anything does.
     fn foreign_refusal(&self, to: Node) -> Option<RaftRpcError> {
-        let is_foreign = self.seed % 3 == 2 && to == self.members.len() - 1;
-        is_foreign.then(|| RaftRpcError::Refused("this process belongs to another cluster".to_owned()))
+        (self.foreign == Some(to)).then(|| RaftRpcError::Refused("this process belongs to another cluster".to_owned()))
     }
 
     fn request(&mut self, request: Request) {
