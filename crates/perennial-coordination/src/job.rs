@@ -438,6 +438,7 @@ impl Job {
     /// What the job waits for, with a text for people.
     pub fn wait(&self) -> Option<(WaitCause, &str)> {
         match &self.access {
+            _ if self.is_artifact_too_old() => Some((WaitCause::ArtifactTooOld, "a newer executable")),
             Access::Denied(reason) if self.phase == Phase::Active => Some((WaitCause::CheckpointDirectory, reason)),
             Access::Awaited(cause, reason) if self.phase == Phase::Active => Some((*cause, reason)),
             Access::Sought if self.wait.is_none() && !self.regions.all_running() => {

@@ -51,8 +51,8 @@ mod upload;
 
 pub use address::{first_page, with_port};
 pub use attached::{AttachedFile, attach_files, attached_files};
-pub use cause::{CheckpointCause, WaitCause};
 pub use calendar::{civil, days_from_civil, utc};
+pub use cause::{CheckpointCause, WaitCause};
 pub use certificate_end::CertificateEnd;
 pub use checkpoint::{
     CLUSTER_MARK, CheckpointCounts, CheckpointMetadata, ClaimMode, Declined, FileDigest, JobOrigin, MISSING_STATE_HINT,

@@ -90,7 +90,7 @@ impl Job {
     }
 
     /// Every task that runs or is about to ends. They run again when the job [may run](Self::may_run).
-    pub(super) fn stop_regions(&mut self, reason: &str, now_ms: u64, out: &mut Vec<Effect>) {
+    fn stop_regions(&mut self, reason: &str, now_ms: u64, out: &mut Vec<Effect>) {
         let stops = |region: &usize| !matches!(self.regions.step(*region), Step::Unplaced | Step::Restarting { .. });
         let regions: Vec<usize> = self.regions.all().filter(stops).collect();
         if !regions.is_empty() {

@@ -2,9 +2,11 @@
 //!
 //! A job that cannot start cannot take a savepoint either, so its checkpoint is the only copy of its state, and is retained when it ends.
 
-use perennial_types::{OLDEST_JOB, TaskManagerId};
+use std::time::Duration;
 
-use super::{Effect, Job, Phase, Stage};
+use perennial_types::{ExceptionKind, OLDEST_JOB, TaskManagerId};
+
+use super::{Effect, Intent, Job, Phase, Stage, Step};
 
 /// What this leader has seen of the job's executors. It is not in the log, so each leader begins without proof.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,10 +40,24 @@ impl Job {
             self.set_stage(taskmanager, Stage::Empty);
         }
         self.startability = Startability::ArtifactTooOld;
-        if self.phase == Phase::Active {
-            let cause = format!("TaskManager {taskmanager} does not run jobs that were built before {OLDEST_JOB}");
-            self.stop_regions(&cause, now_ms, out);
+        let is_placed =
+            |region: &usize| !matches!(self.regions.step(*region), Step::Unplaced | Step::Restarting { .. });
+        let regions: Vec<usize> = self.regions.all().filter(is_placed).collect();
+        if self.phase != Phase::Active || regions.is_empty() {
+            return;
         }
+        // The log has to name a task of each region, or the next leader takes its placement for a loss, which costs a restart attempt.
+        let tasks: Vec<_> = regions
+            .iter()
+            .filter_map(|region| self.attempts_of(self.regions.tasks(*region)).first().copied())
+            .collect();
+        let cause = format!("TaskManager {taskmanager} does not run jobs that were built before {OLDEST_JOB}");
+        let failure = self.describe_failure(ExceptionKind::DeploymentFailed, cause.clone(), &tasks);
+        let number = self.open_exception(&failure, &cause, now_ms);
+        if self.restart_is_logged() {
+            out.push(Effect::Record(Intent::Exceptions));
+        }
+        self.restart(&regions, &cause, Some(number), Duration::ZERO, now_ms, out);
     }
 
     /// Frees each slot of a job that waits for a newer executable, once no task is in it.

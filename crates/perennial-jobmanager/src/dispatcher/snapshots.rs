@@ -16,7 +16,7 @@ use perennial_state::{METADATA_FILE, MetadataError, Places, delete_checkpoint, r
 use perennial_types::sql_result::SINK_UID;
 use perennial_types::{
     CheckpointMetadata, Home, JobGraph, JobId, JobStatus, RequestId, SnapshotKind, SnapshotRequest, VertexId,
-    local_path,
+    WaitCause, local_path,
 };
 
 use super::Dispatcher;
@@ -66,7 +66,7 @@ impl Dispatcher {
     async fn request_of(self: &Arc<Self>, take: TakeSnapshot) -> Result<SnapshotRequest, RequestSnapshotError> {
         let TakeSnapshot { job, request, kind, directory } = take;
         let view = self.masters.get(job).map(|master| Arc::clone(&master.view.borrow()));
-        if let Some(view) = view.filter(|view| view.is_artifact_too_old) {
+        if let Some(view) = view.filter(|view| view.summary.wait_cause == Some(WaitCause::ArtifactTooOld)) {
             let reason = format!("job {job} does not run: it waits for {}", view.summary.waiting_for);
             return Err(RequestSnapshotError::InvalidDirectory { reason });
         }

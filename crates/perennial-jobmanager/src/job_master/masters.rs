@@ -54,7 +54,6 @@ pub(crate) struct JobView {
     pub(crate) newest_checkpoint: Option<Arc<StoredCheckpoint>>,
     /// The snapshot that a user has asked for and that is served, and how far it is.
     pub(crate) requested: Option<(RequestId, Progress)>,
-    pub(crate) is_artifact_too_old: bool,
 }
 
 impl JobView {

@@ -77,7 +77,6 @@ pub(super) fn of(
         first_checkpoint,
         newest_checkpoint: job.checkpoints().completed().cloned(),
         requested: job.checkpoints().progress(),
-        is_artifact_too_old: job.is_artifact_too_old(),
         summary: JobSummary {
             job: about.job,
             name: job.graph().name.clone(),

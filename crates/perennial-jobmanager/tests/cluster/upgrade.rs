@@ -29,7 +29,7 @@ async fn a_jobmanager_does_not_start_beside_a_member_that_is_too_old() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (old, mut routes, token) = (listener.local_addr().unwrap(), RoutesBuilder::default(), CancellationToken::new());
     AttendanceServer::new(OldMember).add_to(&mut routes);
-    tokio::spawn(transport::serve(listener, Port::Members, routes.routes(), token.clone()));
+    perennial_base::spawn(transport::serve(listener, Port::Members, routes.routes(), token.clone()));
     let _stop = token.drop_guard();
 
     let (dir, peers) = (tempdir().unwrap(), format!("new=127.0.0.1:1,old={old}"));

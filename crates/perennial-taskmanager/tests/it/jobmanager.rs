@@ -90,10 +90,14 @@ impl JobManager {
         self.state.lock().unwrap().hesitates = true;
     }
 
-    /// Accepts the registration it has heard. Unlike the automatic answer, this one offers leases.
+    /// Accepts the registration it has heard.
     pub(crate) fn accept(&self) {
+        self.accept_with(true);
+    }
+
+    pub(crate) fn accept_with(&self, grants_leases: bool) {
         for stream in &self.state.lock().unwrap().streams {
-            _ = stream.try_send(ToTaskManager::Registered { cluster: self.cluster, grants_leases: true });
+            _ = stream.try_send(ToTaskManager::Registered { cluster: self.cluster, grants_leases });
         }
     }
 

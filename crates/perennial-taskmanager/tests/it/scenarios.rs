@@ -134,23 +134,32 @@ fn ready() -> Result<CommandDone, CommandError> {
 
 /// A leader moves such a job on suspicion, which is safe only while its sinks check their leases.
 #[tokio::test]
-async fn a_job_is_reported_to_have_leases_only_under_a_leader_that_grants_them() {
-    let (old, new) = (JobManager::start(1).await, JobManager::start(2).await);
-    let setup = Setup::new(&[&old, &new]);
+async fn a_job_is_reported_to_have_leases() {
+    let leader = JobManager::start(1).await;
+    let setup = Setup::new(&[&leader]);
     let taskmanager = setup.start().await;
-    old.lead(1);
-    old.registration().await;
-    assert_eq!(start_executor(&old, 1, JOB, "good").await, ready());
+    leader.lead(1);
+    leader.registration().await;
+    assert_eq!(start_executor(&leader, 1, JOB, "good").await, ready());
     let with_leases = |message: &FromTaskManager| match message {
         FromTaskManager::Pulse(pulse) if !pulse.executors.as_ref()?.is_empty() => Some(pulse.jobs_with_leases.clone()),
         _ => None,
     };
-    assert_eq!(new.hears("a pulse with the executor", with_leases).await, []);
-    new.hesitate();
-    new.lead(2);
-    new.registration().await;
-    new.accept();
-    new.hears("a pulse with leases", |message| with_leases(message).filter(|jobs| *jobs == [JOB])).await;
+    assert_eq!(leader.hears("a pulse with the executor", with_leases).await, [JOB]);
+    taskmanager.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_taskmanager_ends_when_its_leader_is_too_old_to_grant_leases() {
+    let leader = JobManager::start(1).await;
+    let setup = Setup::new(&[&leader]);
+    let taskmanager = setup.start().await;
+    leader.hesitate();
+    leader.lead(1);
+    leader.registration().await;
+    leader.accept_with(false);
+    let reason = taskmanager.failed().await.to_string();
+    assert!(reason.contains("runs a release before 0.1.5"), "{reason}");
     taskmanager.shutdown().await;
 }
 
