@@ -42,7 +42,7 @@
 
 # Which jobs retain their newest checkpoints when they end. `DELETE_ON_CANCELLATION`: jobs that failed.
 # `RETAIN_ON_CANCELLATION`: jobs that failed or were cancelled. `NO_EXTERNALIZED_CHECKPOINTS`: none. The user owns these
-# checkpoints, and Perennial does not delete them.
+# checkpoints, and Perennial does not delete them. A job that cannot start always retains them.
 # Takes `NO_EXTERNALIZED_CHECKPOINTS`, `DELETE_ON_CANCELLATION` or `RETAIN_ON_CANCELLATION`.
 # execution.checkpointing.externalized-checkpoint-retention: DELETE_ON_CANCELLATION
 

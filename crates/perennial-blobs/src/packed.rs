@@ -1,4 +1,4 @@
-//! Serves a packed state file by its own digest, to readers that know no packs: clients, and TaskManagers of older releases.
+//! Serves a packed state file by its own digest, to clients, which know no packs.
 
 use std::collections::HashMap;
 use std::ops::Range;

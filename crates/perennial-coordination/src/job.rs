@@ -376,7 +376,8 @@ impl Job {
             Event::TaskManagerDrained { taskmanager } => self.on_drained(taskmanager, now_ms, out),
             Event::TaskManagerHere { taskmanager, executor } => {
                 let has_executor = executor.is_some();
-                if has_executor {
+                // Under this leader, a job that is ending never gets to run.
+                if has_executor && self.phase != Phase::Active {
                     self.note_startability(Startability::Proven);
                 }
                 // Before it is heard what has become of its tasks: one that gave a checkpoint up without a leader may have finished.
@@ -506,6 +507,9 @@ impl Job {
                 self.rescale(now_ms, out);
                 self.place(now_ms, out);
                 self.deploy(now_ms, out);
+                if self.regions.all_running() {
+                    self.note_startability(Startability::Proven);
+                }
                 self.note_running(out);
                 self.record_finished(out);
                 self.trigger_checkpoint_if_due(now_ms, out);

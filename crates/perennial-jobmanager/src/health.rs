@@ -50,7 +50,7 @@ struct State {
     /// By RPC address.
     clients: HashMap<String, DispatcherClient>,
     polled: Replies,
-    /// Of the members that have answered the last poll, the leader included. Releases up to 0.1.4 report none.
+    /// Of the members that have answered the last poll, the leader included.
     disks: BTreeMap<JobManagerId, DiskTimes>,
     /// Of each other member that lacks log entries: the last index that it has acknowledged, and since when. Of the leader, while
     /// it has uncommitted entries: the commit index.

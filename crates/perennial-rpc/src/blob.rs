@@ -32,7 +32,7 @@ pub struct Blob {
 /// Reaches the store.
 #[async_trait]
 pub trait BlobGateway: Send + Sync + 'static {
-    /// Which of these files the asked member has, or any voter if the scope is `Replicated`; up to release 0.1.4, a majority. They are kept
+    /// Which of these files the asked member has, or any voter if the scope is `Replicated`. They are kept
     /// for `keep` from now on, or until a checkpoint has named them; in any case until all checkpoints are over that are being taken now.
     async fn claim(&self, files: Vec<Blob>, keep: Duration, scope: PutScope) -> Result<Vec<bool>, Unavailable>;
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use perennial_types::{CheckpointId, ExceptionKind, ExecutionAttemptId, ExecutionState, TaskManagerId};
 
-use super::startability::Startability;
 use super::{Command, CommandKind, Effect, Job, Phase, Stage, Step};
 use crate::checkpoint::{self, StoredCheckpoint};
 use crate::execution_graph::Placement;
@@ -144,7 +143,6 @@ impl Job {
         match command {
             CommandKind::StartExecutor => {
                 if self.stage(taskmanager) == Some(&Stage::Starting) {
-                    self.note_startability(Startability::Unproven);
                     self.set_stage(taskmanager, Stage::Empty);
                     self.note_fault(Fault::TaskManager(taskmanager.clone()), now_ms);
                     let cause =

@@ -2,7 +2,6 @@
 
 use perennial_types::TaskManagerId;
 
-use super::startability::Startability;
 use super::{Command, Effect, Job, Phase};
 
 /// How far the job's executor on a TaskManager is.
@@ -65,7 +64,6 @@ impl Job {
     }
 
     pub(super) fn on_executor_ready(&mut self, taskmanager: &TaskManagerId, data_address: String) {
-        self.note_startability(Startability::Proven);
         let wanted = matches!(self.phase, Phase::Active | Phase::Ending { .. });
         // One that is there already was told to stop, was wanted again before it had, and is followed by this one: the last word counts.
         if wanted && matches!(self.stage(taskmanager), Some(Stage::Starting | Stage::Ready { .. })) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use perennial_types::{ExceptionKind, ExecutionAttemptId, ExecutionState, JobStatus, TaskManagerId, WaitCause};
 
 use super::exceptions::Failure;
+use super::startability::Startability;
 use super::{Command, Effect, Intent, Job, Outcome, Phase, Stage, Step, Timer};
 use crate::checkpoint;
 use crate::restart_strategy::{Decision, FailureKind};
@@ -43,6 +44,10 @@ impl Job {
                 self.add_cause(&failure.cause);
             }
             return;
+        }
+        // The executor that a new TaskManager refuses to adopt is a loss too.
+        if failure.kind != FailureKind::Task {
+            self.note_startability(Startability::Unproven);
         }
         if self.is_stopped_for_rescale() {
             // It goes on from the checkpoint, however its tasks end.

@@ -8,10 +8,10 @@ use perennial_types::{ExceptionKind, OLDEST_JOB, TaskManagerId};
 
 use super::{Effect, Intent, Job, Phase, Stage, Step};
 
-/// What this leader has seen of the job's executors. It is not in the log, so each leader begins without proof.
+/// What this leader has seen of the job. It is not in the log, so each leader begins without proof.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Startability {
-    /// None has started or was adopted, or the last start has failed.
+    /// The job has not run yet, or not since it lost an executor, a TaskManager or a deployment.
     Unproven,
     Proven,
     /// A TaskManager has refused the executable. That is final, because a job never changes its executable.
@@ -24,7 +24,7 @@ impl Job {
         self.phase == Phase::Active && self.startability == Startability::ArtifactTooOld
     }
 
-    /// Whether the job ends without having been able to start.
+    /// Whether the job ends without having been able to start, or to start again.
     pub fn ends_unstarted(&self) -> bool {
         self.startability != Startability::Proven && !self.has_finished()
     }

@@ -14,7 +14,7 @@ use crate::quoted;
 /// `a5`, then version 1. Together with the ranges of the other words, it tells these ids from random ones.
 const TAG: u16 = 0xa501;
 
-/// The tag of a rescale that undoes a scale-up. Release 0.1.3 takes it for a user's request.
+/// The tag of a rescale that undoes a scale-up.
 const UNDO_TAG: u16 = 0xa502;
 
 /// Whether the id of a rescale request has the tag of an undone scale-up.

@@ -1,7 +1,7 @@
 //! The checkpoint with which a deployment stops a job, so that the job's sinks commit all their output.
 //!
 //! To the coordinator and the tasks it is a stop. To the log and the storage it is a full checkpoint, so it is retained, followed after
-//! a restore and deleted like any other. A leader of an older release takes an ordinary checkpoint for the request.
+//! a restore and deleted like any other.
 
 use perennial_meta::{DesiredState, ReadError, SnapshotOutcome, StateReader};
 use perennial_types::{CheckpointId, JobId, JobStatus, OperatorInfo, RequestId, SnapshotKind, SnapshotRequest};

@@ -29,7 +29,7 @@ pub(crate) struct EndedJob {
 }
 
 impl EndedJob {
-    /// A leader up to 0.1.4 may answer with a view from before the end, and a JobMaster that has panicked leaves one.
+    /// A JobMaster that has panicked leaves a view from before the end.
     fn shows_end(&self) -> bool {
         self.summary.status.is_globally_terminal()
     }

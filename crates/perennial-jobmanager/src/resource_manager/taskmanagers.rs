@@ -375,8 +375,10 @@ impl TaskManagers {
             debug!(%taskmanager, command = answer.id, "answer to a command nobody waits for");
             return;
         };
-        if let (Some(caller), Err(CommandError::Failed(reason))) = (caller, &answer.result) {
-            _ = caller.failure.set(reason.clone());
+        if let (Some(caller), Err(error @ (CommandError::Failed(_) | CommandError::ArtifactTooOld))) =
+            (caller, &answer.result)
+        {
+            _ = caller.failure.set(error.to_string());
         }
         let event = match (kind, answer.result) {
             (_, Err(CommandError::Stale { seen })) => {

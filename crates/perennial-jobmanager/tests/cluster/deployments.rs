@@ -7,7 +7,7 @@ use perennial_types::deployment::{DeploymentAction, DeploymentSpec, DeploymentSt
 use perennial_types::{ArtifactDigest, CheckpointId, ExecutionState, JobId, JobStatus, TaskSnapshot};
 use tempfile::tempdir;
 
-use crate::fake_taskmanager::FakeTaskManager;
+use crate::fake_taskmanager::{FakeTaskManager, Manner};
 use crate::support::{job, reach, single, stop, until, upload};
 
 const OPTIONS: [(&str, &str); 1] = [("heartbeat.timeout", "1 h")];
@@ -80,5 +80,29 @@ async fn an_upgrade_starts_its_executor_first_and_the_next_leader_rolls_it_back(
     assert!(jobmanager.dispatcher().delete_deployment("orders".to_owned()).await.unwrap());
     until("it is removed", async || jobmanager.dispatcher().deployments().await == Ok(Vec::new())).await;
     until("only the other job has an executor", async || taskmanager.executors() == [waiting]).await;
+    stop(jobmanager).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_with_a_too_old_artifact_fails_before_the_running_job_is_stopped() {
+    let dir = tempdir().unwrap();
+    let jobmanager = single(&dir, &OPTIONS).await;
+    let taskmanager = FakeTaskManager::new("tm-a", 1).with_snapshots(|_| TaskSnapshot::default());
+    let attached = taskmanager.attach(jobmanager.rpc_address().to_string());
+    let artifact = upload(&jobmanager.artifacts()).await;
+    jobmanager.dispatcher().apply_deployment(version(artifact, "200 ms")).await.unwrap();
+    let running = job_after(&jobmanager, RevisionOutcome::Deployed).await;
+
+    drop(attached);
+    let taskmanager = taskmanager.with_manner(Manner::RefusesArtifacts);
+    let _attached = taskmanager.attach(jobmanager.rpc_address().to_string());
+    until("it has registered again", async || taskmanager.registrations() == 2).await;
+    jobmanager.dispatcher().apply_deployment(version(artifact, "300 ms")).await.unwrap();
+    let newest = async || status(&jobmanager).await.unwrap().history.pop().unwrap();
+    until("the revision has a result", async || newest().await.reason.is_some()).await;
+    let revision = newest().await;
+    assert_eq!(revision.outcome, RevisionOutcome::Failed);
+    assert!(revision.reason.unwrap().contains("built with a release before 0.1.4"));
+    assert_eq!(status(&jobmanager).await.unwrap().job, Some(running));
     stop(jobmanager).await;
 }

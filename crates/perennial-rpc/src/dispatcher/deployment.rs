@@ -110,12 +110,6 @@ pub enum DeploymentError {
         /// Why, and what to do.
         reason: String,
     },
-    /// A JobManager is too old.
-    #[error("deployments need all JobManagers to be upgraded: {reason}")]
-    Unsupported {
-        /// Which one.
-        reason: String,
-    },
     /// Nothing is known to have been written; try again with the same request id.
     #[error(transparent)]
     #[serde(skip)]

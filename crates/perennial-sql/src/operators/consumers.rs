@@ -2,7 +2,7 @@
 //!
 //! A new operator has no state to compare, so the producer of the stream stores who consumes it. A keyed operator does that in its
 //! signature. A source has none, and is followed by a [`guard`]. The [definitions](crate::definition) refuse the same before the job
-//! starts, but not under a JobManager of release 0.1.3.
+//! starts, unless the state is of release 0.1.3, which has none.
 
 use std::collections::BTreeSet;
 

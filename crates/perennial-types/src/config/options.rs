@@ -266,7 +266,7 @@ options! {
     CHECKPOINTING_EXTERNALIZED: ExternalizedCheckpointRetention = "execution.checkpointing.externalized-checkpoint-retention", "DELETE_ON_CANCELLATION",
         "Which jobs retain their newest checkpoints when they end. `DELETE_ON_CANCELLATION`: jobs that failed. \
          `RETAIN_ON_CANCELLATION`: jobs that failed or were cancelled. `NO_EXTERNALIZED_CHECKPOINTS`: none. The user \
-         owns these checkpoints, and Perennial does not delete them.";
+         owns these checkpoints, and Perennial does not delete them. A job that cannot start always retains them.";
     CHECKPOINTING_INCREMENTAL: bool = "execution.checkpointing.incremental", "false",
         "If true, a checkpoint writes only the keyed state that has changed since the previous checkpoint. If \
          false, it writes all of it. The default is true if `execution.checkpointing.dir` is not set.";

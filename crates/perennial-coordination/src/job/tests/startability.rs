@@ -34,19 +34,33 @@ fn a_taskmanager_that_still_starts_the_artifact_does_not_end_the_wait() {
 }
 
 #[test]
-fn a_job_counts_as_unstarted_until_this_leader_has_seen_an_executor() {
+fn a_job_counts_as_unstarted_until_all_its_tasks_run_under_this_leader() {
     let mut f = Fixture::recovered(Joined, JobStatus::Running, &[]);
-    f.here("a", None);
+    f.here("a", Some(&[(0, ExecutionState::Running)]));
     assert!(f.job.ends_unstarted());
     f.here("b", Some(&[(1, ExecutionState::Running)]));
+    assert!(!f.job.ends_unstarted());
+    assert!(Fixture::deployed(Joined, always()).job.ends_unstarted());
+}
+
+#[test]
+fn a_running_job_that_is_cancelled_during_a_failover_does_not_count_as_unstarted() {
+    let mut f = Fixture::recovered(Joined, JobStatus::Cancelling, &[]);
+    f.here("a", Some(&[(0, ExecutionState::Running)]));
     assert!(!f.job.ends_unstarted());
 }
 
 #[test]
-fn a_job_counts_as_unstarted_after_a_start_has_failed() {
-    let mut f = Fixture::placed(Joined, always());
-    f.ready("a");
-    assert!(!f.job.ends_unstarted());
-    f.refused("b", CommandKind::StartExecutor);
-    assert!(f.job.ends_unstarted());
+fn a_job_counts_as_unstarted_after_a_loss_but_not_after_a_failed_task() {
+    type Fault = fn(&mut Fixture) -> Vec<String>;
+    let faults: [(Fault, bool); 3] = [
+        (|f| f.lose("a"), true),
+        (|f| f.lose_executor("a"), true),
+        (|f| f.report("a", 0, ExecutionState::Failed), false),
+    ];
+    for (fault, is_unstarted) in faults {
+        let mut f = Fixture::running(Joined, always());
+        fault(&mut f);
+        assert_eq!(f.job.ends_unstarted(), is_unstarted);
+    }
 }
