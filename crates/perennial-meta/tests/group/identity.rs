@@ -114,7 +114,7 @@ async fn a_member_of_another_cluster_is_refused() {
     ours.write(2).await;
 }
 
-/// The cluster is set up anew while one member is off. That member returns with its old directory.
+/// The cluster is set up again while one member is off. That member returns with its old directory.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_of_an_earlier_cluster_ends_no_member_of_the_new_one() {
     let mut group = Group::started(3).await;
