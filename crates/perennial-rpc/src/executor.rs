@@ -146,21 +146,18 @@ pub enum ExecutorAction {
 pub struct ExecutorSpec {
     /// The job it runs.
     pub job: JobId,
-    /// The cluster it works for. A released TaskManager does not say it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The cluster it works for.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<perennial_types::ClusterId>,
-    /// The directory whose files the TaskManager carries to the JobManagers. A released TaskManager has none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub carried: Option<std::path::PathBuf>,
-    /// The socket of the TaskManager's [`relay`]. A released TaskManager has none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The directory whose files the TaskManager carries to the JobManagers.
+    pub carried: std::path::PathBuf,
+    /// The socket of the TaskManager's [`relay`], if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub relay: Option<std::path::PathBuf>,
-    /// Whether the relay takes [uploads](relay::Upload), and snapshots may name runs by their digests. A released TaskManager does not say it.
-    #[serde(default)]
+    /// Always set. Jobs of 0.1.4 and 0.1.5 [upload](relay::Upload) runs through the relay only then.
     pub uploads_runs: bool,
-    /// What the state of its slots may take. A released TaskManager does not say it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub state: Option<StateSpec>,
+    /// What the state of its slots may take.
+    pub state: StateSpec,
     /// Path of the Unix socket to listen on.
     pub socket: std::path::PathBuf,
     /// Address its data port listens on.

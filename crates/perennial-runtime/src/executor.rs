@@ -154,14 +154,12 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
     let config = configuration(&spec.config).map_err(ExecutorError::Config)?;
     let settings = TaskSettings::new(&config);
     let mut places =
-        Places::new(&config).with_keeper(std::env::var(KEEPER_VARIABLE).ok()).with_carried(spec.carried.clone());
+        Places::new(&config).with_keeper(std::env::var(KEEPER_VARIABLE).ok()).with_carried(Some(spec.carried.clone()));
     let leadership = Leadership::default();
     if let Some(socket) = spec.relay.clone() {
         let retries = Retries::new(Arc::clone(&leadership.is_awaited));
-        if spec.uploads_runs {
-            let interval = config.checkpointing_interval().unwrap_or_default();
-            places = places.with_uploader(relayed::uploader(socket.clone(), interval, retries.clone()));
-        }
+        let interval = config.checkpointing_interval().unwrap_or_default();
+        places = places.with_uploader(relayed::uploader(socket.clone(), interval, retries.clone()));
         places = places.with_cluster(Relayed { socket, retries });
     }
     let data = bind_data_port(spec)?;

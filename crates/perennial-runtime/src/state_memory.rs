@@ -28,13 +28,8 @@ pub(crate) struct StateMemory {
 }
 
 impl StateMemory {
-    /// As a TaskManager says. A released one says nothing, and then all state stays in memory.
-    pub(crate) fn new(spec: Option<StateSpec>) -> Self {
-        let spec = spec.unwrap_or_else(|| {
-            let dir = std::env::temp_dir();
-            SpillDirectory::delete_abandoned(&dir);
-            StateSpec { dir, managed_bytes: u64::MAX, resident_bytes: u64::MAX }
-        });
+    /// As a TaskManager says.
+    pub(crate) fn new(spec: StateSpec) -> Self {
         Self {
             directory: SpillDirectory::below(&spec.dir),
             spec,
@@ -49,11 +44,11 @@ impl StateMemory {
         // No TaskManager cleans up after such a job.
         SpillDirectory::delete_abandoned(config.get(&options::IO_TMP_DIRS).as_ref());
         let size = config.get(&options::MANAGED_MEMORY_SIZE).filter(|size| size.0 > 0);
-        Self::new(Some(StateSpec {
+        Self::new(StateSpec {
             dir: config.get(&options::IO_TMP_DIRS).into(),
             managed_bytes: size.map_or(u64::MAX, |size| size.0 / u64::from(slots.max(1))),
             resident_bytes: u64::MAX,
-        }))
+        })
     }
 
     /// The budget of a slot, and where its stores spill.
@@ -111,7 +106,7 @@ mod tests {
     #[test]
     fn the_budget_falls_when_the_process_is_nearly_too_large_for_its_state() {
         let spec = StateSpec { dir: std::env::temp_dir(), managed_bytes: 800_000, resident_bytes: 1_000_000 };
-        let (mut memory, now) = (StateMemory::new(Some(spec)), Instant::now());
+        let (mut memory, now) = (StateMemory::new(spec), Instant::now());
         let (budget, directory) = memory.of(SlotIndex(0));
         let mut store = KeyedStore::new(&StateHome { budget: Arc::clone(&budget), directory, ..StateHome::alone(0) });
         let mut limit_after = |resident, seconds| {
@@ -130,7 +125,7 @@ mod tests {
     #[test]
     fn the_log_says_once_that_memory_is_short_without_state() {
         let spec = StateSpec { dir: std::env::temp_dir(), managed_bytes: 80 << 20, resident_bytes: 100 << 20 };
-        let mut memory = StateMemory::new(Some(spec));
+        let mut memory = StateMemory::new(spec);
         memory.of(SlotIndex(0));
         let warnings = [89, 95, 85, 96, 70, 97].map(|mib| memory.keep_below_limit(mib << 20, Instant::now()));
         assert_eq!(warnings.each_ref().map(Option::is_some), [false, true, false, false, false, true]);

@@ -303,10 +303,10 @@ impl<S: Sink> Supervisor<S> {
         let spec = ExecutorSpec {
             job: self.job,
             cluster,
-            carried: Some(self.carried.clone()),
+            carried: self.carried.clone(),
             relay: self.relay.clone(),
             uploads_runs: true,
-            state: Some(self.settings.state_spec(self.files.state())),
+            state: self.settings.state_spec(self.files.state()),
             socket: self.files.socket(),
             bind_host: self.settings.bind_host.clone(),
             host: self.settings.host.get(),

@@ -147,6 +147,9 @@ fn exec_refuses_another_job_than_the_planned_one() {
     let exec = |hash: u64| {
         let json = serde_json::json!({
             "job": "0123456789abcdef0123456789abcdef",
+            "carried": dir.path(),
+            "uploads_runs": true,
+            "state": { "dir": dir.path(), "managed_bytes": u64::MAX, "resident_bytes": u64::MAX },
             "socket": dir.path().join("socket"),
             "bind_host": "127.0.0.1",
             "host": "127.0.0.1",

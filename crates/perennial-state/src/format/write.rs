@@ -114,18 +114,7 @@ pub fn write_state_file(
     }
     let is_on_disk = header.states.iter().any(|state| !state.runs.is_empty() || crate::Pages::is_name(&state.name));
     let version = if is_on_disk { STATE_FILE_VERSION } else { order.version() };
-    write_blocks(storage, path, &header, version, blocks)
-}
-
-/// Writes a file with the blocks that `header` describes.
-pub(super) fn write_blocks(
-    storage: &dyn Storage,
-    path: &str,
-    header: &StateFileHeader,
-    version: u32,
-    blocks: Vec<GroupBlock>,
-) -> io::Result<WrittenFile> {
-    let (mut head, mut blocks) = (Some(encode_header(header, version)?), blocks.into_iter());
+    let (mut head, mut blocks) = (Some(encode_header(&header, version)?), blocks.into_iter());
     let (mut bytes, mut crc, mut index, mut failure) = (0, crc32fast::Hasher::new(), Some(Vec::new()), None);
     let pieces = std::iter::from_fn(|| {
         let piece = if let Some(head) = head.take() {
