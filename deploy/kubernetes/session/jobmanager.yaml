@@ -24,6 +24,18 @@ spec:
   ports:
     - {name: rest, port: 8081, targetPort: rest}
 ---
+# The same for people, also while there is no quorum and so no pod is ready. The web UI then shows what a JobManager knew last.
+apiVersion: v1
+kind: Service
+metadata:
+  name: perennial-ui
+  labels: {app: perennial, component: jobmanager}
+spec:
+  publishNotReadyAddresses: true
+  selector: {app: perennial, component: jobmanager}
+  ports:
+    - {name: rest, port: 8081, targetPort: rest}
+---
 # Never two of them away at once on purpose.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
