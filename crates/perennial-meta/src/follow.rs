@@ -64,6 +64,8 @@ pub(crate) struct Follow {
     /// How this member's newest leadership began; told before the view says that it serves.
     pub(crate) beginning: watch::Sender<Option<Beginning>>,
     pub(crate) fatal: watch::Sender<Option<String>>,
+    /// Why the state could not be updated, once that has happened.
+    pub(crate) state_failure: Arc<std::sync::OnceLock<String>>,
     /// A leader whom no quorum has acknowledged for so long stops serving, if answers do not take longer.
     pub(crate) lease: Duration,
     /// Followers grant no vote for so long after they have heard from the leader.
@@ -187,11 +189,12 @@ impl Follow {
         }
         // The engine may also end without a last word here: its channels close when the state cannot be written.
         if !self.stop.is_cancelled() {
-            let reason = match (failed, &metrics.borrow_watched().running_state) {
-                (Some(reason), _) => reason,
-                (None, Err(fatal)) => fatal.to_string(),
-                (None, Ok(())) => "the Raft engine stopped unexpectedly; see the JobManager's log".to_owned(),
-            };
+            let reason =
+                match (failed.or_else(|| self.state_failure.get().cloned()), &metrics.borrow_watched().running_state) {
+                    (Some(reason), _) => reason,
+                    (None, Err(fatal)) => fatal.to_string(),
+                    (None, Ok(())) => "the Raft engine stopped unexpectedly; see the JobManager's log".to_owned(),
+                };
             self.fatal.send_replace(Some(format!("the metadata store has failed: {reason}")));
         }
         self.view.send_modify(|view| view.serving = None);

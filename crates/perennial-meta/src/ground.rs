@@ -13,6 +13,14 @@ pub(crate) async fn connect_tcp(address: &str) -> std::io::Result<()> {
     tokio::net::TcpStream::connect(resolved.addresses.as_slice()).await.map(drop)
 }
 
+/// Runs long work while the runtime's other tasks move to another thread. The simulation's runtime has none.
+pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    match tokio::runtime::Handle::current().runtime_flavor() {
+        tokio::runtime::RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
 #[cfg(not(test))]
 mod real {
     use std::path::Path;

@@ -1,7 +1,7 @@
 //! openraft's view of the state: apply entries, make snapshots and install them.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -21,6 +21,9 @@ use crate::state::StateDb;
 
 /// Entries written to the state in one batch: sled pays by the batch.
 const APPLY_ENTRIES_MAX: usize = 128;
+
+/// Entries of more bytes take milliseconds to decode, so Raft continues on another thread meanwhile.
+const LARGE_BYTES: usize = 256 << 10;
 
 /// What the rest of the store follows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -42,6 +45,8 @@ pub(crate) struct Machine {
     /// The same as a plain number, for those who follow only that.
     index: watch::Sender<u64>,
     ended_jobs: watch::Sender<()>,
+    /// Why the state could not be updated. openraft may end without passing that on.
+    failure: Arc<OnceLock<String>>,
 }
 
 impl Machine {
@@ -56,9 +61,24 @@ impl Machine {
         check_level(read::<kv::level::Level>(&state, &())?.unwrap_or_default())?;
         let (applied, membership) = (state.applied()?, state.membership()?);
         let ended_jobs = watch::Sender::new(());
-        let machine = Self { state, snapshots, marker, applied, membership, progress, index, ended_jobs };
+        let machine = Self {
+            state,
+            snapshots,
+            marker,
+            applied,
+            membership,
+            progress,
+            index,
+            ended_jobs,
+            failure: Arc::default(),
+        };
         machine.tell()?;
         Ok(machine)
+    }
+
+    /// Set when the state could not be updated.
+    pub(crate) fn failure(&self) -> Arc<OnceLock<String>> {
+        Arc::clone(&self.failure)
     }
 
     /// Changes when a job has ended or was forgotten.
@@ -155,10 +175,15 @@ impl Machine {
     fn or_rebuild<T>(&self, result: Result<T, io::Error>) -> Result<T, io::Error> {
         if let Err(error) = &result {
             tracing::error!(%error, "this JobManager cannot update its copy of the cluster's metadata");
+            _ = self.failure.set(error.to_string());
             self.state.mark_for_rebuild();
         }
         result
     }
+}
+
+fn payload_bytes(entry: &Entry) -> usize {
+    if let EntryPayload::Normal(proposal) = &entry.payload { proposal.0.len() } else { 0 }
 }
 
 /// Fails if the metadata relies on what a later release has added. This member could not lead it.
@@ -188,7 +213,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.into_iter().collect::<Result<Vec<_>, _>>()?;
             let (entries, responders): (Vec<_>, Vec<_>) = chunk.into_iter().unzip();
-            let applied = self.apply_entries(entries);
+            let applied = match entries.iter().map(payload_bytes).sum::<usize>() > LARGE_BYTES {
+                true => ground::block_in_place(|| self.apply_entries(entries)),
+                false => self.apply_entries(entries),
+            };
             let outcomes = self.or_rebuild(applied)?;
             for (responder, outcome) in responders.into_iter().zip(outcomes) {
                 if let Some(responder) = responder {

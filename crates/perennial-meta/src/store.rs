@@ -554,7 +554,7 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
     let (applied_sender, applied) = watch::channel(0);
     let machine = Machine::new(state.clone(), snapshots.clone(), marker.clone(), progress_sender, applied_sender)
         .map_err(|error| failed(&error))?;
-    let ended_jobs = machine.ended_jobs();
+    let (ended_jobs, state_failure) = (machine.ended_jobs(), machine.failure());
     let engine = engine_config(&config).map_err(|error| failed(&error))?;
     let raft = Raft::new(identity.this().0, Arc::new(engine), Networks(peers.clone()), log.clone(), machine)
         .await
@@ -608,6 +608,7 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
         meters: meters.clone(),
         beginning: beginning_sender,
         fatal: fatal_sender.clone(),
+        state_failure,
         lease,
         election_timeout: config.election_timeout_max,
         tick: config.heartbeat_interval,
