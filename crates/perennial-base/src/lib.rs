@@ -18,6 +18,7 @@ mod sha256;
 mod task;
 mod task_group;
 pub mod telemetry;
+mod threads;
 pub mod version;
 
 pub use backoff::Backoff;
@@ -31,3 +32,4 @@ pub use process_meter::ProcessMeter;
 pub use sha256::Sha256;
 pub use task::{BoxFuture, boxed, next_output, spawn, spawn_blocking, wait};
 pub use task_group::{OnError, TaskFailure, TaskGroup};
+pub use threads::Threads;

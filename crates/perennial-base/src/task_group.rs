@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use perennial_types::{error_chain, lock};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
@@ -36,13 +37,15 @@ pub struct TaskFailure {
 
 /// The background tasks of one component. Cheap to clone; every clone is the same group.
 ///
-/// Dropping a group stops nothing: its owner calls [`shutdown`](Self::shutdown).
+/// Its tasks run on the runtime in which it was made, whoever starts them. Dropping a group stops nothing: its owner calls [`shutdown`](Self::shutdown).
 #[derive(Debug, Clone)]
 pub struct TaskGroup {
     shared: Arc<Shared>,
 }
 
 struct Shared {
+    /// `None` if the group was made outside a runtime.
+    runtime: Option<Handle>,
     token: CancellationToken,
     tracker: TaskTracker,
     running: Mutex<HashMap<u64, (&'static str, AbortHandle)>>,
@@ -71,6 +74,7 @@ impl TaskGroup {
     /// An empty group that is also asked to stop by whoever holds `token`.
     pub fn with_token(token: CancellationToken) -> Self {
         let shared = Shared {
+            runtime: Handle::try_current().ok(),
             token,
             tracker: TaskTracker::new(),
             running: Mutex::default(),
@@ -111,6 +115,7 @@ impl TaskGroup {
     }
 
     fn watch(&self, name: &'static str, on_error: OnError, task: BoxFuture<'static, Result<(), String>>) {
+        let _runtime = self.shared.runtime.as_ref().map(Handle::enter);
         let shared = Arc::clone(&self.shared);
         let number = shared.next.fetch_add(1, Ordering::Relaxed);
         let work = crate::spawn(task.instrument(info_span!("task", name)));

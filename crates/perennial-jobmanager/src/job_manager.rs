@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use perennial_base::{BoxFuture, OnError, TaskFailure, TaskGroup};
+use perennial_base::{BoxFuture, OnError, TaskFailure, TaskGroup, Threads};
 use perennial_blobs::{BlobHandle, BlobStore, Repair};
 use perennial_meta::{Command, ConfigError, LeadershipView, MetaConfig, MetaStore, OpenError, rpc_port};
 use perennial_rpc::artifact::ArtifactServer;
@@ -48,6 +48,9 @@ use crate::upgrade::{self, OutdatedMembers};
 /// Time streams and requests have to end at a shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
+/// Threads for the requests of users. Two, so that one large request does not hold up a health check.
+const REQUEST_THREADS: usize = 2;
+
 /// Why a JobManager did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -67,6 +70,9 @@ pub enum StartError {
     /// The options of provisioning contradict each other.
     #[error(transparent)]
     Provisioning(#[from] ProvisioningError),
+    /// The threads for requests cannot be started.
+    #[error("cannot start threads")]
+    Threads(#[source] std::io::Error),
     /// Other members run a release that cannot work with this one.
     #[error(transparent)]
     Outdated(#[from] OutdatedMembers),
@@ -141,6 +147,7 @@ impl JobManager {
             let store = Arc::new(store);
             let repair = Repair::new(MetaLog(meta.clone()), blobs.clone());
 
+            let request_threads = Threads::start("requests", REQUEST_THREADS).map_err(StartError::Threads)?;
             let tasks = TaskGroup::new();
             let view = meta.leadership().borrow().clone();
             let (role, watched) = watch::channel(standby(this, &view));
@@ -183,7 +190,9 @@ impl JobManager {
             routes.add_service(meta.raft_service());
             TaskManagerServer::new(attachments).add_to(&mut routes);
             let dispatcher = DispatcherHandle::new(local.clone(), watched.clone());
-            DispatcherServer::new(dispatcher.without_forwarding()).add_to(&mut routes);
+            DispatcherServer::new(dispatcher.without_forwarding())
+                .on(request_threads.handle().clone())
+                .add_to(&mut routes);
             ArtifactServer::new(artifacts.without_forwarding()).add_to(&mut routes);
             BlobServer::new(blobs.clone()).add_to(&mut routes);
             GroupServer::new(group.without_forwarding()).add_to(&mut routes);
@@ -241,6 +250,7 @@ impl JobManager {
                 blobs,
                 metrics,
                 tasks,
+                request_threads,
             })
         })
     }
@@ -353,6 +363,7 @@ pub struct JobManagerHandle {
     blobs: BlobHandle,
     metrics: JobManagerMetrics,
     tasks: TaskGroup,
+    request_threads: Threads,
 }
 
 impl std::fmt::Debug for JobManagerHandle {
@@ -365,6 +376,12 @@ impl std::fmt::Debug for JobManagerHandle {
 }
 
 impl JobManagerHandle {
+    /// Where to serve users. Their work grows with what they send or ask for, and the other threads carry the messages of Raft and the
+    /// heartbeats of TaskManagers.
+    pub fn request_runtime(&self) -> &tokio::runtime::Handle {
+        self.request_threads.handle()
+    }
+
     /// Its number in the group.
     pub fn id(&self) -> JobManagerId {
         self.id

@@ -75,6 +75,7 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
             StartError::Outdated(_) => {
                 "this JobManager has changed nothing, and can be started with its old release again"
             }
+            StartError::Threads(_) => "raise the limit of processes and threads",
             StartError::Provisioning(_) => "perennial config show --origin shows where each option is set",
             StartError::Owner(_) => {
                 "check that the volume of jobmanager.data-dir is mounted. Each JobManager needs a \
@@ -88,6 +89,7 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
         Failure::new(Exit::Failed, error).hint(hint)
     })?;
     let metrics = jobmanager.metrics();
+    let on_request_threads = jobmanager.request_runtime().enter();
     let mut services = RoutesBuilder::default();
     DispatcherServer::new(jobmanager.dispatcher()).add_to(&mut services);
     GroupServer::new(jobmanager.group()).add_to(&mut services);
@@ -138,6 +140,7 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
         None => routes,
     };
     tasks.spawn("rest", OnError::StopProcess, listener::serve(rest, tls, routes, tasks.token().clone()));
+    drop(on_request_threads);
     reporter::start(config, &tasks, move || {
         let metrics = metrics.clone();
         async move { metrics.exposition().await }

@@ -10,6 +10,7 @@ mod restart;
 mod retention;
 mod support;
 mod takeover;
+mod threads;
 mod upgrade;
 
 use perennial_tests::fake_taskmanager;

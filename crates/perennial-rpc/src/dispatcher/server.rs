@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use perennial_security::Role;
+use tokio::runtime::Handle;
 use tokio_stream::StreamExt;
 use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status};
@@ -22,17 +23,24 @@ use crate::wire::{id, pb};
 #[derive(Clone)]
 pub struct DispatcherServer {
     gateway: Arc<dyn DispatcherGateway>,
+    runtime: Option<Handle>,
 }
 
 impl DispatcherServer {
     /// Offers this gateway.
     pub fn new(gateway: impl DispatcherGateway) -> Self {
-        Self { gateway: Arc::new(gateway) }
+        Self { gateway: Arc::new(gateway), runtime: None }
+    }
+
+    /// Answers on this runtime instead of the listener's.
+    pub fn on(self, runtime: Handle) -> Self {
+        Self { runtime: Some(runtime), ..self }
     }
 
     /// Adds the service to a listener's routes.
     pub fn add_to(self, routes: &mut RoutesBuilder) {
-        routes.add_service(pb::dispatcher_server::serve(self).message_bytes_max(MESSAGE_BYTES_MAX));
+        let runtime = self.runtime.clone();
+        routes.add_service(pb::dispatcher_server::serve(self).message_bytes_max(MESSAGE_BYTES_MAX).on(runtime));
     }
 
     async fn serve(

@@ -9,7 +9,9 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use perennial_base::BoxFuture;
 use prost::Message;
+use tokio::runtime::Handle;
 use tokio_stream::{Stream, StreamExt};
+use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::server::{Grpc, NamedService, StreamingService};
@@ -39,12 +41,13 @@ pub trait ServiceName: Send + Sync + 'static {
 pub struct Service<N> {
     methods: Methods,
     message_bytes_max: Option<usize>,
+    runtime: Option<Handle>,
     name: PhantomData<fn() -> N>,
 }
 
 impl<N> Clone for Service<N> {
     fn clone(&self) -> Self {
-        Self { methods: Arc::clone(&self.methods), ..*self }
+        Self { methods: Arc::clone(&self.methods), runtime: self.runtime.clone(), ..*self }
     }
 }
 
@@ -56,12 +59,17 @@ impl<N> std::fmt::Debug for Service<N> {
 
 impl<N: ServiceName> Service<N> {
     pub(crate) fn new(methods: impl Fn(&str, Call) -> Option<Answer> + Send + Sync + 'static) -> Self {
-        Self { methods: Arc::new(methods), message_bytes_max: None, name: PhantomData }
+        Self { methods: Arc::new(methods), message_bytes_max: None, runtime: None, name: PhantomData }
     }
 
     /// Takes and sends messages of so many bytes.
     pub(crate) fn message_bytes_max(self, bytes: usize) -> Self {
         Self { message_bytes_max: Some(bytes), ..self }
+    }
+
+    /// Decodes and answers calls on this runtime, if there is one, instead of that of their connection.
+    pub(crate) fn on(self, runtime: Option<Handle>) -> Self {
+        Self { runtime, ..self }
     }
 }
 
@@ -79,7 +87,12 @@ impl<N: ServiceName> tower::Service<http::Request<Body>> for Service<N> {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        serve(Arc::clone(&self.methods), self.message_bytes_max, request)
+        let response = serve(Arc::clone(&self.methods), self.message_bytes_max, request);
+        let Some(runtime) = &self.runtime else { return response };
+        let response = AbortOnDropHandle::new(runtime.spawn(response));
+        Box::pin(async move {
+            response.await.unwrap_or_else(|error| Ok(Status::unavailable(error.to_string()).into_http()))
+        })
     }
 }
 
