@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::members::{Members, STATUS_DEADLINE, statuses};
-use crate::{Artifact, follow};
+use crate::{Artifact, SeveralClusters, clusters, follow};
 
 /// First wait before all endpoints are tried again: an election takes a few of these.
 const RETRY_FIRST: Duration = Duration::from_millis(20);
@@ -221,16 +221,16 @@ impl Client {
     /// Asks every endpoint how it sees the group, all at once, each with the reason when it does not answer in time. In the
     /// order of the endpoints.
     pub fn survey(&self) -> BoxFuture<'_, Vec<(String, Result<ClusterStatus, Unavailable>)>> {
-        Box::pin(async move {
-            statuses(
-                self.shared
-                    .endpoints
-                    .iter()
-                    .map(|endpoint| (endpoint.address.to_string(), endpoint.dispatcher.clone())),
-                STATUS_DEADLINE,
-            )
-            .await
-        })
+        Box::pin(statuses(self.dispatchers(), STATUS_DEADLINE))
+    }
+
+    /// Fails if endpoints answer for different clusters. Those that do not answer are ignored.
+    pub fn check_one_cluster(&self) -> BoxFuture<'_, Result<(), SeveralClusters>> {
+        Box::pin(clusters::check(self.dispatchers().collect()))
+    }
+
+    fn dispatchers(&self) -> impl Iterator<Item = (String, DispatcherClient)> + Send {
+        self.shared.endpoints.iter().map(|endpoint| (endpoint.address.to_string(), endpoint.dispatcher.clone()))
     }
 
     /// The same of JobManagers at these RPC addresses, which are no endpoints of this client.

@@ -6,6 +6,7 @@
 
 mod artifact;
 mod client;
+mod clusters;
 mod digest_cache;
 mod follow;
 pub mod health;
@@ -20,6 +21,7 @@ pub mod tables;
 
 pub use artifact::{Artifact, ArtifactFileError};
 pub use client::Client;
+pub use clusters::SeveralClusters;
 pub use members::Members;
 pub use older_plan::{request_for_state, submit_for_state};
 pub use perennial_rpc::artifact::{

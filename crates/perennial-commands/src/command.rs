@@ -140,7 +140,7 @@ fn asking(
         }
         match ended {
             Err(failure) if failure.is_unavailable() => {
-                Err(survey::explain(failure, &settings::client(global, config)?).await)
+                Err(survey::explain(failure, &settings::unchecked_client(global, config)?).await)
             }
             ended => ended,
         }

@@ -204,8 +204,16 @@ fn token(config: &Configuration) -> Result<Option<Bearer>, Failure> {
     bearer.map(Some).ok_or_else(wrong)
 }
 
-/// A client of the cluster that flags or configuration name. Must be called inside a tokio runtime.
-pub fn client(global: &Global, config: &Configuration) -> Result<Client, Failure> {
+/// A client of the cluster that flags or configuration name. Fails if the endpoints belong to several clusters.
+pub async fn client(global: &Global, config: &Configuration) -> Result<Client, Failure> {
+    let client = unchecked_client(global, config)?;
+    let hint = "list the JobManagers of one cluster in --endpoints, PERENNIAL_ENDPOINTS or client.endpoints";
+    client.check_one_cluster().await.map_err(|error| Failure::new(Exit::Usage, error).hint(hint))?;
+    Ok(client)
+}
+
+/// The same for commands that show each endpoint by itself. Must be called inside a tokio runtime.
+pub fn unchecked_client(global: &Global, config: &Configuration) -> Result<Client, Failure> {
     Ok(Client::new(&endpoints(global, config), config.get(&options::CLIENT_TIMEOUT))?)
 }
 

@@ -41,7 +41,7 @@ pub(crate) async fn run(command: BackupCommand, global: &Global, config: &Config
     match command {
         BackupCommand::Create { directory, keep } => {
             let repository = Repository::open(config, &directory).map_err(|error| Failure::new(Exit::Usage, error))?;
-            let remote = Arc::new(Remote(settings::client(global, config)?));
+            let remote = Arc::new(Remote(settings::client(global, config).await?));
             let cluster = Arc::clone(&remote);
             let created =
                 with_progress("backing up", |transfer| backup::create(cluster, repository, keep, transfer)).await?;
@@ -54,7 +54,7 @@ pub(crate) async fn run(command: BackupCommand, global: &Global, config: &Config
             warn_of_slots(&remote.0, &created.manifest.jobs).await;
         }
         BackupCommand::TakeOver => {
-            settings::client(global, config)?.take_over_jobs().await?;
+            settings::client(global, config).await?.take_over_jobs().await?;
             output::line("this cluster has taken over the jobs of the backup; do not start the old cluster again")?;
         }
         BackupCommand::List { directory, output } => list(&directory, output.format, config)?,

@@ -32,7 +32,7 @@ pub(crate) async fn run(command: SnapshotCommand, global: &Global, config: &Conf
 }
 
 async fn save(file: &Path, global: &Global, config: &Configuration) -> Result<(), Failure> {
-    let SnapshotContent { size, mut bytes } = settings::client(global, config)?.save_snapshot().await?;
+    let SnapshotContent { size, mut bytes } = settings::client(global, config).await?.save_snapshot().await?;
     let beside = file.with_extension("writing");
     let written = async {
         // The metadata has the passwords of jobs and connections.

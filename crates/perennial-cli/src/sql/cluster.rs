@@ -54,7 +54,7 @@ impl Cluster<'_> {
             Started::Waiting(Wait::Job(job)) => self.follow(job, true).await,
             // The leader times out each phase of the rollout.
             Started::Waiting(Wait::Change(outcome, warnings)) => loop {
-                let reported = report(self.client()?, &outcome).await.map_err(failure);
+                let reported = report(self.client().await?, &outcome).await.map_err(failure);
                 let reported = reported.map_err(|it| if it.is_unavailable() { it } else { it.with_exit(Exit::Failed) });
                 if let Some(lines) = reported? {
                     lines.iter().chain(&warnings).for_each(|line| eprintln!("{line}"));
@@ -72,15 +72,15 @@ impl Cluster<'_> {
             Format::Json => output::line(serde_json::json!({ "job": job }))?,
             _ => output::line(format_args!("Job has been submitted with JobID {job}"))?,
         }
-        let client = self.client()?;
+        let client = self.client().await?;
         Ok(Flow::from(if waits { sql::wait(client, job).await? } else { sql::detach(client, job).await? }))
     }
 
-    fn client(&self) -> Result<&Client, Failure> {
+    async fn client(&self) -> Result<&Client, Failure> {
         if let Some(client) = self.client.get() {
             return Ok(client);
         }
-        let client = settings::client(self.global, &self.config)?;
+        let client = settings::client(self.global, &self.config).await?;
         Ok(self.client.get_or_init(|| client))
     }
 }
@@ -90,20 +90,22 @@ impl Frontend for Cluster<'_> {
         eprintln!("{line}");
     }
 
-    fn dispatcher(&self) -> Result<&dyn DispatcherGateway> {
-        Ok(self.client()?)
+    fn dispatcher(&self) -> BoxFuture<'_, Result<&dyn DispatcherGateway>> {
+        boxed(async { Ok(self.client().await? as &dyn DispatcherGateway) })
     }
 
     fn prepare(&self, request: PlanRequest) -> BoxFuture<'_, Result<Arc<Prepared>>> {
-        boxed(async { Ok(Arc::new(sql::prepare(self.client()?, request, &self.config).await?)) })
+        boxed(async { Ok(Arc::new(sql::prepare(self.client().await?, request, &self.config).await?)) })
     }
 
     fn upload<'a>(&'a self, prepared: &'a Prepared) -> BoxFuture<'a, Result<()>> {
-        boxed(async { Ok(self.client()?.upload_for_job(&prepared.artifact).await.map_err(Failure::from)?) })
+        boxed(async { Ok(self.client().await?.upload_for_job(&prepared.artifact).await.map_err(Failure::from)?) })
     }
 
     fn submit(&self, prepared: Arc<Prepared>, restore: Option<RestoreSettings>) -> BoxFuture<'_, Result<JobId>> {
-        boxed(async move { Ok(sql::submit(self.client()?, &prepared, restore, self.global, &self.config).await?) })
+        boxed(
+            async move { Ok(sql::submit(self.client().await?, &prepared, restore, self.global, &self.config).await?) },
+        )
     }
 
     /// Scripts read the same output as from `perennial stop`.
@@ -112,7 +114,7 @@ impl Frontend for Cluster<'_> {
             if savepoint {
                 sql::stop(job, drain, directory, self.arguments.output, self.global, &self.config).await?;
             } else {
-                sql::cancel(self.client()?, job).await?;
+                sql::cancel(self.client().await?, job).await?;
             }
             Ok(Started::Finished(Output::default()))
         })

@@ -54,7 +54,7 @@ pub(super) trait Frontend: Sync {
     /// Passes a line to the user.
     fn warn(&self, line: String);
 
-    fn dispatcher(&self) -> Result<&dyn DispatcherGateway>;
+    fn dispatcher(&self) -> BoxFuture<'_, Result<&dyn DispatcherGateway>>;
 
     /// Plans a job of this executable.
     fn prepare(&self, request: PlanRequest) -> BoxFuture<'_, Result<Arc<Prepared>>>;
@@ -91,9 +91,9 @@ impl StatementExecutor<'_> {
         let PlannedStatement { effect, mut warnings } = statement;
         Ok(match effect {
             Effect::Output(output) => Started::Finished(output),
-            Effect::ShowJobs => Started::Finished(output(&job_rows(frontend.dispatcher()?, self.format).await?)),
+            Effect::ShowJobs => Started::Finished(output(&job_rows(frontend.dispatcher().await?, self.format).await?)),
             Effect::ShowMaterializedTables(names) => {
-                Started::Finished(output(&table_rows(frontend.dispatcher()?, &names).await?))
+                Started::Finished(output(&table_rows(frontend.dispatcher().await?, &names).await?))
             }
             Effect::Query { request, columns } => {
                 frontend.submit(frontend.prepare(request).await?, None).await?;
@@ -105,7 +105,7 @@ impl StatementExecutor<'_> {
             }
             Effect::StopJob(stop) => frontend.stop_job(stop).await?,
             Effect::ChangeCatalog { version, change } => {
-                let dispatcher = frontend.dispatcher()?;
+                let dispatcher = frontend.dispatcher().await?;
                 let dropping = Dropping::of(dispatcher, &change).await?;
                 let outcome = self.change_catalog(version, change, None).await?;
                 if let Some(dropping) = dropping {
@@ -136,7 +136,7 @@ impl StatementExecutor<'_> {
         let prepared = frontend.prepare(request).await?;
         // By default, a job is named after its sink tables.
         let name = &prepared.plan.graph.name;
-        let jobs = frontend.dispatcher()?.ask(query::Jobs).await.unwrap_or_default();
+        let jobs = frontend.dispatcher().await?.ask(query::Jobs).await.unwrap_or_default();
         let submit = || async { frontend.submit(Arc::clone(&prepared), restore_of(&config)?).await };
         let own = if self.may_repeat { Some(submit().await?) } else { None };
         let mut running = jobs.iter().filter(|other| Some(other.job) != own && !other.status.is_globally_terminal());
@@ -158,7 +158,7 @@ impl StatementExecutor<'_> {
             let response = self.change_catalog(version, Change::Materialize(spec.clone()), Some(&prepared)).await;
             let Err(ExecuteError::Request(RequestError::Refused { .. })) = &response else { return response };
             let planned = PlannedRestore::Deployment(Box::new(ApplyDeployment::new(entry.name.to_string(), *spec)));
-            let older = request_for_state(self.frontend.dispatcher()?, planned, &prepared.request).await;
+            let older = request_for_state(self.frontend.dispatcher().await?, planned, &prepared.request).await;
             let Some(older) = older.map_err(RequestError::from)? else { return response };
             request = older;
         }
@@ -170,7 +170,7 @@ impl StatementExecutor<'_> {
         let (mut busy_since, mut busy_for) = (None, None);
         loop {
             self.frontend.check_change(busy_for.take())?;
-            match self.frontend.dispatcher()?.request(request::ChangeCatalog(change.clone())).await? {
+            match self.frontend.dispatcher().await?.request(request::ChangeCatalog(change.clone())).await? {
                 CatalogOutcome::Outdated => return Err(ExecuteError::Outdated),
                 CatalogOutcome::UnknownArtifact if let Some(job) = job.take() => self.frontend.upload(job).await?,
                 CatalogOutcome::Busy => {

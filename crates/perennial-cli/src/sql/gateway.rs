@@ -160,8 +160,8 @@ impl Frontend for Operation<'_> {
         self.warnings.lock().unwrap_or_else(PoisonError::into_inner).push(line);
     }
 
-    fn dispatcher(&self) -> Result<&dyn DispatcherGateway> {
-        Ok(self.dispatcher)
+    fn dispatcher(&self) -> BoxFuture<'_, Result<&dyn DispatcherGateway>> {
+        boxed(async { Ok(self.dispatcher) })
     }
 
     fn prepare(&self, request: PlanRequest) -> BoxFuture<'_, Result<Arc<Prepared>>> {

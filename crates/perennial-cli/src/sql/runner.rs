@@ -161,7 +161,10 @@ impl<'a> Runner<'a> {
     }
 
     async fn load_catalog(&mut self) -> Result<Flow, Failure> {
-        let client = self.client.take().map_or_else(|| settings::client(self.global, self.config), Ok)?;
+        let client = match self.client.take() {
+            Some(client) => client,
+            None => settings::client(self.global, self.config).await?,
+        };
         let (client, session) = (&*self.client.insert(client), &mut self.session);
         let load = async {
             let loaded = session.load_catalog(cluster::catalog(client).await?);

@@ -54,6 +54,7 @@ struct State {
     pieces: Vec<u8>,
     submitted: BTreeMap<RequestId, JobId>,
     status: Option<JobStatus>,
+    cluster: Option<perennial_types::ClusterId>,
 }
 
 impl Fake {
@@ -117,7 +118,7 @@ impl Fake {
     async fn cluster_status(&self) -> Result<ClusterStatus, Unavailable> {
         let (from, epoch) = (JobManagerId(1), LeaderEpoch(1));
         Ok(ClusterStatus {
-            cluster: None,
+            cluster: self.shared.lock().unwrap().cluster,
             from,
             epoch,
             leader: None,
@@ -309,6 +310,31 @@ async fn stale_reads_and_surveys_wait_for_no_leader() {
     let survey = client.survey().await;
     assert_eq!(survey.iter().map(|(endpoint, _)| endpoint).collect::<Vec<_>>(), [&dead, &address]);
     assert_eq!((survey[0].1.is_ok(), survey[1].1.is_ok()), (false, true));
+}
+
+#[tokio::test]
+async fn endpoints_of_two_clusters_are_refused_and_named() {
+    let (mut endpoints, mut servers) = (vec![nobody().await], Vec::new());
+    for cluster in [None, Some(1), Some(1), Some(2)] {
+        let fake = Fake::default();
+        fake.shared.lock().unwrap().cluster = cluster.map(|byte| perennial_types::ClusterId::from_bytes([byte; 16]));
+        let (address, stop) = fake.serve().await;
+        endpoints.push(address);
+        servers.push(stop.drop_guard());
+    }
+    Client::new(&endpoints[..4], LIMIT).unwrap().check_one_cluster().await.unwrap();
+    let client = Client::new(&endpoints, LIMIT).unwrap();
+    // On a busy machine an endpoint may answer too late to count.
+    let refused = async {
+        loop {
+            if let Err(error) = client.check_one_cluster().await {
+                return error.to_string();
+            }
+        }
+    };
+    let text = tokio::time::timeout(LIMIT, refused).await.unwrap();
+    assert!(text.contains(&"01".repeat(16)), "{text}");
+    assert!(text.ends_with(&format!("cluster {} at {}", "02".repeat(16), endpoints[4])), "{text}");
 }
 
 /// A question that has no message of its own.

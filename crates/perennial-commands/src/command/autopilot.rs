@@ -12,7 +12,7 @@ use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
 pub(crate) async fn state(format: Format, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     let answers = client.survey().await;
     let view = survey::best(&answers).ok_or_else(|| survey::nobody(&answers))?;
     let health = verdict::assess_now(&client, view, &answers).await?;

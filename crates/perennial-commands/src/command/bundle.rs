@@ -41,7 +41,7 @@ const OF_TASKMANAGER: [&str; 3] = ["log", "stdout", "thread-dump"];
 const OF_JOB: [&str; 3] = ["config", "exceptions", "checkpoints"];
 
 pub(crate) async fn run(file: Option<PathBuf>, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let answers = settings::client(global, config)?.survey().await;
+    let answers = settings::unchecked_client(global, config)?.survey().await;
     let view = survey::best(&answers).ok_or_else(|| survey::nobody(&answers))?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let file = file.unwrap_or_else(|| format!("perennial-debug-{now}.tar.gz").into());

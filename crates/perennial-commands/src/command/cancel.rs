@@ -12,7 +12,7 @@ use crate::{output, settings};
 pub(crate) async fn run(options: Cancel, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     let format = options.output.format;
     let (job, with_savepoint) = meant(options)?;
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     let job = job.find(&client).await?;
     let mut savepoint = None;
     if let Some(directory) = with_savepoint {

@@ -41,7 +41,7 @@ struct Answer {
 pub(crate) async fn run(options: Deploy, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     let path = options.file.or(options.file_flag).context("no job file was specified")?;
     let file = spec::read(&path, config)?;
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     let scratch = tempfile::tempdir().context("cannot create a temporary directory")?;
     let prepared = connect_during(&client, Box::pin(spec::prepare(&file, scratch.path(), config))).await?;
     let vertices = &prepared.plan.graph.vertices;

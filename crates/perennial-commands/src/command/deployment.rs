@@ -19,7 +19,7 @@ use crate::{output, settings};
 pub(super) const POLL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(command: DeploymentCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     match command {
         DeploymentCommand::List { output } => {
             let all = client.deployments().await?;

@@ -52,7 +52,7 @@ pub(crate) async fn status(
     global: &Global,
     config: &Configuration,
 ) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::unchecked_client(global, config)?;
     let mut answers = client.survey().await;
     if cluster {
         let view = survey::best(&answers).ok_or_else(|| survey::nobody(&answers))?;
@@ -87,7 +87,7 @@ pub(crate) async fn status(
 
 /// Every member, as the leader sees it or else whoever knows most, with what those that answer say of themselves.
 pub(crate) async fn members(format: Format, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     let answers = client.survey().await;
     print(member_rows(&client, &answers).await?, format)?;
     Ok(Exit::Done)

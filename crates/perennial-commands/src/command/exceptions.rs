@@ -14,7 +14,7 @@ pub(crate) async fn run(
     global: &Global,
     config: &Configuration,
 ) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     let job = job.find(&client).await?;
     let Some(entries) = client.ask(query::Exceptions(job)).await? else {
         return Err(super::job::unknown(job));

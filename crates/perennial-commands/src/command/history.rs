@@ -9,7 +9,7 @@ use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
 pub(crate) async fn run(format: Format, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     let (leaderships, cluster) = (client.ask(query::Leaderships).await?, client.ask(query::Cluster).await?);
     let answer: Vec<Leadership> = leaderships.iter().map(Leadership::from).collect();
     output::show(format, leaderships.iter().map(|one| one.epoch), &answer, || {

@@ -12,7 +12,7 @@ use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
 pub(crate) async fn run(command: JobCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     match command {
         JobCommand::List(options) => return list::run(options, global, config).await,
         JobCommand::Get { job, output } => get(&client, job.find(&client).await?, output.format).await?,

@@ -13,7 +13,7 @@ use crate::{output, settings};
 const RULE: &str = "--------------------------------------------------------------";
 
 pub(crate) async fn run(options: List, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     let format = options.output.format;
     if format == Format::Table {
         output::line("Waiting for response...")?;

@@ -26,7 +26,7 @@ pub(crate) async fn level(
     global: &Global,
     config: &Configuration,
 ) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     let nodes = match node {
         Some(name) => vec![(name.clone(), find(&client, &name).await?)],
         None => all(&client).await?,
@@ -96,7 +96,7 @@ pub(crate) async fn tail(
     global: &Global,
     config: &Configuration,
 ) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     let node = find(&client, name).await?;
     let file = if stdout { LogName::Output } else { LogName::Log };
     let (_, size) = read(&client, &node, &file, u64::MAX).await?.ok_or_else(|| away(name))?;

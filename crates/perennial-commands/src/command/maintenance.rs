@@ -16,7 +16,7 @@ use crate::{output, settings};
 const POLL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(command: MaintenanceCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     match command {
         MaintenanceCommand::Enable { member } => {
             client.instruct(Node::JobManager(member.clone()), Instruction::Maintenance(true)).await?;

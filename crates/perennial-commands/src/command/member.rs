@@ -13,7 +13,7 @@ fn who(member: &GroupMember) -> String {
 }
 
 pub(crate) async fn run(command: MemberCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     match command {
         MemberCommand::List { output } => return endpoint::members(output.format, global, config).await,
         MemberCommand::Add { member } => {
@@ -71,7 +71,7 @@ pub(crate) async fn run(command: MemberCommand, global: &Global, config: &Config
 }
 
 pub(crate) async fn transfer(to: Option<String>, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let done = settings::client(global, config)?.transfer_leader(to).await?;
+    let done = settings::client(global, config).await?.transfer_leader(to).await?;
     output::line(format_args!(
         "leadership transferred: {} -> {}, leader epoch {} -> {}, {} ms without a leader",
         who(&done.from),

@@ -31,7 +31,7 @@ struct VertexChange {
 }
 
 pub(crate) async fn run(options: Rescale, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     let Rescale { job, parallelism, detached, output } = options;
     let job = job.find(&client).await?;
     let (request, begun) = (RequestId::random(), Instant::now());

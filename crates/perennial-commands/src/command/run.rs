@@ -32,7 +32,7 @@ const START_PATIENCE: Duration = Duration::from_secs(2);
 const START_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) async fn run(run: Run, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     let restore = restore_settings(&run.restore, config)?;
     let (prepared, made) = connect_during(&client, Box::pin(prepare(&run.choice, global, config))).await?;
     if let Some(RestoreSettings { path, allow_non_restored: true, .. }) = &restore {

@@ -19,9 +19,9 @@ use crate::args::{Format, Global, JobChoice, SavepointCommand};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
-fn places(path: &str, global: &Global, config: &Configuration) -> Result<Places, Failure> {
+async fn places(path: &str, global: &Global, config: &Configuration) -> Result<Places, Failure> {
     Ok(match Home::of(path) {
-        Home::Cluster => kept::places(config, settings::client(global, config)?),
+        Home::Cluster => kept::places(config, settings::client(global, config).await?),
         Home::Storage => Places::new(config),
     })
 }
@@ -33,7 +33,7 @@ pub(super) async fn warn_of_differences(
     global: &Global,
     config: &Configuration,
 ) -> Result<(), Failure> {
-    let (places, place) = (places(path, global, config)?, directory(path)?);
+    let (places, place) = (places(path, global, config).await?, directory(path)?);
     let read = move || {
         let metadata = read_metadata(&places, &place)?.metadata;
         // Only a savepoint without definitions is compared by the layouts in its files.
@@ -73,7 +73,7 @@ pub(super) async fn warn_of_dropped_output(
     global: &Global,
     config: &Configuration,
 ) -> Result<(), Failure> {
-    let (places, place) = (places(path, global, config)?, directory(path)?);
+    let (places, place) = (places(path, global, config).await?, directory(path)?);
     let read = move || read_metadata(&places, &place).map_err(|error| Failure::new(Exit::Refused, error));
     let metadata = blocking(read).await?.metadata;
     warn_of_transactions(&Taken { metadata: &metadata, keyed: &[] }, graph);
@@ -95,19 +95,21 @@ fn directory(path: &str) -> Result<String, Failure> {
 }
 
 pub(crate) async fn run(command: SavepointCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let places = |path: &str| places(path, global, config);
+    let places = async |path: &str| places(path, global, config).await;
     match command {
-        SavepointCommand::List { output } => retained::list(&settings::client(global, config)?, output.format).await,
+        SavepointCommand::List { output } => {
+            retained::list(&settings::client(global, config).await?, output.format).await
+        }
         SavepointCommand::Get { path, directory } => {
-            let places = places(&path)?;
+            let places = places(&path).await?;
             blocking(move || get(&places, &path, &directory)).await
         }
         SavepointCommand::Inspect { path, output } => {
-            let places = places(&path)?;
+            let places = places(&path).await?;
             blocking(move || inspect(&places, &path, output.format)).await
         }
         SavepointCommand::Check { path, allow_non_restored, choice, output } => {
-            let places = places(&path)?;
+            let places = places(&path).await?;
             let found = blocking(move || read(&places, &path)).await?;
             check(found, allow_non_restored, &choice, output.format, global, config).await
         }

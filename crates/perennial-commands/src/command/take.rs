@@ -27,7 +27,7 @@ pub(crate) async fn savepoint(take: TakeSavepoint, global: &Global, config: &Con
         return delete(&path, wait.output.format, global, config).await;
     }
     let job = job.ok_or_else(|| Failure::new(Exit::Usage, anyhow::anyhow!("no job was specified")))?;
-    let job = job.find(&settings::client(global, config)?).await?;
+    let job = job.find(&settings::client(global, config).await?).await?;
     let directory = directory.as_deref().map(location).transpose()?;
     let (wanted, words) =
         (Wanted { job, kind: SnapshotKind::Savepoint, directory }, savepoint_words(job, wait.detached));
@@ -73,7 +73,7 @@ pub(crate) async fn before_cancel(
 
 /// `perennial savepoint --dispose PATH`.
 async fn delete(path: &str, format: Format, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let (client, place) = (settings::client(global, config)?, location(path)?);
+    let (client, place) = (settings::client(global, config).await?, location(path)?);
     if format.is_for_people() {
         output::line(format_args!("Disposing savepoint '{place}'."))?;
         output::line("Waiting for response...")?;
@@ -86,7 +86,7 @@ async fn delete(path: &str, format: Format, global: &Global, config: &Configurat
 
 pub(crate) async fn stop(stop: Stop, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     let Stop { job, directory, drain, wait } = stop;
-    let job = job.find(&settings::client(global, config)?).await?;
+    let job = job.find(&settings::client(global, config).await?).await?;
     let directory = directory.as_deref().map(location).transpose()?;
     let mode = if wait.detached { " in detached mode" } else { "" };
     let what = if drain { "Draining" } else { "Suspending" };
@@ -110,7 +110,7 @@ pub(crate) async fn stop(stop: Stop, global: &Global, config: &Configuration) ->
 
 pub(crate) async fn checkpoint(take: TakeCheckpoint, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     let TakeCheckpoint { job, full, wait } = take;
-    let job = job.find(&settings::client(global, config)?).await?;
+    let job = job.find(&settings::client(global, config).await?).await?;
     let kind = if full { SnapshotKind::FullCheckpoint } else { SnapshotKind::Checkpoint };
     let words = Words {
         intro: vec![format!("Triggering checkpoint for job {job}.")],
@@ -157,7 +157,7 @@ async fn request(
     config: &Configuration,
 ) -> Result<Exit, Failure> {
     let Wanted { job, kind, directory } = wanted;
-    let (client, format) = (settings::client(global, config)?, wait.output.format);
+    let (client, format) = (settings::client(global, config).await?, wait.output.format);
     let request = wait.trigger_id.unwrap_or_else(RequestId::random);
     if format.is_for_people() {
         words.intro.iter().try_for_each(output::line)?;

@@ -36,7 +36,7 @@ pub(crate) async fn run(
     global: &Global,
     config: &Configuration,
 ) -> Result<Exit, Failure> {
-    let client = settings::client(global, config)?;
+    let client = settings::client(global, config).await?;
     match command {
         TaskManagersCommand::List { output } => {
             list(&client.ask(query::TaskManagers).await?, &Versions::ask(&client).await, output.format)?
