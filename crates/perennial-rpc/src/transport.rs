@@ -1,11 +1,13 @@
 //! Connections: how long anything may take, and how a failure reads.
 
+mod backlog;
 mod channel;
 mod clients;
 mod dial;
 mod greet;
 mod resolver;
 mod rest;
+mod send_window;
 mod serve;
 mod stream;
 mod timeouts;

@@ -21,6 +21,7 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, Service, ServiceExt};
 
+use super::backlog::{limit_unsent, limited};
 use super::stream::{Connection, Secured};
 use super::{Fallback, Resolved, peer_timeout, resolve};
 use crate::grpc::{CONNECT_TIMEOUT, causes};
@@ -166,13 +167,14 @@ impl Dialer {
     async fn connect(self, uri: &Uri, addresses: Vec<SocketAddr>) -> Result<Box<dyn Connection>, BoxError> {
         let deadline = Instant::now() + self.timeout;
         let socket = connect_tcp(uri, addresses, self.timeout.min(CONNECT_TIMEOUT)).await?;
+        limit_unsent(&socket);
         if is_clear(self.whom) {
-            return Ok(Box::new(socket));
+            return Ok(limited(socket, self.whom == Whom::Member));
         }
         // A proxy without HTTP/2 takes the second one, and then says in plain text that it does not understand.
         let secured = timeout_at(deadline, secure(socket, uri, tls(self.whom, &[b"h2", b"http/1.1"])?)).await;
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake has not finished in time");
-        Ok(Box::new(secured.map_err(late)??))
+        Ok(limited(secured.map_err(late)??, self.whom == Whom::Member))
     }
 }
 

@@ -20,6 +20,7 @@ use tonic::service::Routes;
 use tonic::transport::server::TcpConnectInfo;
 use tracing::{debug, warn};
 
+use super::backlog::{limit_unsent, limited};
 use super::clients::{Clients, Connected};
 use super::greet::greet;
 use super::stream::Connection;
@@ -127,11 +128,12 @@ impl Server {
     async fn answer(&self, socket: TcpStream, peer: SocketAddr, client: Arc<Connected>) {
         // Answers are small and somebody waits for them. A connection that is gone by now fails by itself.
         _ = socket.set_nodelay(true);
+        limit_unsent(&socket);
         let local_addr = socket.local_addr().ok();
         let connection: Box<dyn Connection> = match &self.tls {
-            None => Box::new(socket),
+            None => limited(socket, self.is_for_members),
             Some(tls) => match greet(socket, peer, tls()).await {
-                Some(secured) => Box::new(secured),
+                Some(secured) => limited(secured, self.is_for_members),
                 None => return,
             },
         };

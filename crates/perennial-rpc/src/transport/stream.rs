@@ -1,6 +1,7 @@
 //! A connection that speaks TLS.
 
 use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -29,6 +30,12 @@ pub(super) struct Secured(Box<TlsStream<TcpStream>>);
 impl Secured {
     pub(super) fn new(stream: TlsStream<TcpStream>) -> Self {
         Self(Box::new(stream))
+    }
+}
+
+impl AsFd for Secured {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.get_ref().0.as_fd()
     }
 }
 
