@@ -69,6 +69,11 @@ pub(super) trait Peers: Send + Sync {
     fn client(&self, address: &str) -> Result<Arc<dyn BlobGateway>, Unavailable>;
     fn mark_silent(&self, address: &str);
     fn is_silent(&self, address: &str) -> bool;
+
+    /// Changes while bytes arrive from a member.
+    fn progress(&self, _address: &str) -> watch::Receiver<u64> {
+        watch::channel(0).1
+    }
 }
 
 impl Peers for BlobPeers {
@@ -82,5 +87,9 @@ impl Peers for BlobPeers {
 
     fn is_silent(&self, address: &str) -> bool {
         BlobPeers::is_silent(self, address)
+    }
+
+    fn progress(&self, address: &str) -> watch::Receiver<u64> {
+        BlobPeers::client(self, address).map_or_else(|_| watch::channel(0).1, |client| client.progress())
     }
 }

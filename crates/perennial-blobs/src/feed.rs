@@ -10,6 +10,7 @@ use bytes::Bytes;
 use perennial_rpc::artifact::ArtifactBytes;
 use perennial_types::{JobManagerId, lock};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tokio_stream::Stream;
 
 /// Chunks of one file that are queued for a member that keeps up.
@@ -53,6 +54,11 @@ impl Feeds {
         self.sum(member, |state| usize::from(state.is_late && state.phase != Phase::Finished)) >= self.late_writes_max
     }
 
+    /// Whether a member has taken a chunk of any file after this time.
+    pub(super) fn has_progressed(&self, member: JobManagerId, since: Instant) -> bool {
+        self.sum(member, |state| usize::from(state.last_taken > Some(since))) > 0
+    }
+
     /// Queues a chunk, or cancels the feed if its member is too far behind. A ready feed is never cancelled.
     pub(super) fn push(&self, feed: &Feed, chunk: Bytes) {
         let is_behind = lock(&feed.state).chunks.len() >= CHUNKS_AHEAD;
@@ -86,6 +92,7 @@ struct State {
     is_requested: bool,
     /// Whether the upload has returned.
     is_late: bool,
+    last_taken: Option<Instant>,
     reader: Option<Waker>,
 }
 
@@ -160,6 +167,9 @@ impl Stream for Reader {
         let mut state = lock(&self.0.state);
         state.is_requested = true;
         let chunk = state.chunks.pop_front();
+        if chunk.is_some() {
+            state.last_taken = Some(Instant::now());
+        }
         self.0.progress.notify_one();
         if chunk.is_none() && state.phase == Phase::Open {
             state.reader = Some(context.waker().clone());

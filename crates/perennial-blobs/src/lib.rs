@@ -33,7 +33,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use perennial_base::{TaskGroup, boxed, next_output};
+use perennial_base::{Patience, TaskGroup, boxed, next_output};
 use perennial_rpc::artifact::{ArtifactBytes, PutScope};
 use perennial_rpc::blob::{Blob, BlobContent, BlobGateway, BlobPeers, GetBlobError, PutBlobError, TransferPause};
 use perennial_rpc::dispatcher::Unavailable;
@@ -241,9 +241,10 @@ impl BlobHandle {
                         false => handle.client(&member)?.list().await,
                     }
                 };
-                let list = match tokio::time::timeout(MEMBER_DEADLINE, list).await {
-                    Ok(list) => list.map_err(|error| error.to_string()),
-                    Err(_) => {
+                let list = match Patience::new(MEMBER_DEADLINE, handle.peers.progress(&member.address)).wait(list).await
+                {
+                    Some(list) => list.map_err(|error| error.to_string()),
+                    None => {
                         handle.peers.mark_silent(&member.address);
                         Err("the JobManager does not answer".to_owned())
                     }

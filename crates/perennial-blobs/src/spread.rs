@@ -14,12 +14,12 @@ use perennial_rpc::transport::replica_timeout;
 use perennial_types::JobManagerId;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::feed::Feed;
 use super::{BlobHandle, MEMBER_DEADLINE, Member, Roster, next_chunk};
 
-/// Longest time that a majority may take for a chunk. Its disks may be busy with other files.
+/// Longest time in which a majority may take no chunk of any file. Its disks may be busy.
 const CHUNK_DEADLINE: Duration = Duration::from_secs(20);
 
 /// Overloaded members get a file only if no majority of the others has accepted it within this time.
@@ -50,10 +50,10 @@ impl BlobHandle {
         if !overloaded.is_empty() && upload.wait_until_ready(OVERLOADED_DELAY).await.is_err() {
             overloaded.into_iter().for_each(|member| upload.start(member, None));
         }
-        upload.wait_until_ready(replica_timeout(MEMBER_DEADLINE)).await?;
+        upload.wait_while_progressing(replica_timeout(MEMBER_DEADLINE)).await?;
         while !upload.is_stored() {
             let Some(chunk) = next_chunk(&mut bytes, CHUNK_DEADLINE).await? else { return upload.finish().await };
-            upload.wait_until_ready(replica_timeout(CHUNK_DEADLINE)).await?;
+            upload.wait_while_progressing(replica_timeout(CHUNK_DEADLINE)).await?;
             upload.feeds.values().for_each(|feed| self.feeds.push(feed, chunk.clone()));
         }
         Ok(())
@@ -127,6 +127,19 @@ impl Upload<'_> {
     async fn wait_until_ready(&mut self, deadline: Duration) -> Result<(), PutBlobError> {
         let ready = timeout(deadline, self.wait_for_majority(Feed::is_ready)).await;
         ready.unwrap_or_else(|_| Err(self.too_few(Feed::is_ready)))
+    }
+
+    /// The same, but a member that takes chunks of other files gets more time. They share its connection, which may be slow.
+    async fn wait_while_progressing(&mut self, deadline: Duration) -> Result<(), PutBlobError> {
+        loop {
+            let began = Instant::now();
+            let Err(error) = self.wait_until_ready(deadline).await else { return Ok(()) };
+            let open = self.feeds.iter().filter(|(_, feed)| !feed.is_cancelled());
+            let alive = open.filter(|(id, feed)| feed.is_ready() || self.handle.feeds.has_progressed(**id, began));
+            if self.holders.len() + alive.count() < self.roster.needed() {
+                return Err(error);
+            }
+        }
     }
 
     /// Waits for the syncs. Their deadline is that of the calls.

@@ -23,7 +23,7 @@ use crate::dispatcher::Unavailable;
 use crate::grpc::endpoint;
 
 pub use channel::Channel;
-pub(crate) use channel::Streamed;
+pub(crate) use channel::{Progress, Streamed};
 pub use dial::{Bearer, Identity, certificate_end, identify, members, token};
 pub(crate) use dial::{Dialer, Whom, connect, connect_lazy, show_token};
 pub use resolver::{Fallback, LookupError, Resolved, resolve};

@@ -16,9 +16,6 @@ use perennial_types::{ArtifactDigest, lock};
 use tokio_stream::StreamExt;
 use tracing::{info, warn};
 
-/// Time a whole artifact may take from one JobManager: 256 MiB at 1 MiB/s. The chunks have deadlines of their own.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(300);
-
 /// Ending of a file that is being written. One that is found later was left by a process that died.
 const PARTIAL: &str = "partial";
 
@@ -164,24 +161,22 @@ impl ArtifactCache {
         for address in jobmanagers {
             let started = SystemTime::now();
             let partial = path.with_extension(PARTIAL);
-            let fetched = tokio::time::timeout(FETCH_TIMEOUT, fetch_from(address, digest, size, &partial)).await;
-            match fetched {
-                Ok(Ok(())) => {
+            match fetch_from(address, digest, size, &partial).await {
+                Ok(()) => {
                     fs::rename(&partial, path).map_err(disk)?;
                     let elapsed_ms = started.elapsed().unwrap_or_default().as_millis() as u64;
                     info!(artifact = %digest, bytes = size, elapsed_ms, jobmanager = %address, "artifact fetched");
                     return Ok(());
                 }
-                Ok(Err(Refused::Disk(error))) => {
+                Err(Refused::Disk(error)) => {
                     remove(&partial);
                     return Err(disk(error));
                 }
-                Ok(Err(Refused::Peer(reason))) => {
+                Err(Refused::Peer(reason)) => {
                     is_missing = true;
                     reasons.push(format!("{address}: {reason}"));
                 }
-                Ok(Err(Refused::Transfer(reason))) => reasons.push(format!("{address}: {reason}")),
-                Err(_) => reasons.push(format!("{address}: download not complete after {} s", FETCH_TIMEOUT.as_secs())),
+                Err(Refused::Transfer(reason)) => reasons.push(format!("{address}: {reason}")),
             }
             remove(&partial);
         }

@@ -18,7 +18,7 @@ use crate::grpc::client::Caller;
 use crate::grpc::file::{CALL_DEADLINE, PART_BYTES_MAX, PUT_SILENCE_MAX, Peer, Upload, download, downloaded, uploaded};
 use crate::grpc::frames::Messages;
 use crate::grpc::server::Answers;
-use crate::transport::{Channel, malformed};
+use crate::transport::{Channel, Progress, malformed};
 use crate::wire::{id, pb};
 
 /// Offers a gateway as a gRPC service.
@@ -170,14 +170,21 @@ impl pb::artifacts_server::Artifacts for ArtifactServer {
 pub struct ArtifactClient {
     client: pb::artifacts_client::ArtifactsClient,
     channel: Channel,
+    received: Progress,
     peer: Peer,
 }
 
 impl ArtifactClient {
     /// A client of the JobManager behind `channel`; `endpoint` names it in errors.
     pub fn new(channel: Channel, endpoint: impl Into<String>) -> Self {
+        let (received, peer) = (Progress::default(), Peer(endpoint.into()));
         let caller = Caller::new(channel.clone()).with_token().message_bytes_max(PART_BYTES_MAX);
-        Self { client: pb::artifacts_client::ArtifactsClient(caller), channel, peer: Peer(endpoint.into()) }
+        Self {
+            client: pb::artifacts_client::ArtifactsClient(caller.counting(received.clone())),
+            channel,
+            received,
+            peer,
+        }
     }
 
     /// Stores an artifact in pieces. What the leader has from an earlier try is not sent again.
@@ -251,13 +258,14 @@ impl ArtifactGateway for ArtifactClient {
     async fn get(&self, digest: ArtifactDigest) -> Result<ArtifactContent, GetArtifactError> {
         use pb::get_artifact_response::Part;
         let request = pb::GetArtifactRequest { digest: Bytes::copy_from_slice(digest.as_bytes()) };
-        let mut parts = self.peer.answer(CALL_DEADLINE, self.client.get_artifact(request)).await?.into_inner();
-        let first = self.peer.answer(CALL_DEADLINE, parts.message()).await?;
+        let mut parts =
+            self.peer.answer_download(&self.received, self.client.get_artifact(request)).await?.into_inner();
+        let first = self.peer.answer_download(&self.received, parts.message()).await?;
         match first.and_then(|message| message.part) {
             Some(Part::Header(header)) => Ok(ArtifactContent {
                 name: header.name,
                 size: header.size,
-                bytes: downloaded(parts, |message| match message.part {
+                bytes: downloaded(parts, &self.received, |message| match message.part {
                     Some(Part::Chunk(chunk)) => Some(chunk),
                     _ => None,
                 }),

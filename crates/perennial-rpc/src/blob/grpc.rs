@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use perennial_base::BoxFuture;
 use perennial_types::{ByteSize, FileDigest};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio_stream::Stream;
 use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status};
@@ -24,7 +24,7 @@ use crate::grpc::client::Caller;
 use crate::grpc::file::{CALL_DEADLINE, PART_BYTES_MAX, Peer, Upload, download, downloaded, uploaded};
 use crate::grpc::frames::Messages;
 use crate::grpc::server::Answers;
-use crate::transport::{Channel, malformed, member};
+use crate::transport::{Channel, Progress, malformed, member};
 use crate::wire::{id, pb};
 
 /// Files that a message names at most: with 48 bytes each they fit into one.
@@ -227,6 +227,9 @@ impl pb::blobs_server::Blobs for BlobServer {
 pub struct BlobClient {
     client: pb::blobs_client::BlobsClient,
     large_uploads: pb::blobs_client::BlobsClient,
+    /// Shares the connection of `client`, and counts its bytes in `received`.
+    downloads: pb::blobs_client::BlobsClient,
+    received: Progress,
     peer: Peer,
     /// Whether the last call of this client or a clone got no answer.
     is_silent: Arc<AtomicBool>,
@@ -243,14 +246,21 @@ impl BlobClient {
 
     /// A client of the JobManager behind `channel`; `endpoint` names it in errors.
     pub fn over(channel: Channel, endpoint: impl Into<String>) -> Self {
-        let client = grpc_client(channel);
+        let (client, received) = (grpc_client(channel), Progress::default());
         Self {
+            downloads: pb::blobs_client::BlobsClient(client.0.clone().counting(received.clone())),
+            received,
             large_uploads: client.clone(),
             client,
             peer: Peer(endpoint.into()),
             is_silent: Arc::default(),
             failed_to_replicate: Arc::default(),
         }
+    }
+
+    /// Changes whenever a download or a list of this client or a clone receives bytes. Their deadlines begin again then.
+    pub fn progress(&self) -> watch::Receiver<u64> {
+        self.received.watch()
     }
 
     pub(super) fn is_silent(&self) -> bool {
@@ -272,6 +282,13 @@ impl BlobClient {
         answer
     }
 
+    /// The same for a message of a download.
+    async fn receive<T>(&self, call: impl Future<Output = Result<T, Status>> + Send) -> Result<T, Unavailable> {
+        let answer = self.peer.answer_download(&self.received, call).await;
+        self.set_silent(answer.is_err());
+        answer
+    }
+
     fn refused(&self, error: pb::Unavailable) -> Unavailable {
         error.try_into().unwrap_or_else(|error| self.peer.unreachable(error))
     }
@@ -288,11 +305,11 @@ impl BlobClient {
         let (range, ranges) = (range.map(encode), ranges.into_iter().map(encode).collect());
         let request =
             pb::GetBlobRequest { digest: Bytes::copy_from_slice(digest.as_bytes()), range, from_here, ranges };
-        let mut parts = self.answer(self.client.get_blob(request)).await?.into_inner();
-        let first = self.answer(parts.message()).await?;
+        let mut parts = self.receive(self.downloads.get_blob(request)).await?.into_inner();
+        let first = self.receive(parts.message()).await?;
         match first.and_then(|message| message.part) {
             Some(Part::Header(header)) => {
-                let bytes = downloaded(parts, |message| match message.part {
+                let bytes = downloaded(parts, &self.received, |message| match message.part {
                     Some(Part::Chunk(chunk)) => Some(chunk),
                     _ => None,
                 });
@@ -381,10 +398,10 @@ impl BlobGateway for BlobClient {
     }
 
     async fn list(&self) -> Result<Vec<Blob>, Unavailable> {
-        let request = self.client.list_blobs(pb::ListBlobsRequest {});
-        let mut pages = self.answer(request).await?.into_inner();
+        let request = self.downloads.list_blobs(pb::ListBlobsRequest {});
+        let mut pages = self.receive(request).await?.into_inner();
         let mut all = Vec::new();
-        while let Some(page) = self.answer(pages.message()).await? {
+        while let Some(page) = self.receive(pages.message()).await? {
             if let Some(error) = page.unavailable {
                 return Err(self.refused(error));
             }

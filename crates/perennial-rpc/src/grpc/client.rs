@@ -11,7 +11,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::frames::{Frames, Messages, Outgoing, only, read};
-use crate::transport::{Channel, Streamed, show_token};
+use crate::transport::{Channel, Progress, Streamed, show_token};
 
 type Questions = Pin<Box<dyn Stream<Item = Box<dyn Outgoing>> + Send>>;
 
@@ -22,12 +22,13 @@ pub(crate) struct Caller {
     /// Whether the token of this process goes with each call.
     shows_token: bool,
     is_padded: bool,
+    progress: Option<Progress>,
 }
 
 impl Caller {
     /// Calls over this channel.
     pub(crate) fn new(channel: impl Into<Channel>) -> Self {
-        Self { grpc: Grpc::new(channel.into()), shows_token: false, is_padded: false }
+        Self { grpc: Grpc::new(channel.into()), shows_token: false, is_padded: false, progress: None }
     }
 
     /// Shows the token of this process, if it has one.
@@ -38,6 +39,11 @@ impl Caller {
     /// Adds [padding](super::padding) to each request.
     pub(crate) fn padded(self) -> Self {
         Self { is_padded: true, ..self }
+    }
+
+    /// Counts the bytes of the answers.
+    pub(crate) fn counting(self, progress: Progress) -> Self {
+        Self { progress: Some(progress), ..self }
     }
 
     /// Takes and sends messages of so many bytes.
@@ -105,6 +111,9 @@ impl Caller {
             }
             if self.is_padded {
                 super::padding::pad(request.metadata_mut());
+            }
+            if let Some(progress) = &self.progress {
+                request.extensions_mut().insert(progress.clone());
             }
             let answers = grpc.streaming(request, PathAndQuery::from_static(path), Frames).await?;
             Ok(answers.into_inner())

@@ -5,7 +5,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use perennial_base::Patience;
+use perennial_base::{BoxFuture, Patience};
 use tokio::sync::watch;
 use tokio_stream::{Stream, StreamExt};
 use tonic::Status;
@@ -15,16 +15,16 @@ use super::server::Answers;
 use crate::WireError;
 use crate::artifact::{ArtifactBytes, CHUNK_BYTES_MAX};
 use crate::dispatcher::Unavailable;
-use crate::transport::{explain, replica_timeout, unanswered};
+use crate::transport::{Progress, explain, replica_timeout, unanswered};
 
-/// Deadline of a call that carries no bytes, and of the first message of one that does.
+/// Deadline of a call that carries no bytes.
 pub(crate) const CALL_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Longest time of an upload in which no bytes are taken: after the last one, a large file is copied to other JobManagers.
 pub(crate) const PUT_SILENCE_MAX: Duration = Duration::from_secs(300);
 
-/// Longest wait for the next chunk of a download.
-const CHUNK_DEADLINE: Duration = Duration::from_secs(10);
+/// Longest time in which no download of a client receives bytes. They share a connection, so each may wait for the others.
+const DOWNLOAD_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Largest message: a chunk and its frame.
 pub(crate) const PART_BYTES_MAX: usize = CHUNK_BYTES_MAX + 1024;
@@ -57,6 +57,19 @@ impl Peer {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(status)) => Err(unanswered(&self.0, &status)),
             Err(_) => Err(self.unreachable(format_args!("no answer within {} s", deadline.as_secs()))),
+        }
+    }
+
+    /// Waits for a message of a download for as long as its client receives bytes.
+    pub(crate) async fn answer_download<T>(
+        &self,
+        received: &Progress,
+        call: impl Future<Output = Result<T, Status>> + Send,
+    ) -> Result<T, Unavailable> {
+        let deadline = replica_timeout(DOWNLOAD_SILENCE_MAX);
+        match Patience::new(deadline, received.watch()).wait(call).await {
+            Some(response) => response.map_err(|status| unanswered(&self.0, &status)),
+            None => Err(self.unreachable(format_args!("no answer within {} s", deadline.as_secs()))),
         }
     }
 
@@ -129,11 +142,59 @@ pub(crate) fn uploaded<M: prost::Message + Default + 'static>(
     }))
 }
 
-/// The same for a download: no chunk may take long.
+/// The same for a download, which fails if its client receives no bytes for long.
 pub(crate) fn downloaded<M: prost::Message + Default + 'static>(
     messages: Messages<M>,
+    received: &Progress,
     chunk: fn(M) -> Option<Bytes>,
 ) -> ArtifactBytes {
-    let chunks = uploaded(messages, chunk).timeout(replica_timeout(CHUNK_DEADLINE));
-    Box::pin(chunks.map(|chunk| chunk.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))))
+    Box::pin(Download(next_chunk(uploaded(messages, chunk), received.watch())))
+}
+
+/// The next chunk of a download, and what is needed for the one after it.
+type NextChunk = BoxFuture<'static, (Option<std::io::Result<Bytes>>, ArtifactBytes, watch::Receiver<u64>)>;
+
+/// The deadline begins with the first poll, so a reader may pause between chunks.
+fn next_chunk(mut chunks: ArtifactBytes, received: watch::Receiver<u64>) -> NextChunk {
+    Box::pin(async move {
+        let chunk = Patience::new(replica_timeout(DOWNLOAD_SILENCE_MAX), received.clone()).wait(chunks.next()).await;
+        (chunk.unwrap_or_else(|| Some(Err(std::io::ErrorKind::TimedOut.into()))), chunks, received)
+    })
+}
+
+struct Download(NextChunk);
+
+impl Stream for Download {
+    type Item = std::io::Result<Bytes>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let (chunk, chunks, received) = ready!(self.0.as_mut().poll(context));
+        self.0 = next_chunk(chunks, received);
+        Poll::Ready(chunk)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_chunk_has_time_for_as_long_as_bytes_arrive() {
+        let (received, start) = (watch::Sender::new(0), Instant::now());
+        let slow = tokio_stream::once(Ok(Bytes::from_static(b"slow"))).chain(tokio_stream::pending());
+        let slow = crate::artifact::bytes_after(sleep(Duration::from_secs(100)), Box::pin(slow));
+        let mut download = Download(next_chunk(slow, received.subscribe()));
+        let arrive = async {
+            for _ in 0..11 {
+                sleep(Duration::from_secs(9)).await;
+                received.send_modify(|bytes| *bytes += 1);
+            }
+        };
+        assert_eq!(tokio::join!(download.next(), arrive).0.unwrap().unwrap(), "slow");
+        sleep(Duration::from_secs(100)).await;
+        assert_eq!(download.next().await.unwrap().unwrap_err().kind(), std::io::ErrorKind::TimedOut);
+        assert_eq!(start.elapsed(), Duration::from_secs(200) + DOWNLOAD_SILENCE_MAX);
+    }
 }

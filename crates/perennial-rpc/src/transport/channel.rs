@@ -18,6 +18,7 @@ use http_body_util::{BodyExt, Full};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use perennial_base::BoxFuture;
+use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::header::{CONTENT_TYPE, LOCATION, SERVER};
@@ -31,6 +32,28 @@ use super::web::{ACCEPT_POST, GRPC, GRPC_WEB};
 /// A request whose messages are made while it is sent: it cannot be sent again.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Streamed;
+
+/// Counts the bytes of answers as they arrive, long before a message is whole. A request has it as an extension. Clones share the count.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Progress(watch::Sender<u64>);
+
+impl Progress {
+    /// Smaller frames are headers and refusals, which a member with a hanging disk sends too.
+    const FRAME_BYTES_MIN: usize = 1 << 10;
+
+    pub(crate) fn watch(&self) -> watch::Receiver<u64> {
+        self.0.subscribe()
+    }
+
+    fn count(self, body: Body) -> Body {
+        Body::new(body.map_frame(move |frame| {
+            if let Some(data) = frame.data_ref().filter(|data| data.len() >= Self::FRAME_BYTES_MIN) {
+                self.0.send_modify(|bytes| *bytes += data.len() as u64);
+            }
+            frame
+        }))
+    }
+}
 
 /// A way to a JobManager. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -72,14 +95,19 @@ impl Service<Request<Body>> for Channel {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let progress = request.extensions().get::<Progress>().cloned();
+        let counted = |answer: Response<Body>| match progress {
+            Some(progress) => answer.map(|body| progress.count(body)),
+            None => answer,
+        };
         match &self.detour {
             None => {
                 let answer = self.http2.call(request);
-                Box::pin(async move { Ok(answer.await?) })
+                Box::pin(async move { Ok(counted(answer.await?)) })
             }
             Some(detour) => {
                 let (detour, http2) = (Arc::clone(detour), self.http2.clone());
-                Box::pin(async move { detour.send(http2, request).await })
+                Box::pin(async move { detour.send(http2, request).await.map(counted) })
             }
         }
     }

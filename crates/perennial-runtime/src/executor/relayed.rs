@@ -16,8 +16,14 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 
-/// An upload of a run may take a second for so many bytes, beyond [`PATIENCE`].
-const UPLOADED_PER_SECOND_MIN: u64 = 1 << 20;
+/// Below the rate at which the TaskManager gives up a transfer.
+const BYTES_PER_SECOND_MIN: u64 = 8 << 10;
+
+/// The time that the TaskManager has to answer. It sees the progress of a transfer and ends one that stalls, so this only guards against
+/// a TaskManager that hangs.
+fn answer_timeout(bytes: u64) -> Duration {
+    PATIENCE + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)
+}
 
 /// Decides how long a transfer is tried again.
 ///
@@ -49,10 +55,9 @@ pub(super) fn uploader(socket: PathBuf, checkpoint_interval: Duration, retries: 
     let lease = checkpoint_interval.saturating_mul(2).saturating_add(PATIENCE);
     Arc::new(move |path: &Path, bytes, crc, is_cancelled: &AtomicBool| {
         let upload = Upload { path: path.to_owned(), bytes, crc, lease };
-        let timeout = PATIENCE + Duration::from_secs(bytes / UPLOADED_PER_SECOND_MIN);
         let mut first_failure = None;
         loop {
-            match upload.request(&socket, timeout, is_cancelled) {
+            match upload.request(&socket, answer_timeout(bytes), is_cancelled) {
                 Err(error) if is_cancelled.load(Ordering::Relaxed) => return Err(error),
                 // The other uploads have deadlines of their own.
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
@@ -73,7 +78,7 @@ impl Relayed {
     fn piece(&self, digest: FileDigest, range: Range<u64>) -> io::Result<Vec<u8>> {
         let mut began = Instant::now();
         loop {
-            match ask(&self.socket, digest, range.clone(), PATIENCE) {
+            match ask(&self.socket, digest, range.clone(), answer_timeout(range.end.saturating_sub(range.start))) {
                 Err(_) if self.retries.allow(&mut began) => std::thread::sleep(AGAIN_AFTER),
                 Err(error) => {
                     return Err(io::Error::other(format!(
@@ -98,7 +103,7 @@ impl ClusterFiles for Relayed {
     }
 
     fn get_batch(&self, digest: FileDigest, ranges: &mut dyn Iterator<Item = Range<u64>>) -> Vec<Vec<u8>> {
-        ask_batch(&self.socket, digest, ranges, PATIENCE).unwrap_or_default()
+        ask_batch(&self.socket, digest, ranges, answer_timeout(RANGE_BYTES_MAX)).unwrap_or_default()
     }
 
     fn metadata(&self, _location: &str) -> io::Result<Vec<u8>> {

@@ -34,9 +34,6 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Time between two checks of the free space and the retention.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A download has this time, and a second for each MiB.
-const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// Downloads share the JobManagers' disks and network with checkpoints.
 const BYTES_PER_SECOND_MAX: f64 = 64e6;
 
@@ -191,15 +188,14 @@ impl RunPrefetcher {
             biased;
             () = low_space => None,
             () = unwanted => None,
-            result = timeout(DOWNLOAD_TIMEOUT + Duration::from_secs(bytes >> 20), download) => Some(result),
+            result = download => Some(result),
         };
         match result {
-            Some(Ok(Ok(_))) => {
+            Some(Ok(_)) => {
                 info!(%digest, bytes, "state file prefetched");
                 return true;
             }
-            Some(Ok(Err(error))) => info!(%digest, error, "cannot prefetch a state file"),
-            Some(Err(_)) => info!(%digest, "prefetching a state file timed out"),
+            Some(Err(error)) => info!(%digest, error, "cannot prefetch a state file"),
             None => {}
         }
         delete(path.with_extension(PARTIAL)).await;

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
-use perennial_base::{Sha256, boxed, next_output, spawn_blocking};
+use perennial_base::{Patience, Sha256, boxed, next_output, spawn_blocking};
 use perennial_rpc::artifact::ArtifactBytes;
 use perennial_rpc::blob::{Blob, BlobClient, BlobGateway, GetBlobError};
 use perennial_rpc::blob_bytes;
@@ -30,7 +30,7 @@ use super::{Courier, Purpose, read_chunks};
 /// Questions that are answered at a time. Each holds its range in memory.
 const QUESTIONS_MAX: usize = 32;
 
-/// Time for one JobManager to give a range, and for an executor to ask and to take its answer.
+/// Time in which a JobManager that is asked for a range must send some bytes, and for an executor to ask and to take its answer.
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Time before the next try to accept, after the process has run out of files.
@@ -161,8 +161,11 @@ pub(super) async fn read_remote(
     while let Some((keeper, may_forward)) = attempts.pop_front() {
         let read = async {
             let client = courier.peers.client(keeper).map_err(io::Error::other)?;
-            let read = timeout(DEADLINE, read_range(&client, digest, range.clone(), may_forward)).await;
-            read.inspect_err(|_| courier.peers.mark_silent(keeper))?
+            let read = read_range(&client, digest, range.clone(), may_forward);
+            Patience::new(DEADLINE, client.progress()).wait(read).await.unwrap_or_else(|| {
+                courier.peers.mark_silent(keeper);
+                Err(io::ErrorKind::TimedOut.into())
+            })
         };
         let error = match read.await {
             Ok(bytes) => return Ok(bytes),
@@ -190,14 +193,15 @@ async fn read_batch(
     jobmanagers: &[String],
 ) -> Option<Vec<u8>> {
     for jobmanager in jobmanagers.iter().filter(|jobmanager| !courier.peers.is_silent(jobmanager)) {
+        let Ok(client) = courier.peers.client(jobmanager) else { continue };
         let read = async {
-            let content = courier.peers.client(jobmanager).ok()?.get_ranges(digest, ranges.to_vec()).await.ok()?;
+            let content = client.get_ranges(digest, ranges.to_vec()).await.ok()?;
             blob_bytes::collect(content, digest, Some(bytes)).await.ok()
         };
-        match timeout(DEADLINE, read).await {
-            Ok(Some(read)) => return Some(read),
-            Ok(None) => {}
-            Err(_) => courier.peers.mark_silent(jobmanager),
+        match Patience::new(DEADLINE, client.progress()).wait(read).await {
+            Some(Some(read)) => return Some(read),
+            Some(None) => {}
+            None => courier.peers.mark_silent(jobmanager),
         }
     }
     None
