@@ -16,6 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::disk::Disk;
 use super::open_file::OpenFile;
+use super::renames::Renames;
 
 /// Ending of files that are being written.
 pub const UNFINISHED: &str = ".part";
@@ -31,6 +32,7 @@ pub struct Files {
     pub(super) disk: Disk,
     /// Directories whose names are durable.
     durable: Arc<Mutex<HashSet<PathBuf>>>,
+    renames: Arc<Renames>,
     next_draft: AtomicU64,
 }
 
@@ -54,13 +56,19 @@ impl Files {
             }
         }
         let durable = Arc::new(Mutex::new(HashSet::from([dir.clone()])));
-        Ok(Self { dir, disk, durable, next_draft: AtomicU64::new(0) })
+        Ok(Self { dir, disk, durable, renames: Arc::default(), next_draft: AtomicU64::new(0) })
     }
 
     /// A name for a file that is gone after the next start.
     pub(crate) fn unused_name(&self) -> PathBuf {
         let number = self.next_draft.fetch_add(1, Ordering::Relaxed);
         self.dir.join(format!("{number}{UNFINISHED}"))
+    }
+
+    /// Whether a file is here durably. Waits for a writer that has renamed it, whose sync may still fail.
+    pub async fn is_durable(&self, path: PathBuf) -> io::Result<bool> {
+        let renames = Arc::clone(&self.renames);
+        self.disk.run(move || Ok(renames.is_durable(&path))).await
     }
 
     /// Bytes of a file from a place on, read as they are taken. A short range needs one blocking call, because restores ask for
@@ -97,7 +105,17 @@ impl Files {
         // For nobody else to read: there may be files of a job behind its program, and secrets in its state.
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
         let (file, disk, durable) = (Arc::new(OpenFile::new(file)), self.disk.clone(), Arc::clone(&self.durable));
-        Ok(Draft { path, file, disk, durable, waiting: Vec::new(), waiting_bytes: 0, is_begun: false, is_kept: false })
+        Ok(Draft {
+            path,
+            file,
+            disk,
+            durable,
+            renames: Arc::clone(&self.renames),
+            waiting: Vec::new(),
+            waiting_bytes: 0,
+            is_begun: false,
+            is_kept: false,
+        })
     }
 }
 
@@ -107,6 +125,7 @@ pub struct Draft {
     file: Arc<OpenFile>,
     disk: Disk,
     durable: Arc<Mutex<HashSet<PathBuf>>>,
+    renames: Arc<Renames>,
     waiting: Vec<Bytes>,
     waiting_bytes: usize,
     is_begun: bool,
@@ -128,13 +147,11 @@ impl Draft {
     /// Makes the file durable under this path, in a directory that is made if needed.
     pub async fn keep(mut self, to: PathBuf) -> io::Result<()> {
         let (from, above) = (self.path.clone(), to.parent().unwrap_or(Path::new("/")).to_owned());
-        let durable = Arc::clone(&self.durable);
+        let (durable, renames) = (Arc::clone(&self.durable), Arc::clone(&self.renames));
         let settle = move |file: &File| {
             file.sync_all()?;
             make_directory(&above, &mut durable.lock().unwrap_or_else(PoisonError::into_inner))?;
-            std::fs::rename(&from, &to)?;
-            // A sync that has failed is not made up for by a later one that succeeds: the file goes.
-            sync_directory(&above).inspect_err(|_| _ = std::fs::remove_file(&to))
+            renames.rename(&from, &to, || sync_directory(&above))
         };
         self.put_down(settle).await?;
         self.is_kept = true;

@@ -18,6 +18,7 @@ mod late_calls;
 mod metadata;
 mod open_file;
 mod packed;
+mod renames;
 mod repair;
 pub mod scrub;
 #[cfg(test)]

@@ -99,7 +99,7 @@ impl ArtifactHandle {
     /// Stores an artifact here and on a majority, then records it. This member leads.
     async fn put_replicated(&self, artifact: PutArtifact, bytes: ArtifactBytes) -> Result<(), PutArtifactError> {
         let digest = artifact.digest;
-        if self.meta.state().artifact(digest).map_err(unreadable)?.is_some() && self.store.contains(digest) {
+        if self.meta.state().artifact(digest).map_err(unreadable)?.is_some() && self.store.is_durable(digest).await {
             return Ok(());
         }
         self.room.check()?;
@@ -112,7 +112,7 @@ impl ArtifactHandle {
     /// Keeps a piece, and stores the artifact when it was the last one. This member leads.
     async fn add_piece(&self, artifact: PutArtifact, at: u64, piece: Bytes) -> Result<u64, PutArtifactError> {
         let (digest, size) = (artifact.digest, artifact.size);
-        let bytes: ArtifactBytes = if self.store.contains(digest) {
+        let bytes: ArtifactBytes = if self.store.is_durable(digest).await {
             // A majority may not have it yet.
             Box::pin(tokio_stream::empty())
         } else {

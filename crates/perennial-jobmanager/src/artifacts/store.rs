@@ -14,7 +14,7 @@ use perennial_blobs::scrub::pause_after_read;
 use perennial_blobs::{Draft, Files, UNFINISHED};
 use perennial_rpc::artifact::{ArtifactBytes, PutArtifact, PutArtifactError};
 use perennial_rpc::dispatcher::Unavailable;
-use perennial_types::{ArtifactDigest, lock, sync_directory};
+use perennial_types::{ArtifactDigest, lock};
 use tokio_stream::StreamExt;
 use tracing::{info, warn};
 
@@ -62,6 +62,11 @@ impl ArtifactStore {
         self.size(digest).is_some() && !lock(&self.damage).unrepaired.contains(&digest)
     }
 
+    /// The same, but not for a file that a concurrent write may still remove.
+    pub(crate) async fn is_durable(&self, digest: ArtifactDigest) -> bool {
+        self.contains(digest) && self.files.is_durable(self.path(digest)).await.unwrap_or_default()
+    }
+
     /// How many artifacts were found damaged or missing.
     pub(crate) fn damaged_count(&self) -> u64 {
         lock(&self.damage).count
@@ -104,11 +109,8 @@ impl ArtifactStore {
         if artifact.size > self.bytes_max {
             return Err(PutArtifactError::TooLarge { size: artifact.size, limit: self.bytes_max });
         }
-        if self.contains(artifact.digest) {
-            // Whoever stores the same bytes right now may have renamed the file and not synced its name yet.
-            let dir = self.files.dir.clone();
-            let synced = perennial_base::spawn_blocking(move || sync_directory(&dir)).await;
-            return synced.map_err(io::Error::other).flatten().map_err(|error| self.failed(&error));
+        if self.is_durable(artifact.digest).await {
+            return Ok(());
         }
         let mut draft = self.files.begin().map_err(|error| self.failed(&error))?;
         self.receive(&mut draft, artifact, bytes).await?;
