@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use flate2::Crc;
 use perennial_types::sync_directory;
 
 use super::FileError;
@@ -13,6 +16,15 @@ use super::part::bucket_directory;
 
 /// Parts that may wait for their sync. With more, whoever writes waits for the disk: each is an open file.
 const PARTS_MAX: usize = 64;
+
+/// Bytes that are read at a time to check a closed part.
+const READ_BYTES: u64 = 256 << 10;
+
+/// Bytes that were appended to a part without a file descriptor.
+pub(super) struct Appended {
+    pub(super) range: Range<u64>,
+    pub(super) crc: u32,
+}
 
 /// What is not on the disk yet. Shared with the thread that syncs.
 ///
@@ -28,8 +40,8 @@ pub(super) struct Unsynced {
 #[derive(Default)]
 struct Left {
     parts: Vec<Arc<File>>,
-    /// Parts without a file descriptor, and their lengths.
-    closed: BTreeMap<PathBuf, u64>,
+    /// Parts without a file descriptor, and what they have received.
+    closed: BTreeMap<PathBuf, Vec<Appended>>,
     /// Buckets into which parts were renamed.
     buckets: BTreeSet<String>,
     /// Commits whose renames are durable.
@@ -54,9 +66,9 @@ impl Unsynced {
         }
     }
 
-    /// A pending part without a file descriptor has grown to this length. It keeps its name until it is synced.
-    pub(super) fn closed_part(&self, path: PathBuf, bytes: u64) {
-        self.left().closed.insert(path, bytes);
+    /// A pending part without a file descriptor has grown. It keeps its name until it is synced.
+    pub(super) fn closed_part(&self, path: PathBuf, appended: Appended) {
+        self.left().closed.entry(path).or_default().push(appended);
     }
 
     /// A part was finished in a bucket.
@@ -102,8 +114,8 @@ impl Unsynced {
         for part in parts {
             part.sync_all().map_err(FileError::io("sync a part file in", directory))?;
         }
-        for (path, bytes) in closed {
-            reopen(&path, bytes).and_then(|part| part.sync_all()).map_err(FileError::io("sync", &path))?;
+        for (path, appended) in closed {
+            sync_closed(&path, &appended).map_err(FileError::io("sync", &path))?;
         }
         for path in with_parents(&buckets).into_iter().map(|bucket| bucket_directory(directory, bucket)) {
             match sync_directory(&path) {
@@ -128,10 +140,30 @@ impl Unsynced {
     }
 }
 
+/// Syncs a part through a new descriptor. Linux reports an earlier write error to it only if the inode has stayed in memory. If it has
+/// not, its pages are gone too, so reading the bytes back shows what the disk has.
+fn sync_closed(path: &Path, appended: &[Appended]) -> io::Result<()> {
+    let part = reopen(path, appended.last().map_or(0, |last| last.range.end))?;
+    part.sync_all()?;
+    let mut buffer = Vec::new();
+    for Appended { range, crc } in appended {
+        let mut found = Crc::new();
+        for at in range.clone().step_by(READ_BYTES as usize) {
+            buffer.resize((range.end - at).min(READ_BYTES) as usize, 0);
+            part.read_exact_at(&mut buffer, at)?;
+            found.update(&buffer);
+        }
+        if found.sum() != *crc {
+            return Err(io::Error::other("the file does not have the bytes that were written to it"));
+        }
+    }
+    Ok(())
+}
+
 /// Opens a part to which so many bytes were written. Network file systems may report a failed write only to `close`, whose result is
 /// dropped, so the length is checked.
 pub(super) fn reopen(path: &Path, bytes: u64) -> io::Result<File> {
-    let file = File::options().append(true).open(path)?;
+    let file = File::options().read(true).append(true).open(path)?;
     match file.metadata()?.len() {
         length if length < bytes => Err(io::Error::other(format!(
             "the file has only {length} of the {bytes} bytes \

@@ -5,11 +5,13 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use flate2::Crc;
+
 use crate::file::FileError;
 use crate::file::buffer::{Buffer, BufferPool};
 use crate::file::compression::Packer;
 use crate::file::part::Part;
-use crate::file::sync::{Unsynced, reopen};
+use crate::file::sync::{Appended, Unsynced, reopen};
 
 /// A part that was begun and is not finished.
 pub(super) struct Begun {
@@ -24,7 +26,8 @@ pub(super) struct Begun {
     bytes: u64,
     /// Whether the file has grown since the last checkpoint.
     has_grown: bool,
-    is_synced_by_path: bool,
+    /// Without a file descriptor: where the bytes begin that no sync has been asked for, and their checksum.
+    unsynced: Option<(u64, Crc)>,
 }
 
 impl Begun {
@@ -34,8 +37,8 @@ impl Begun {
             && let Some(part) = &mut self.part
         {
             part.newest = checkpoint;
-            if self.is_synced_by_path {
-                unsynced.closed_part(self.path.clone(), self.bytes);
+            if let Some((start, crc)) = self.unsynced.take() {
+                unsynced.closed_part(self.path.clone(), Appended { range: start..self.bytes, crc: crc.sum() });
             }
         }
     }
@@ -54,8 +57,7 @@ pub(super) struct OpenPart {
 impl OpenPart {
     pub(super) fn new(number: u64, bucket: &str, path: PathBuf, file: Option<Arc<File>>, now_ms: i64) -> Self {
         let bucket = bucket.to_owned();
-        let is_synced_by_path = file.is_none();
-        let begun = Begun { number, bucket, path, part: None, bytes: 0, has_grown: false, is_synced_by_path };
+        let begun = Begun { number, bucket, path, part: None, bytes: 0, has_grown: false, unsynced: None };
         Self { begun, file, buffer: Buffer::default(), begun_ms: now_ms, written_ms: now_ms }
     }
 
@@ -85,7 +87,10 @@ impl OpenPart {
         };
         match self.file.as_deref() {
             Some(mut file) => file.write_all(bytes)?,
-            None => reopen(&self.begun.path, self.begun.bytes)?.write_all(bytes)?,
+            None => {
+                reopen(&self.begun.path, self.begun.bytes)?.write_all(bytes)?;
+                self.begun.unsynced.get_or_insert_with(|| (self.begun.bytes, Crc::new())).1.update(bytes);
+            }
         }
         self.begun.bytes += bytes.len() as u64;
         self.begun.has_grown = true;

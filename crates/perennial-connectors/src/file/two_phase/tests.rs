@@ -765,12 +765,16 @@ fn each_bucket_has_one_part_and_only_so_many_files_are_open() {
 
 #[test]
 fn a_closed_part_that_has_lost_bytes_fails_the_checkpoint() {
-    let parts = Parts::of(|sink| sink.with_bucket_assigner(BucketAssigner::by(u64::to_string)));
-    let mut sink = parts.open(0, &[]);
-    sink.write(&mut (0..=DESCRIPTORS_MAX as u64).collect()).unwrap();
-    let Prepared { transaction, durable } = sink.prepare(CheckpointId(1), true).unwrap().unwrap();
-    fs::write(transaction.pending(transaction.finished.last().unwrap()), "").unwrap();
-    durable().unwrap_err();
+    for keeps_length in [false, true] {
+        let parts = Parts::of(|sink| sink.with_bucket_assigner(BucketAssigner::by(u64::to_string)));
+        let mut sink = parts.open(0, &[]);
+        sink.write(&mut (0..=DESCRIPTORS_MAX as u64).collect()).unwrap();
+        let Prepared { transaction, durable } = sink.prepare(CheckpointId(1), true).unwrap().unwrap();
+        let path = transaction.pending(transaction.finished.last().unwrap());
+        let length = if keeps_length { fs::read(&path).unwrap().len() } else { 0 };
+        fs::write(path, vec![0; length]).unwrap();
+        durable().unwrap_err();
+    }
 }
 
 #[test]
