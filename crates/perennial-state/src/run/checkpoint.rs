@@ -6,6 +6,7 @@ use std::sync::Arc;
 use perennial_types::layout::{Conversion, decoded};
 use perennial_types::{CheckpointId, DecodeError, Home, Key, KeyGroupRange, Record, StateFile};
 
+use super::file::Tail;
 use super::upload::{LARGE_BYTES_MIN, StoredCopy};
 use super::{Arrival, Entry, Footer, Merged, Run, RunFile};
 use crate::copy::{check_file, copy_file};
@@ -59,7 +60,8 @@ impl Run {
         let begin = || {
             let place = Arc::new(directory.new_file().map_err(StateFileError::Write)?);
             let arrival = Arrival::begin(places, file, address, &place).map_err(StateFileError::Read)?;
-            Ok(Arc::new(RunFile::new(place, Some(arrival))))
+            let tail = (!arrival.is_linked).then_some(Tail { range: 0..file.bytes, crc_before: 0, crc: file.crc });
+            Ok(Arc::new(RunFile::new(place, Some(arrival)).with_tail(tail)))
         };
         let digest = file.digest.filter(|_| file.packed.is_none() && file.bytes >= LARGE_BYTES_MIN);
         let local = match digest {

@@ -8,11 +8,24 @@ use std::os::unix::fs::FileExt;
 use std::sync::{Arc, OnceLock};
 
 use perennial_types::StateFile;
+use perennial_types::frozen_text::IS_DAMAGED;
 use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
 
 use super::Arrival;
 use crate::Places;
 use crate::spill_directory::SpillFile;
+
+/// Bytes that are read at a time to check a [`Tail`].
+const READ_BYTES: u64 = 1 << 20;
+
+/// The end of a file that its writer has closed without a sync.
+#[derive(Debug)]
+pub(super) struct Tail {
+    pub(super) range: Range<u64>,
+    /// The CRC-32 of the file up to the start of the range, and up to its end.
+    pub(super) crc_before: u32,
+    pub(super) crc: u32,
+}
 
 #[derive(Debug)]
 pub(crate) struct RunFile {
@@ -23,13 +36,19 @@ pub(crate) struct RunFile {
     file: OnceLock<File>,
     /// The result of its only sync. Linux reports lost writes once and then drops them, so after a failure the file is never used again.
     synced: OnceLock<io::Result<()>>,
+    tail: Option<Tail>,
     /// What a verification has found.
     pub(super) damage: OnceLock<io::Error>,
 }
 
 impl RunFile {
     pub(super) fn new(place: Arc<SpillFile>, arrival: Option<Arrival>) -> Self {
-        Self { place, arrival, file: OnceLock::new(), synced: OnceLock::new(), damage: OnceLock::new() }
+        Self { place, arrival, file: OnceLock::new(), synced: OnceLock::new(), tail: None, damage: OnceLock::new() }
+    }
+
+    /// Has the sync check these bytes.
+    pub(super) fn with_tail(self, tail: Option<Tail>) -> Self {
+        Self { tail, ..self }
     }
 
     pub(super) fn is_under_way(&self) -> bool {
@@ -80,8 +99,27 @@ impl RunFile {
         self.wait_until_here()?;
         // A file that is never searched does not stay open.
         let file = self.file.get().map_or_else(|| self.open(), File::try_clone)?;
-        self.synced.get_or_init(|| file.sync_data().map_err(|error| self.place.cannot_write(error)));
+        self.synced.get_or_init(|| {
+            file.sync_data().map_err(|error| self.place.cannot_write(error))?;
+            self.check_tail(&file)
+        });
         self.check_usable()
+    }
+
+    /// Linux reports an earlier write error to a new descriptor only if the inode has stayed in memory. If it has not, its pages are gone
+    /// too, so reading the bytes back shows what the disk has.
+    fn check_tail(&self, file: &File) -> io::Result<()> {
+        let Some(Tail { range, crc_before, crc }) = &self.tail else { return Ok(()) };
+        let (mut found, mut buffer) = (crc32fast::Hasher::new_with_initial(*crc_before), Vec::new());
+        for at in range.clone().step_by(READ_BYTES as usize) {
+            self.read_from(file, at..range.end.min(at + READ_BYTES), &mut buffer)?;
+            found.update(&buffer);
+        }
+        if found.finalize() == *crc {
+            return Ok(());
+        }
+        let reason = format!("the file {IS_DAMAGED}: its checksum is wrong");
+        Err(self.place.cannot_read(io::Error::new(io::ErrorKind::InvalidData, reason)))
     }
 
     pub(super) fn wait_until_usable(&self) -> io::Result<()> {
@@ -149,6 +187,18 @@ mod tests {
         // A pipe cannot be synced.
         run.file = OnceLock::from(File::from(std::os::fd::OwnedFd::from(io::pipe().unwrap().0)));
         assert!(run.sync().is_ok());
+    }
+
+    #[test]
+    fn a_sync_finds_a_lost_write_that_it_is_not_told_of() {
+        for (on_disk, is_intact) in [(b"state", true), (b"st\0\0\0", false)] {
+            let directory = tempfile::tempdir().unwrap();
+            let place = SpillDirectory::below(directory.path()).new_file().unwrap();
+            std::fs::write(&place.path, on_disk).unwrap();
+            let tail = Tail { range: 2..5, crc_before: crc32fast::hash(b"st"), crc: crc32fast::hash(b"state") };
+            let run = RunFile::new(Arc::new(place), None).with_tail(Some(tail));
+            assert_eq!([run.sync().is_ok(), run.check_usable().is_ok()], [is_intact; 2]);
+        }
     }
 
     #[test]

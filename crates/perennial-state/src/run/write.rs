@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use perennial_types::KeyGroupRange;
 
+use super::file::Tail;
 use super::{END_MAGIC, Entry, Filter, MAGIC, ROW_BYTES, RUN_VERSION, Rank, Run, RunFile};
 use crate::StateHome;
 use crate::memory::{MappedVec, Memory};
@@ -90,6 +91,7 @@ pub(crate) struct RunWriter {
     block_at: Option<usize>,
     written: u64,
     synced: u64,
+    synced_crc: u32,
     crc: crc32fast::Hasher,
 }
 
@@ -112,6 +114,7 @@ impl RunWriter {
             block_at: None,
             written: 0,
             synced: 0,
+            synced_crc: 0,
             crc: crc32fast::Hasher::new(),
         })
     }
@@ -151,7 +154,7 @@ impl RunWriter {
         self.buffer.clear();
         if self.written - self.synced >= UNSYNCED_BYTES {
             self.file.sync_data().map_err(|error| self.place.cannot_write(error))?;
-            self.synced = self.written;
+            (self.synced, self.synced_crc) = (self.written, self.crc.clone().finalize());
         }
         Ok(())
     }
@@ -177,10 +180,12 @@ impl RunWriter {
         offsets.push(index_at);
         ranks.shrink_to_fit();
         offsets.shrink_to_fit();
-        let Self { place, groups, entries, written: bytes, crc, .. } = self;
+        let Self { place, groups, entries, written: bytes, crc, synced, synced_crc, .. } = self;
         let (number, stored) = (place.number, Arc::default());
-        let file = Arc::new(RunFile::new(place.into(), None));
-        Ok(Run { file, number, stored, groups, ranks, offsets, filter, entries, bytes, crc: crc.finalize() })
+        let crc = crc.finalize();
+        let tail = Tail { range: synced..bytes, crc_before: synced_crc, crc };
+        let file = Arc::new(RunFile::new(place.into(), None).with_tail(Some(tail)));
+        Ok(Run { file, number, stored, groups, ranks, offsets, filter, entries, bytes, crc })
     }
 }
 
