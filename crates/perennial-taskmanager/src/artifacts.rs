@@ -16,6 +16,9 @@ use perennial_types::{ArtifactDigest, lock};
 use tokio_stream::StreamExt;
 use tracing::{info, warn};
 
+/// By then Linux has written a file by itself, by default after 30 s. A sync only asks for the result, and delays no log on the same disk.
+const SYNC_AFTER: Duration = Duration::from_secs(60);
+
 /// Ending of a file that is being written. One that is found later was left by a process that died.
 const PARTIAL: &str = "partial";
 
@@ -96,7 +99,7 @@ impl ArtifactCache {
             touch(&path);
         } else {
             self.fetch(digest, size, &path, jobmanagers).await?;
-            lock(&self.checked).insert(digest);
+            self.trust(digest, &path);
             let (cache, keep) = (self.clone(), digest);
             // Eviction only frees disk; nothing waits for it and a failure is logged where it happens.
             drop(spawn_blocking(move || cache.evict(keep)));
@@ -134,7 +137,7 @@ impl ArtifactCache {
             .unwrap_or_else(|error| Err(io::Error::other(error)));
         match actual {
             Ok(actual) if actual == *digest.as_bytes() => {
-                lock(&self.checked).insert(digest);
+                self.trust(digest, path);
                 true
             }
             Ok(_) => {
@@ -146,6 +149,27 @@ impl ArtifactCache {
                 false
             }
         }
+    }
+
+    /// Uses a verified file without further checks, unless it turns out not to have reached the disk.
+    fn trust(&self, digest: ArtifactDigest, path: &Path) {
+        // The descriptor keeps the inode in memory, and with it a write error.
+        if let Ok(file) = File::open(path) {
+            lock(&self.checked).insert(digest);
+            perennial_base::spawn(self.clone().sync_later(digest, file));
+        }
+    }
+
+    /// After a failed write, the page cache has the right bytes only until it drops them.
+    async fn sync_later(self, digest: ArtifactDigest, file: File) {
+        tokio::time::sleep(SYNC_AFTER).await;
+        let sync = move || {
+            if let Err(error) = file.sync_data() {
+                warn!(artifact = %digest, %error, "a job's executable was not written to the disk, and is removed from the cache");
+                remove(&self.dir.join(digest.to_string()));
+            }
+        };
+        _ = spawn_blocking(sync).await;
     }
 
     async fn fetch(
@@ -235,7 +259,7 @@ pub(crate) enum Refused {
 
 /// Writes an artifact from one JobManager to a file, and checks that it is the one that was asked for.
 ///
-/// The file is not synced: tasks would wait for the disk, and the next process verifies the file anyway.
+/// The file is not synced yet: tasks would wait for the disk, and the next process verifies the file anyway.
 async fn fetch_from(address: &str, digest: ArtifactDigest, size: u64, to: &Path) -> Result<(), Refused> {
     let channel = transport::member(address).map_err(|error| Refused::Transfer(error.to_string()))?;
     let client = ArtifactClient::new(channel, address);
@@ -346,6 +370,19 @@ mod tests {
         assert!(!tmp.path().join("x.partial").exists());
         let error = cache.get(digest, 4, &[]).await.unwrap_err().to_string();
         assert_eq!(error, format!("cannot fetch artifact {digest} (the job's executable): no JobManager is known"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_file_whose_sync_fails_is_not_used_again() {
+        let tmp = tempfile::tempdir().unwrap();
+        let digest = left(tmp.path(), b"good", 10);
+        let cache = ArtifactCache::open(tmp.path().to_owned(), 4);
+        let artifact = cache.get(digest, 4, &[]).await.unwrap();
+        cache.clone().sync_later(digest, File::open(artifact.path()).unwrap()).await;
+        cache.get(digest, 4, &[]).await.unwrap();
+        // A pipe cannot be synced.
+        cache.clone().sync_later(digest, File::from(std::os::fd::OwnedFd::from(io::pipe().unwrap().0))).await;
+        cache.get(digest, 4, &[]).await.unwrap_err();
     }
 
     #[tokio::test]
