@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use perennial_base::{TaskGroup, boxed};
+use perennial_base::{TaskGroup, boxed, next_output};
 use perennial_meta::{Command, Member, MetaStore};
 use perennial_rpc::artifact::{
     ArtifactBytes, ArtifactClient, ArtifactContent, ArtifactGateway, GetArtifactError, PutArtifact, PutArtifactError,
@@ -195,6 +195,26 @@ impl ArtifactHandle {
         Ok(())
     }
 
+    /// Whether the log has an artifact whose file no reachable member has. A submission is then refused as if the artifact were unknown,
+    /// so that its client uploads the file again.
+    pub(crate) async fn is_lost(&self, digest: ArtifactDigest) -> Result<bool, Unavailable> {
+        let Some(record) = self.meta.state().artifact(digest).map_err(unreadable)? else { return Ok(false) };
+        if self.store.contains(digest) {
+            return Ok(false);
+        }
+        let mut asked = JoinSet::new();
+        for holder in self.meta.members().into_iter().filter(|it| it.id != self.this && record.holders.contains(&it.id))
+        {
+            asked.spawn(boxed(async move { Some(client(&holder.address).ok()?.get(digest).await.ok()?.size) }));
+        }
+        while let Some(size) = next_output(&mut asked).await {
+            if size == Some(record.size) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// Reads an artifact from the members that hold it.
     async fn fetch(&self, digest: ArtifactDigest) -> Result<ArtifactContent, GetArtifactError> {
         let record = self.meta.state().artifact(digest).map_err(unreadable)?;
@@ -248,7 +268,7 @@ impl ArtifactGateway for ArtifactHandle {
     async fn has(&self, digest: ArtifactDigest) -> Result<bool, Unavailable> {
         // What this member has applied stays true; what it has not, the leader may know.
         if self.meta.state().artifact(digest).map_err(unreadable)?.is_some() {
-            return Ok(true);
+            return Ok(!self.is_lost(digest).await?);
         }
         match route(&self.role).await? {
             Route::Here(_) => {

@@ -155,17 +155,19 @@ impl JobManager {
             let room = Room::watch(&tasks, data_dir.clone(), min_free, meta.clone());
             let maintenance = Maintenance::default();
             let (backup_status, backups) = watch::channel(ScheduleStatus::default());
+            let artifacts =
+                ArtifactHandle::new(this, meta.clone(), watched.clone(), Arc::clone(&store), room.clone(), peers);
             let local = Local {
                 this,
                 meta: meta.clone(),
                 started,
-                room: room.clone(),
+                room,
+                artifacts: artifacts.clone(),
                 maintenance: maintenance.watch(),
                 peers: Peers::spawn(&tasks, meta.clone(), watched.clone()),
                 repair: repair.clone(),
                 backups,
             };
-            let artifacts = ArtifactHandle::new(this, meta.clone(), watched.clone(), Arc::clone(&store), room, peers);
             let detector = settings.failure_detector.clone();
             let attachments = Attachments {
                 this,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use perennial_rpc::dispatcher::request::{self, AnyRequest, AnyResponse};
 use perennial_rpc::dispatcher::sql::SessionAction;
 use perennial_rpc::dispatcher::{
-    Answer, ApplyDeployment, DeploymentError, ErrorCode, Query, RequestError, Unavailable, split_unavailable,
+    Answer, ApplyDeployment, DeploymentError, ErrorCode, Query, RequestError, SubmitJobError, Unavailable,
+    split_unavailable,
 };
 use perennial_rpc::group::GroupError;
 use perennial_types::deployment::DeploymentPlan;
@@ -37,7 +38,10 @@ pub(super) async fn handle(
         })),
         AnyRequest::Submit(request::Submit(job)) => {
             local.room.check()?;
-            AnyResponse::Submit(split_unavailable(dispatcher()?.submit(*job).await)?)
+            AnyResponse::Submit(match local.artifacts.is_lost(job.artifact).await? {
+                true => Err(SubmitJobError::UnknownArtifact { digest: job.artifact }),
+                false => split_unavailable(dispatcher()?.submit(*job).await)?,
+            })
         }
         AnyRequest::Cancel(request::Cancel(job, id)) => {
             AnyResponse::Cancel(split_unavailable(dispatcher()?.cancel(job, id).await)?)
@@ -113,5 +117,8 @@ async fn deploy(
         }));
     }
     local.room.check()?;
+    if !apply.dry_run && local.artifacts.is_lost(apply.spec.artifact).await? {
+        return Ok(Err(DeploymentError::UnknownArtifact { digest: apply.spec.artifact }));
+    }
     split_unavailable(leader.deployments.apply(apply).await)
 }

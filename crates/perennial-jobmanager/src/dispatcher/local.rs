@@ -16,6 +16,7 @@ use perennial_types::{JobId, JobManagerId};
 use tokio::sync::watch;
 
 use super::answers::{recorded_details, recorded_summary};
+use crate::artifacts::ArtifactHandle;
 use crate::backup::ScheduleStatus;
 use crate::error::unreadable;
 use crate::health::Peers;
@@ -31,6 +32,7 @@ pub(crate) struct Local {
     pub(crate) room: Room,
     /// Whether it is in maintenance.
     pub(crate) maintenance: watch::Receiver<bool>,
+    pub(crate) artifacts: ArtifactHandle,
     pub(crate) repair: Repair,
     pub(crate) peers: Peers,
     pub(crate) backups: watch::Receiver<ScheduleStatus>,

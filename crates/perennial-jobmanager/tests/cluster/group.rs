@@ -60,6 +60,26 @@ impl Group {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "depends on real time"]
+async fn a_submission_asks_for_an_artifact_again_once_all_members_have_lost_it() {
+    let group = Group::start().await;
+    let standby = group.standby().await;
+    let digest = upload(&standby.artifacts()).await;
+    let paths = Vec::from_iter(group.members.iter().map(|(_, member)| member.artifacts().local_path(digest)));
+    until("all have it", async || paths.iter().all(|path| path.exists())).await;
+    until("all have lost it", async || {
+        paths.iter().for_each(|path| _ = std::fs::remove_file(path));
+        standby.artifacts().has(digest).await == Ok(false)
+    })
+    .await;
+    let refused = standby.dispatcher().submit_job(job(digest, 1)).await;
+    assert_eq!(refused, Err(perennial_rpc::dispatcher::SubmitJobError::UnknownArtifact { digest }));
+    upload(&standby.artifacts()).await;
+    standby.dispatcher().submit_job(job(digest, 1)).await.unwrap();
+    until("all have it again", async || paths.iter().all(|path| path.exists())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
 async fn a_standby_takes_artifacts_and_jobs_and_shows_them() {
     let group = Group::start().await;
     let standby = group.standby().await;
