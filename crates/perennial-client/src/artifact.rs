@@ -156,6 +156,11 @@ impl Artifact {
         (Self { file: self.file.clone(), digest: self.digest, sent: watch::Sender::default() }, self.file.program())
     }
 
+    /// Says that the upload makes progress, although no more bytes were taken.
+    pub(crate) fn note_progress(&self) {
+        self.sent.send_modify(|_| {});
+    }
+
     /// Begins an upload. What is returned changes with [`sent`](Self::sent).
     pub(crate) fn begin(&self) -> watch::Receiver<u64> {
         self.sent.send_replace(0);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use perennial_base::{Backoff, BoxFuture, Patience};
 use perennial_rpc::artifact::{ArtifactClient, ArtifactGateway, PutArtifactError};
 use perennial_rpc::blob::BlobClient;
-use perennial_rpc::dispatcher::request::{self, AnyRequest, AnyResponse};
+use perennial_rpc::dispatcher::request::{self, AnyRequest, AnyResponse, SendRequest};
 use perennial_rpc::dispatcher::{
     ClusterStatus, DispatcherClient, DispatcherGateway, JobSummaries, MaybeUnavailable, RequestError, Unavailable,
 };
@@ -35,6 +35,9 @@ const RETRY_LONGEST: Duration = Duration::from_secs(1);
 
 /// How long a cluster may have no leader before the user is told that we wait.
 const SILENT_WAIT: Duration = Duration::from_secs(2);
+
+/// How often an upload that takes long asks whether the leader is copying its artifact.
+const REPLICATION_POLL: Duration = Duration::from_secs(1);
 
 /// A cluster, reached through any of its JobManagers. Cheap to clone.
 ///
@@ -181,12 +184,27 @@ impl Client {
     }
 
     /// Uploads an artifact; resolves once a majority of the JobManagers has it. The client's timeout counts from the last byte that
-    /// was taken.
+    /// was taken, or that the leader has passed on.
     pub fn upload<'a>(&'a self, artifact: &'a Artifact) -> BoxFuture<'a, Result<(), PutArtifactError>> {
         Box::pin(async move {
             let store = |endpoint: Endpoint| async move { artifact.store(&endpoint.artifacts).await };
-            self.at_any_while("upload", artifact.begin(), store).await
+            tokio::select! {
+                stored = self.at_any_while("upload", artifact.begin(), store) => stored,
+                never = self.follow_replication(artifact) => match never {},
+            }
         })
+    }
+
+    /// Notes progress while the leader copies an artifact to other members. A leader of 0.1.5 does not tell.
+    async fn follow_replication(&self, artifact: &Artifact) -> std::convert::Infallible {
+        let mut known = 0;
+        loop {
+            tokio::time::sleep(REPLICATION_POLL).await;
+            let sent = self.preferred().dispatcher.request(request::ReplicatedBytes(artifact.digest())).await;
+            if sent.is_ok_and(|sent| std::mem::replace(&mut known, sent) < sent) {
+                artifact.note_progress();
+            }
+        }
     }
 
     /// The store of files at the endpoint that answered last.

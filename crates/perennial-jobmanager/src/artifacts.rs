@@ -5,11 +5,13 @@
 //! that has not the bytes passes them on from one that has.
 
 mod inspect;
+mod replications;
 mod scrub;
 mod store;
 mod uploads;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -26,8 +28,10 @@ use perennial_rpc::transport;
 use perennial_types::{ArtifactDigest, JobManagerId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tokio_stream::StreamExt;
 use tracing::{debug, info, warn};
 
+use self::replications::{Replication, Replications};
 use crate::error::{unreadable, unwritten};
 use crate::role::{Role, RoleWatch, Route, lead_here, route, route_for};
 use crate::room::Room;
@@ -57,6 +61,7 @@ pub struct ArtifactHandle {
     store: Arc<ArtifactStore>,
     room: Room,
     peers: BlobPeers,
+    replications: Replications,
     /// Whether an upload that belongs to the leader is passed on to it.
     forwards: bool,
 }
@@ -88,7 +93,7 @@ impl ArtifactHandle {
         room: Room,
         peers: BlobPeers,
     ) -> Self {
-        Self { this, meta, role, store, room, peers, forwards: true }
+        Self { this, meta, role, store, room, peers, replications: Replications::default(), forwards: true }
     }
 
     /// The same for other members: what is not for this one is refused, so that nothing travels in circles.
@@ -127,14 +132,24 @@ impl ArtifactHandle {
         Ok(size)
     }
 
+    /// How many bytes of an artifact this member has sent to others, while it copies the artifact to a majority.
+    pub(crate) fn replicated_bytes(&self, digest: ArtifactDigest) -> u64 {
+        self.replications.sent_bytes(digest)
+    }
+
     async fn replicate(self, artifact: PutArtifact) -> Result<(), PutArtifactError> {
+        let replication = self.replications.join(artifact.digest);
+        let _turn = replication.turn.lock().await;
+        if replication.is_recorded.load(Ordering::Relaxed) {
+            return Ok(());
+        }
         let members = self.meta.members();
         let needed = members.iter().filter(|member| member.voter).count() / 2 + 1;
         let mut copies: JoinSet<Result<JobManagerId, String>> = JoinSet::new();
         for member in members.into_iter().filter(|member| member.voter && member.id != self.this) {
-            let (this, artifact) = (self.clone(), artifact.clone());
+            let (this, artifact, replication) = (self.clone(), artifact.clone(), Arc::clone(&replication));
             copies.spawn(boxed(async move {
-                let copied = this.copy_to(&member.address, artifact).await;
+                let copied = this.copy_to(&member, artifact, replication).await;
                 copied.map(|()| member.id).map_err(|error| format!("{}: {error}", member.name))
             }));
         }
@@ -157,6 +172,7 @@ impl ArtifactHandle {
         let PutArtifact { digest, name, size, .. } = artifact;
         let record = |holders| Command::AddArtifact { digest, name: name.clone(), size, holders };
         self.meta.write(record(holders.clone())).await.map_err(unwritten)?;
+        replication.is_recorded.store(true, Ordering::Relaxed);
         info!(%digest, name, size, ?holders, "artifact stored");
         let late = record(Vec::new());
         let meta = self.meta.clone();
@@ -164,10 +180,22 @@ impl ArtifactHandle {
         Ok(())
     }
 
-    async fn copy_to(&self, address: &str, artifact: PutArtifact) -> Result<(), String> {
+    async fn copy_to(
+        &self,
+        member: &Member,
+        artifact: PutArtifact,
+        replication: Arc<Replication>,
+    ) -> Result<(), String> {
         let bytes = self.store.read(artifact.digest).await.map_err(|error| error.to_string())?;
+        let bytes = Box::pin(bytes.map(move |chunk| {
+            chunk.inspect(|chunk| _ = replication.sent_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed))
+        }));
         let copy = PutArtifact { scope: PutScope::LocalOnly, ..artifact };
-        client(address).map_err(|error| error.to_string())?.put(copy, bytes).await.map_err(|error| error.to_string())
+        client(&member.address)
+            .map_err(|error| error.to_string())?
+            .put(copy, bytes)
+            .await
+            .map_err(|error| error.to_string())
     }
 
     /// Copies every recorded artifact that a member is not known to hold, and records that it does. This member leads. The
@@ -188,7 +216,7 @@ impl ArtifactHandle {
                 let content = self.fetch(digest).await.map_err(|error| failed(error.to_string()))?;
                 self.store.write(&artifact, content.bytes).await.map_err(|error| failed(error.to_string()))?;
             }
-            self.copy_to(&member.address, artifact).await.map_err(failed)?;
+            self.copy_to(member, artifact, Arc::default()).await.map_err(failed)?;
             let held = Command::AddArtifact { digest, name, size, holders: vec![self.this, member.id] };
             self.meta.write(held).await.map_err(|error| failed(error.to_string()))?;
         }

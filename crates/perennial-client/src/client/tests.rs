@@ -11,7 +11,6 @@ use perennial_rpc::artifact::{
     ArtifactBytes, ArtifactContent, ArtifactGateway, ArtifactServer, GetArtifactError, PutArtifact,
 };
 use perennial_rpc::dispatcher::query::KeptCheckpoint;
-use perennial_rpc::dispatcher::request::SendRequest;
 use perennial_rpc::dispatcher::{
     Answer, Ask, CancelJobError, DispatcherServer, DisposeSavepointError, ErrorCode, JobDetails, JobSummary, Query,
     RequestSnapshotError, RescaleJobError, Stale, StateAge, SubmitJob, SubmitJobError, query, split_unavailable,
@@ -52,6 +51,9 @@ struct State {
     artifacts: BTreeMap<ArtifactDigest, Vec<u8>>,
     /// Of an artifact that comes in many requests.
     pieces: Vec<u8>,
+    /// An upload is answered once its client has asked so often for the progress of its copies.
+    polls_needed: u64,
+    polls: u64,
     submitted: BTreeMap<RequestId, JobId>,
     status: Option<JobStatus>,
     cluster: Option<perennial_types::ClusterId>,
@@ -150,6 +152,11 @@ impl DispatcherGateway for Fake {
             }
             AnyRequest::PlannerVersion(_) => AnyResponse::PlannerVersion(Some(OlderPlan::FirstPlanner)),
             AnyRequest::Watch(request::Watch(job)) => AnyResponse::Watch(self.watch(job)?),
+            AnyRequest::ReplicatedBytes(_) => {
+                let mut state = self.shared.lock().unwrap();
+                state.polls += 1;
+                AnyResponse::ReplicatedBytes(state.polls)
+            }
             other => return Err(RequestError::refused(ErrorCode::Unsupported, format!("{} is unknown", other.name()))),
         })
     }
@@ -214,6 +221,9 @@ impl ArtifactGateway for Fake {
         let actual = ArtifactDigest::from_bytes(Sha256::digest(&whole));
         if actual != artifact.digest {
             return Err(PutArtifactError::DigestMismatch { actual });
+        }
+        while self.shared.lock().map(|state| state.polls < state.polls_needed).unwrap() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         self.shared.lock().unwrap().artifacts.insert(actual, whole);
         Ok(())
@@ -411,6 +421,16 @@ async fn a_file_that_changed_meanwhile_is_refused_with_its_name() {
         panic!("{error}");
     };
     assert!(path.ends_with("/job"));
+}
+
+#[tokio::test]
+#[ignore = "depends on real time"]
+async fn an_upload_outlasts_the_timeout_while_the_leader_copies_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (prepared, fake) = (prepared(dir.path(), 1000), Fake::default());
+    fake.shared.lock().unwrap().polls_needed = 7;
+    let (address, _stop) = fake.serve().await;
+    assert_eq!(Client::new(&[address], 5 * REPLICATION_POLL).unwrap().upload(&prepared.artifact).await, Ok(()));
 }
 
 #[tokio::test]

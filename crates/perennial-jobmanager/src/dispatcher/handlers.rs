@@ -79,6 +79,9 @@ pub(super) async fn handle(
             AnyResponse::Health(health::assess(local, leader()?, local.peers.current().await).await?)
         }
         AnyRequest::Disks(_) => AnyResponse::Disks(health::disk_times(&local.meta)),
+        AnyRequest::ReplicatedBytes(request::ReplicatedBytes(digest)) => {
+            AnyResponse::ReplicatedBytes(local.artifacts.replicated_bytes(digest))
+        }
         AnyRequest::CheckSavepoint(request::CheckSavepoint(location)) => {
             dispatcher()?.check_savepoint(location).await.map(AnyResponse::CheckSavepoint)?
         }

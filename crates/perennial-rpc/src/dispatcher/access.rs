@@ -88,6 +88,7 @@ mod tests {
         ("PlannerVersion", r#"{"Deployment": APPLY}"#, Role::Submitter),
         ("DropSlots", "[\"orders\", []]", Role::Submitter),
         ("Disks", "null", Role::Viewer),
+        ("ReplicatedBytes", "DIGEST", Role::Submitter),
         ("MaskedCatalog", "null", Role::Viewer),
         ("Catalog", "null", Role::Submitter),
         ("ChangeCatalog", r#"{"request": JOB, "version": 1, "change": {"Drop": {"database": "a"}}}"#, Role::Submitter),
@@ -113,6 +114,7 @@ mod tests {
         let roll_back = serde_json::to_string(&RollBackDeployment::new("orders")).unwrap();
         for (name, arguments, needed) in ROLES {
             let arguments = arguments.replace("JOB", &format!("\"{}\"", "7".repeat(32)));
+            let arguments = arguments.replace("DIGEST", &format!("\"{}\"", "7".repeat(64)));
             let arguments = arguments.replace("APPLY", &apply).replace("ROLL_BACK", &roll_back);
             let request = AnyRequest::from_json(name, arguments.as_bytes()).unwrap().unwrap();
             assert_eq!(request.name(), *name);
