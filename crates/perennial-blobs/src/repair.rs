@@ -5,7 +5,7 @@
 mod copier;
 mod verify;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -33,7 +33,7 @@ const FILES_A_SECOND: u64 = 1000;
 /// How often the copies are counted at most while the health verdict waits for a repair.
 const PERIOD_REPAIRING: Duration = Duration::from_secs(1);
 
-/// Time a change of the members waits for copies. What was copied counts at the next try.
+/// Time a change of the members waits for copies. They continue, and count at the next try.
 const BRING_MAX: Duration = Duration::from_secs(100);
 
 /// The longest wait for checkpoints before a removal, and how often the log is read meanwhile. A checkpoint that takes longer is
@@ -64,6 +64,34 @@ struct Known {
     reader: Reader,
     copier: Copier,
     verifier: Verifier,
+    change: Change,
+}
+
+/// The copies that a change of the members waits for. They outlast a request that times out, because one file may take longer.
+#[derive(Default)]
+struct Change {
+    /// The future voters.
+    voters: Vec<JobManagerId>,
+    tasks: JoinSet<Copied>,
+    /// The members that have a task.
+    targets: BTreeSet<JobManagerId>,
+}
+
+impl Change {
+    /// Keeps only the tasks that are still running for these voters.
+    fn resume(&mut self, roster: &Roster) {
+        let voters = Vec::from_iter(roster.voters().map(|voter| voter.id));
+        while let Some(ended) = self.tasks.try_join_next() {
+            match ended {
+                Ok(copied) => _ = self.targets.remove(&copied.to),
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                Err(_) => {}
+            }
+        }
+        if voters != self.voters {
+            *self = Self { voters, ..Self::default() };
+        }
+    }
 }
 
 /// What members have.
@@ -194,7 +222,8 @@ impl Repair {
     /// Stops the repair, because this member does not lead.
     pub async fn stop(&self) {
         self.count.send_replace(Count::default());
-        self.known.lock().await.copier = Copier::default();
+        let mut known = self.known.lock().await;
+        (known.copier, known.change) = Default::default();
     }
 
     /// How many replicas this member has created as a leader.
@@ -289,6 +318,7 @@ impl Repair {
             // Nobody has to wait for members that do not answer.
             return Ok(Repaired::default());
         }
+        self.known.lock().await.change.resume(roster);
         let (named, mut lists) = self.survey(&roster.members, &before).await?;
         let mut preserved = named.clone();
         if unreadable.iter().any(|checkpoint| checkpoint.file.is_some()) {
@@ -297,24 +327,34 @@ impl Repair {
                 preserved.entry(*file).or_default();
             }
         }
-        let mut known = self.known.lock().await;
+        let known = &mut *self.known.lock().await;
+        // Another request may have come in between.
+        if !known.change.voters.iter().copied().eq(roster.voters().map(|voter| voter.id)) {
+            known.change.resume(roster);
+        }
         let unverified = known.verifier.verify_remaining(&self.handle, roster, &preserved, &mut lists).await;
         self.publish(&mut known.copier, &named, &lists);
         let mut short = find_short(&preserved, &lists, roster);
-        let mut tasks = JoinSet::from_iter(roster.voters().filter_map(|to| copy_to(&self.handle, roster, to, &short)));
-        if !tasks.is_empty() {
-            // Its tasks would copy the same files.
-            known.copier.stop();
+        for to in roster.voters() {
+            if let Some(task) = copy_to(&self.handle, roster, to, &short)
+                && known.change.targets.insert(to.id)
+            {
+                known.change.tasks.spawn(task);
+                // Its tasks would copy the same files.
+                known.copier.stop();
+            }
         }
         let mut reasons = Vec::new();
         while !short.is_empty()
-            && let Some(Copied { to, files, failure, .. }) = next_output(&mut tasks).await
+            && let Some(Copied { to, files, failure, .. }) = next_output(&mut known.change.tasks).await
         {
+            known.change.targets.remove(&to);
             lists.add(to, files);
             reasons.extend(failure);
             short = find_short(&preserved, &lists, roster);
             self.publish(&mut known.copier, &named, &lists);
         }
+        known.change = Change::default();
         // Metadata that no member lists may stay unreadable, and must not hold up other checkpoints.
         let is_listed = |file: FileDigest| lists.files.values().any(|files| files.contains_key(&file));
         unreadable.retain(|checkpoint| checkpoint.file.is_some_and(is_listed));

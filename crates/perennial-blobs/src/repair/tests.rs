@@ -1,6 +1,6 @@
 use perennial_types::{CheckpointId, JobId, JobStatus, SnapshotKind};
 
-use super::super::tests::{CONTENT, Group, blob, hang_disk, metadata};
+use super::super::tests::{CONTENT, Group, blob, hang_disk, metadata, wait_until};
 use super::*;
 use crate::{CheckpointHead, CompletedCheckpoint};
 
@@ -57,6 +57,22 @@ async fn repeat_until(repair: &Repair, expected: &str) {
         }
     };
     tokio::time::timeout(Duration::from_secs(120), rounds).await.expect(expected);
+}
+
+#[tokio::test]
+async fn the_copies_for_a_change_of_the_members_outlast_its_request() {
+    let group = Group::start(3, &[]).await;
+    let file = group.put_only_at(&[1], CONTENT).await;
+    let (repair, hanging) = (repair(&group, &[file]), hang_disk(&group, 3).await);
+    let voters = [1, 3].map(JobManagerId);
+    tokio::select! {
+        ended = repair.bring(&voters) => panic!("it has ended: {ended:?}"),
+        // The count is published right before the copies begin.
+        () = wait_until(|| repair.copies().is_some()) => {}
+    }
+    drop(hanging);
+    group.wait_for_holders(file, &[1, 3]).await;
+    repair.bring(&voters).await.unwrap();
 }
 
 #[tokio::test]
