@@ -126,6 +126,11 @@ impl Feed {
         state.phase == Phase::Open && state.is_requested && state.chunks.len() < CHUNKS_AHEAD
     }
 
+    /// Whether the upload has returned.
+    pub(super) fn is_late(&self) -> bool {
+        lock(&self.state).is_late
+    }
+
     pub(super) fn is_cancelled(&self) -> bool {
         lock(&self.state).phase == Phase::Cancelled
     }

@@ -14,6 +14,7 @@ mod cluster;
 mod disk;
 mod feed;
 mod files;
+mod lagging;
 mod late_calls;
 mod metadata;
 mod open_file;
@@ -48,6 +49,7 @@ use tracing::{debug, warn};
 use cluster::Peers;
 pub use cluster::{CheckpointHead, CompletedCheckpoint, Log, Member, ReadError};
 pub use files::{Draft, Files, UNFINISHED};
+pub use lagging::Lagging;
 pub use metadata::{hide_packs, state_files, stored_files};
 use packed::PackIndex;
 pub use repair::{Count, Repair};
@@ -103,6 +105,17 @@ enum CopyError {
     Write(String, PutBlobError),
 }
 
+/// What a copy waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Priority {
+    /// Nothing: a checkpoint or a change of the members needs it.
+    Awaited,
+    /// The log of its receiver. No majority has the file, but without the log there may be no quorum.
+    Urgent,
+    /// Also tasks that restart.
+    Background,
+}
+
 /// The store as one member offers it. Cheap to clone.
 #[derive(Clone)]
 pub struct BlobHandle {
@@ -114,6 +127,9 @@ pub struct BlobHandle {
     /// The same for the reads of background copies, which stall during a pause.
     background_peers: Arc<dyn Peers>,
     transfer_pause: TransferPause,
+    lagging: Lagging,
+    /// Whether the callers try another member after a refusal.
+    has_failover: bool,
     feeds: Arc<feed::Feeds>,
     late_calls: Arc<late_calls::LateCalls>,
     repaired_count: Arc<AtomicU64>,
@@ -152,6 +168,8 @@ impl BlobHandle {
             write_peers: Arc::clone(&peers),
             background_peers: Arc::clone(&peers),
             transfer_pause: TransferPause::default(),
+            lagging: Lagging::default(),
+            has_failover: false,
             peers,
             feeds: Arc::default(),
             late_calls: Arc::default(),
@@ -186,6 +204,27 @@ impl BlobHandle {
         self.transfer_pause.clone()
     }
 
+    /// The members for which files wait, because they lag in the log.
+    pub fn lagging(&self) -> Lagging {
+        self.lagging.clone()
+    }
+
+    /// The same store for TaskManagers and other members. While this member lags, it passes no file on for them.
+    pub fn for_cluster(&self) -> Self {
+        Self { has_failover: true, ..self.clone() }
+    }
+
+    /// Whether this member takes files over its link that are meant for others.
+    fn check_forwarding(&self) -> Result<(), Unavailable> {
+        let Roster { this, members, .. } = (self.roster)();
+        match members.iter().find(|member| member.id == this && self.has_failover && self.lagging.contains(this)) {
+            Some(Member { name, .. }) => {
+                Err(Unavailable::Store { reason: format!("{name} is catching up with the Raft log") })
+            }
+            None => Ok(()),
+        }
+    }
+
     /// Stores a file at one member.
     async fn put_at(
         &self,
@@ -214,19 +253,22 @@ impl BlobHandle {
     }
 
     /// Copies a file from one member to another. The bytes pass through here.
-    async fn copy(&self, file: Blob, keep: Duration, from: &Member, to: &Member) -> Result<(), CopyError> {
-        let content = self.get_at(from, file.digest, None).await;
-        let content = content.map_err(|error| CopyError::Read(from.name.clone(), error))?;
-        self.put_at(to, file, keep, content.bytes).await.map_err(|error| CopyError::Write(to.name.clone(), error))
-    }
-
-    /// The same for a copy that can wait while tasks restart.
-    async fn copy_in_background(&self, file: Blob, from: &Member, to: &Member) -> Result<(), CopyError> {
-        let reader = Self { peers: Arc::clone(&self.background_peers), ..self.clone() };
-        let content = reader.get_at(from, file.digest, None).await;
-        let content = content.map_err(|error| CopyError::Read(from.name.clone(), error))?;
-        let written = self.put_at(to, file, Duration::ZERO, self.transfer_pause.apply(content.bytes)).await;
-        written.map_err(|error| CopyError::Write(to.name.clone(), error))
+    async fn copy(
+        &self,
+        file: Blob,
+        keep: Duration,
+        from: &Member,
+        to: &Member,
+        priority: Priority,
+    ) -> Result<(), CopyError> {
+        let peers = Arc::clone(if priority == Priority::Background { &self.background_peers } else { &self.peers });
+        let content = Self { peers, ..self.clone() }.get_at(from, file.digest, None).await;
+        let mut bytes = content.map_err(|error| CopyError::Read(from.name.clone(), error))?.bytes;
+        if priority == Priority::Background {
+            bytes = self.transfer_pause.apply(bytes);
+        }
+        let bytes = self.lagging.hold_back(to.id, bytes, move || priority != Priority::Awaited);
+        self.put_at(to, file, keep, bytes).await.map_err(|error| CopyError::Write(to.name.clone(), error))
     }
 
     /// What each of these members has; an error for those that do not say it.
@@ -376,11 +418,17 @@ impl BlobGateway for BlobHandle {
     async fn put(&self, file: Blob, keep: Duration, scope: PutScope, bytes: ArtifactBytes) -> Result<(), PutBlobError> {
         match scope {
             PutScope::LocalOnly => self.store.write(file, keep, bytes).await,
-            PutScope::Replicated => self.spread(file, keep, bytes).await,
+            PutScope::Replicated => {
+                self.check_forwarding()?;
+                self.spread(file, keep, bytes).await
+            }
         }
     }
 
     async fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {
+        if let Err(refusal) = self.check_forwarding() {
+            return self.store.read(digest, range).await.ok_or(refusal.into());
+        }
         match &self.packs {
             Some(packs) => packs.get(self, digest, range).await,
             None => self.get_stored(digest, range).await,

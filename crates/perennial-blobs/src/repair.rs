@@ -21,7 +21,7 @@ use tracing::{info, warn};
 use self::copier::{Copied, Copier, copy_to};
 use self::verify::Verifier;
 use super::wanted::{Named, Reader, Unreadable, Wanted};
-use super::{BlobHandle, Log, Member, ReadError, Roster};
+use super::{BlobHandle, Log, Member, Priority, ReadError, Roster};
 
 /// How often the copies are counted, at least and at most. Operators see what the last count has found.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -334,9 +334,9 @@ impl Repair {
         }
         let unverified = known.verifier.verify_remaining(&self.handle, roster, &preserved, &mut lists).await;
         self.publish(&mut known.copier, &named, &lists);
-        let mut short = find_short(&preserved, &lists, roster);
+        let (mut short, mut inherited) = (find_short(&preserved, &lists, roster), known.change.targets.clone());
         for to in roster.voters() {
-            if let Some(task) = copy_to(&self.handle, roster, to, &short)
+            if let Some(task) = copy_to(&self.handle, roster, to, &short, Priority::Awaited)
                 && known.change.targets.insert(to.id)
             {
                 known.change.tasks.spawn(task);
@@ -348,6 +348,15 @@ impl Repair {
         while !short.is_empty()
             && let Some(Copied { to, files, failure, .. }) = next_output(&mut known.change.tasks).await
         {
+            if inherited.remove(&to) {
+                // Its earlier copies may be lost by now. A new task skips those that are there.
+                let voter = roster.voters().find(|voter| voter.id == to);
+                known
+                    .change
+                    .tasks
+                    .extend(voter.and_then(|to| copy_to(&self.handle, roster, to, &short, Priority::Awaited)));
+                continue;
+            }
             known.change.targets.remove(&to);
             lists.add(to, files);
             reasons.extend(failure);

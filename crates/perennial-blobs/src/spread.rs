@@ -17,12 +17,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::feed::Feed;
-use super::{BlobHandle, MEMBER_DEADLINE, Member, Roster, next_chunk};
+use super::{BlobHandle, MEMBER_DEADLINE, Member, Priority, Roster, next_chunk};
 
 /// Longest time in which a majority may take no chunk of any file. Its disks may be busy.
 const CHUNK_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Overloaded members get a file only if no majority of the others has accepted it within this time.
+/// Members that are overloaded or lag in the log get a file only if no majority of the others has accepted it within this time.
 const OVERLOADED_DELAY: Duration = Duration::from_secs(1);
 
 impl BlobHandle {
@@ -45,7 +45,8 @@ impl BlobHandle {
             holders: Vec::new(),
             failures: BTreeMap::new(),
         };
-        let (overloaded, others): (Vec<_>, Vec<_>) = roster.voters().partition(|it| self.feeds.is_overloaded(it.id));
+        let is_overloaded = |member: &&Member| self.feeds.is_overloaded(member.id) || self.lagging.contains(member.id);
+        let (overloaded, others): (Vec<_>, Vec<_>) = roster.voters().partition(is_overloaded);
         others.into_iter().for_each(|member| upload.start(member, None));
         if !overloaded.is_empty() && upload.wait_until_ready(OVERLOADED_DELAY).await.is_err() {
             overloaded.into_iter().for_each(|member| upload.start(member, None));
@@ -81,8 +82,14 @@ impl Upload<'_> {
         let (handle, to, file, keep) = (self.handle.for_call(), member.clone(), self.file, self.keep);
         self.writes.spawn(boxed(async move {
             let written = match source {
-                Some(from) => handle.copy(file, keep, &from, &to).await.map_err(|error| error.to_string()),
-                None => handle.put_at(&to, file, keep, feed.reader()).await.map_err(|error| refusal(&to, &feed, error)),
+                Some(from) => {
+                    handle.copy(file, keep, &from, &to, Priority::Awaited).await.map_err(|error| error.to_string())
+                }
+                None => {
+                    let shared = Arc::clone(&feed);
+                    let bytes = handle.lagging.hold_back(to.id, feed.reader(), move || shared.is_late());
+                    handle.put_at(&to, file, keep, bytes).await.map_err(|error| refusal(&to, &feed, error))
+                }
             };
             feed.finish();
             (to, written)

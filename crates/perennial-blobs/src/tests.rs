@@ -14,6 +14,7 @@ use perennial_types::{
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::*;
 
@@ -54,7 +55,7 @@ impl Group {
         let roster = move || Roster { this: member.id, leader: Some(JobManagerId(1)), members: members.clone() };
         let handle = BlobHandle::among(roster, Arc::new(store), BlobPeers::default());
         let mut routes = tonic::service::RoutesBuilder::default();
-        BlobServer::new(handle.clone()).add_to(&mut routes);
+        BlobServer::new(handle.for_cluster()).add_to(&mut routes);
         perennial_base::spawn(transport::serve(listener, Port::Members, routes.routes(), token.clone()));
         (handle, token)
     }
@@ -73,6 +74,20 @@ impl Group {
                 Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
             }
         }
+    }
+
+    /// Tells all members which of them lag, as a leader does, until the result is dropped.
+    pub(super) fn lag(&self, numbers: &[u64]) -> AbortOnDropHandle<()> {
+        let lagging = Vec::from_iter(numbers.iter().copied().map(JobManagerId));
+        let all = Vec::from_iter(self.handles.iter().map(BlobHandle::lagging));
+        let announce = move || all.iter().for_each(|known| known.set(&lagging));
+        announce();
+        AbortOnDropHandle::new(perennial_base::spawn(async move {
+            loop {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                announce();
+            }
+        }))
     }
 
     /// As a TaskManager reaches a member.
@@ -379,6 +394,71 @@ async fn a_member_with_a_hanging_disk_gets_a_bounded_number_of_files_and_finishe
     assert_eq!(group.holders(group.put(1, b"needed").await.unwrap()), [1, 2]);
     drop(hanging);
     wait_until(|| !is_overloaded() && files.iter().all(|file| group.holders(*file).contains(&2))).await;
+}
+
+#[tokio::test]
+async fn a_member_that_lags_passes_no_file_on_and_gets_one_only_for_a_majority() {
+    let group = Group::start(3, &[]).await;
+    let _lagging = group.lag(&[3]);
+    let refused = group.put(3, b"elsewhere").await.unwrap_err();
+    assert!(refused.to_string().contains("jm-3 is catching up with the Raft log"), "{refused}");
+    let file = group.put_only_at(&[1, 2], b"elsewhere").await;
+    assert!(matches!(group.client(3).get(file.digest, None).await, Err(GetBlobError::Unavailable(_))));
+    let spared = group.put(2, b"not needed").await.unwrap();
+    group.stop_and_wait(1).await;
+    let needed = group.put(2, CONTENT).await.unwrap();
+    assert_eq!([group.holders(spared), group.holders(needed)], [[1, 2], [2, 3]]);
+    group.client(3).get(needed.digest, None).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_waits_for_a_member_while_it_takes_chunks_of_other_files() {
+    /// A member behind a link that carries a chunk a second, whichever file it belongs to.
+    #[derive(Clone, Default)]
+    struct SlowMember(Arc<tokio::sync::Mutex<()>>);
+
+    #[async_trait]
+    impl BlobGateway for SlowMember {
+        async fn claim(&self, _: Vec<Blob>, _: Duration, _: PutScope) -> Result<Vec<bool>, Unavailable> {
+            Ok(Vec::new())
+        }
+
+        async fn put(&self, _: Blob, _: Duration, _: PutScope, mut bytes: ArtifactBytes) -> Result<(), PutBlobError> {
+            let _link = self.0.lock().await;
+            while bytes.next().await.is_some() {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            Ok(())
+        }
+
+        async fn get(&self, digest: FileDigest, _: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {
+            Err(GetBlobError::NotFound { digest })
+        }
+
+        async fn list(&self) -> Result<Vec<Blob>, Unavailable> {
+            Ok(Vec::new())
+        }
+    }
+
+    impl Peers for SlowMember {
+        fn client(&self, _: &str) -> Result<Arc<dyn BlobGateway>, Unavailable> {
+            Ok(Arc::new(self.clone()))
+        }
+
+        fn mark_silent(&self, _: &str) {}
+
+        fn is_silent(&self, _: &str) -> bool {
+            false
+        }
+    }
+
+    let group = Group::start(2, &[]).await;
+    let handle = BlobHandle { write_peers: Arc::new(SlowMember::default()), ..group.handles[0].clone() };
+    let put = |content: &'static [u8]| {
+        let chunks = content.chunks(1).map(|chunk| Ok(Bytes::from_static(chunk)));
+        handle.spread(blob(content), Duration::ZERO, Box::pin(tokio_stream::iter(chunks)))
+    };
+    assert_eq!(tokio::join!(put(&CONTENT[..30]), put(&CONTENT[..31])), (Ok(()), Ok(())));
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use perennial_base::{TaskGroup, boxed, next_output};
+use perennial_blobs::Lagging;
 use perennial_meta::{Command, Member, MetaStore};
 use perennial_rpc::artifact::{
     ArtifactBytes, ArtifactClient, ArtifactContent, ArtifactGateway, GetArtifactError, PutArtifact, PutArtifactError,
@@ -61,6 +62,7 @@ pub struct ArtifactHandle {
     store: Arc<ArtifactStore>,
     room: Room,
     peers: BlobPeers,
+    lagging: Lagging,
     replications: Replications,
     /// Whether an upload that belongs to the leader is passed on to it.
     forwards: bool,
@@ -92,8 +94,9 @@ impl ArtifactHandle {
         store: Arc<ArtifactStore>,
         room: Room,
         peers: BlobPeers,
+        lagging: Lagging,
     ) -> Self {
-        Self { this, meta, role, store, room, peers, replications: Replications::default(), forwards: true }
+        Self { this, meta, role, store, room, peers, lagging, replications: Replications::default(), forwards: true }
     }
 
     /// The same for other members: what is not for this one is refused, so that nothing travels in circles.
@@ -187,6 +190,10 @@ impl ArtifactHandle {
         replication: Arc<Replication>,
     ) -> Result<(), String> {
         let bytes = self.store.read(artifact.digest).await.map_err(|error| error.to_string())?;
+        // Nobody waits for the copy of a voter once the log names the artifact. A learner's is for its promotion.
+        let (is_voter, shared) = (member.voter, Arc::clone(&replication));
+        let bytes =
+            self.lagging.hold_back(member.id, bytes, move || is_voter && shared.is_recorded.load(Ordering::Relaxed));
         let bytes = Box::pin(bytes.map(move |chunk| {
             chunk.inspect(|chunk| _ = replication.sent_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed))
         }));
@@ -216,7 +223,8 @@ impl ArtifactHandle {
                 let content = self.fetch(digest).await.map_err(|error| failed(error.to_string()))?;
                 self.store.write(&artifact, content.bytes).await.map_err(|error| failed(error.to_string()))?;
             }
-            self.copy_to(member, artifact, Arc::default()).await.map_err(failed)?;
+            let recorded = Arc::new(Replication { is_recorded: true.into(), ..Replication::default() });
+            self.copy_to(member, artifact, recorded).await.map_err(failed)?;
             let held = Command::AddArtifact { digest, name, size, holders: vec![self.this, member.id] };
             self.meta.write(held).await.map_err(|error| failed(error.to_string()))?;
         }
@@ -369,6 +377,9 @@ pub(crate) fn spawn_completion(tasks: &TaskGroup, artifacts: ArtifactHandle) {
             // Without a lag it has not answered this leader.
             let lacks = |member: &Member| member.voter && member.id != artifacts.this && member.lag.is_some();
             for member in artifacts.meta.members().into_iter().filter(lacks) {
+                if artifacts.lagging.contains(member.id) {
+                    continue;
+                }
                 if let Err(error) = artifacts.bring_all(&member).await {
                     debug!(jobmanager = member.name, error, "it still lacks artifacts");
                 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use perennial_base::{TaskGroup, boxed, next_output, unix_ms};
+use perennial_blobs::Lagging;
 use perennial_diagnosis::{
     Automation, Facts, LeaderFacts, Reply, health, with_artifacts, with_automation, with_blocked_rollouts, with_drill,
     with_provisioning, with_rollouts, with_storage,
@@ -22,6 +23,7 @@ use tokio::task::JoinSet;
 
 use crate::artifacts::replicas_below_majority;
 use crate::dispatcher::Local;
+use crate::lag::LagMonitor;
 use crate::leader::Leader;
 use crate::provisioning::Status;
 use crate::role::{Role, RoleWatch};
@@ -42,6 +44,7 @@ type Replies = BTreeMap<JobManagerId, Reply>;
 #[derive(Clone)]
 pub(crate) struct Peers {
     meta: MetaStore,
+    pub(crate) lag: LagMonitor,
     state: Arc<Mutex<State>>,
 }
 
@@ -59,8 +62,8 @@ struct State {
 
 impl Peers {
     /// Polls while this member leads, until the group of tasks stops.
-    pub(crate) fn spawn(tasks: &TaskGroup, meta: MetaStore, mut role: RoleWatch) -> Self {
-        let peers = Self { meta, state: Arc::default() };
+    pub(crate) fn spawn(tasks: &TaskGroup, meta: MetaStore, mut role: RoleWatch, lagging: Lagging) -> Self {
+        let peers = Self { lag: LagMonitor::new(meta.clone(), lagging), meta, state: Arc::default() };
         let this = peers.clone();
         tasks.spawn_until_stopped("poll-members", async move {
             loop {
@@ -69,7 +72,8 @@ impl Peers {
                     Role::Standby(_) => None,
                 };
                 if let Some(leadership) = leader {
-                    leadership.run_until_cancelled(this.poll()).await;
+                    let lag = this.lag.run(|address| this.client(address).ok());
+                    leadership.run_until_cancelled(async { tokio::join!(this.poll(), lag) }).await;
                     *lock(&this.state) = State::default();
                 }
                 if role.changed().await.is_err() {

@@ -155,8 +155,15 @@ impl JobManager {
             let room = Room::watch(&tasks, data_dir.clone(), min_free, meta.clone());
             let maintenance = Maintenance::default();
             let (backup_status, backups) = watch::channel(ScheduleStatus::default());
-            let artifacts =
-                ArtifactHandle::new(this, meta.clone(), watched.clone(), Arc::clone(&store), room.clone(), peers);
+            let artifacts = ArtifactHandle::new(
+                this,
+                meta.clone(),
+                watched.clone(),
+                Arc::clone(&store),
+                room.clone(),
+                peers,
+                blobs.lagging(),
+            );
             let local = Local {
                 this,
                 meta: meta.clone(),
@@ -164,7 +171,7 @@ impl JobManager {
                 room,
                 artifacts: artifacts.clone(),
                 maintenance: maintenance.watch(),
-                peers: Peers::spawn(&tasks, meta.clone(), watched.clone()),
+                peers: Peers::spawn(&tasks, meta.clone(), watched.clone(), blobs.lagging()),
                 repair: repair.clone(),
                 backups,
             };
@@ -196,7 +203,7 @@ impl JobManager {
                 .on(request_threads.handle().clone())
                 .add_to(&mut routes);
             ArtifactServer::new(artifacts.without_forwarding()).add_to(&mut routes);
-            BlobServer::new(blobs.clone()).add_to(&mut routes);
+            BlobServer::new(blobs.for_cluster()).add_to(&mut routes);
             GroupServer::new(group.without_forwarding()).add_to(&mut routes);
             UploadServer::new(artifacts.without_forwarding()).add_to(&mut routes);
             AttendanceServer::new(StatusService { detector: detector.clone(), meta: meta.clone() }).add_to(&mut routes);

@@ -46,6 +46,7 @@ mod group;
 mod health;
 mod job_manager;
 mod job_master;
+mod lag;
 mod leader;
 mod leadership;
 mod maintenance;

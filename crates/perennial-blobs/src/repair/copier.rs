@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tracing::info;
 
 use super::{Gap, Lists};
-use crate::{BlobHandle, CopyError, Member, Roster};
+use crate::{BlobHandle, CopyError, Member, Priority, Roster};
 
 /// The repair of each voter that answers. Dropping it stops the tasks.
 #[derive(Default)]
@@ -69,14 +69,15 @@ impl Copier {
         self.0.iter().map(|(id, target)| (*id, target.backlog.len())).filter(|(_, files)| *files > 0).collect()
     }
 
-    /// Starts a task for each voter that lacks files and has no task. Files that no majority has replace a task that began without any,
+    /// Starts a task for each voter that lacks files, has no task and does not lag. Files that no majority has replace a task that began without any,
     /// because its copies pause while jobs restart.
     pub(super) fn start(&mut self, handle: &BlobHandle, roster: &Roster, gaps: &[Gap]) {
         for voter in roster.voters() {
             let is_urgent = gaps.iter().any(|gap| gap.can_fill(voter.id) && gap.copies < roster.needed());
             if let Some(target) = self.0.get_mut(&voter.id)
                 && (target.task.is_empty() || (is_urgent && !target.is_urgent))
-                && let Some(task) = copy_to(handle, roster, voter, gaps)
+                && !handle.lagging.contains(voter.id)
+                && let Some(task) = copy_to(handle, roster, voter, gaps, Priority::Urgent)
             {
                 (target.task, target.is_urgent) = (JoinSet::new(), is_urgent);
                 target.task.spawn(task);
@@ -94,11 +95,13 @@ impl Copier {
 }
 
 /// The task that fills a member's gaps, if it has any. It copies one file at a time, because checkpoints need the same disk.
+/// `priority` is for the files that no majority has.
 pub(super) fn copy_to(
     handle: &BlobHandle,
     roster: &Roster,
     to: &Member,
     gaps: &[Gap],
+    priority: Priority,
 ) -> Option<BoxFuture<'static, Copied>> {
     let mut gaps = Vec::from_iter(gaps.iter().filter(|gap| gap.can_fill(to.id)).cloned());
     if gaps.is_empty() {
@@ -118,12 +121,8 @@ pub(super) fn copy_to(
                 break;
             }
             for from in sources.iter().filter(|member| gap.from.contains(&member.id)) {
-                let result = if gap.copies < needed {
-                    handle.copy(gap.file, Duration::ZERO, from, &to).await
-                } else {
-                    handle.copy_in_background(gap.file, from, &to).await
-                };
-                let Err(error) = result else {
+                let priority = if gap.copies < needed { priority } else { Priority::Background };
+                let Err(error) = handle.copy(gap.file, Duration::ZERO, from, &to, priority).await else {
                     handle.repaired_count.fetch_add(1, Ordering::Relaxed);
                     copied.files.push(gap.file);
                     break;

@@ -76,6 +76,19 @@ async fn the_copies_for_a_change_of_the_members_outlast_its_request() {
 }
 
 #[tokio::test]
+async fn a_member_that_lags_is_repaired_afterwards_unless_a_change_of_the_members_waits() {
+    let group = Group::start(3, &[]).await;
+    let (file, lagging) = (group.put_only_at(&[1], b"first").await, group.lag(&[3]));
+    let first = repair(&group, &[file]);
+    repeat_until(&first, "{} {3: 1}").await;
+    let awaited = group.put_only_at(&[1, 2], b"second").await;
+    repair(&group, &[awaited]).bring(&[1, 3].map(JobManagerId)).await.unwrap();
+    assert_eq!([group.holders(file), group.holders(awaited)], [vec![1, 2], vec![1, 2, 3]]);
+    drop((lagging, group.lag(&[])));
+    repeat_until(&first, "{} {}").await;
+}
+
+#[tokio::test]
 async fn an_empty_member_has_a_backlog_until_it_is_repaired_and_delays_no_other() {
     let group = Group::start(3, &[]).await;
     let file = group.put_only_at(&[2], &CONTENT[..100_000]).await;

@@ -79,6 +79,10 @@ pub(super) async fn handle(
             AnyResponse::Health(health::assess(local, leader()?, local.peers.current().await).await?)
         }
         AnyRequest::Disks(_) => AnyResponse::Disks(health::disk_times(&local.meta)),
+        AnyRequest::Lagging(request::Lagging(members)) => {
+            local.peers.lag.lagging.set(&members);
+            AnyResponse::Lagging(())
+        }
         AnyRequest::ReplicatedBytes(request::ReplicatedBytes(digest)) => {
             AnyResponse::ReplicatedBytes(local.artifacts.replicated_bytes(digest))
         }

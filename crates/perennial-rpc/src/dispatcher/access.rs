@@ -88,6 +88,7 @@ mod tests {
         ("PlannerVersion", r#"{"Deployment": APPLY}"#, Role::Submitter),
         ("DropSlots", "[\"orders\", []]", Role::Submitter),
         ("Disks", "null", Role::Viewer),
+        ("Lagging", "[3]", Role::Operator),
         ("ReplicatedBytes", "DIGEST", Role::Submitter),
         ("MaskedCatalog", "null", Role::Viewer),
         ("Catalog", "null", Role::Submitter),

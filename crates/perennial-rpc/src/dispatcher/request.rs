@@ -12,7 +12,9 @@ use std::collections::BTreeMap;
 use perennial_security::Role;
 use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
 use perennial_types::layout::OlderPlan;
-use perennial_types::{ArtifactDigest, JobId, Parallelism, ReplicationSlot, RequestId, TaskManagerId, sql_catalog};
+use perennial_types::{
+    ArtifactDigest, JobId, JobManagerId, Parallelism, ReplicationSlot, RequestId, TaskManagerId, sql_catalog,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -231,6 +233,8 @@ requests! {
         }
         /// How fast the disks of the asked member are.
         Disks { name: "Disks", role: Viewer, responder: AnyMember, response: super::DiskTimes }
+        /// The leader tells a member which members lag in the log.
+        Lagging(Vec<JobManagerId>) { name: "Lagging", role: Operator, responder: AnyMember, response: () }
         /// How many bytes of an artifact the leader has sent to other members, while it copies the artifact to a majority.
         ReplicatedBytes(ArtifactDigest) { name: "ReplicatedBytes", role: Submitter, responder: Leader, response: u64 }
         /// Checks that the leader can read the checkpoint or savepoint at a location. Refused with
