@@ -48,6 +48,8 @@ pub struct LeaderFacts<'a> {
     pub round_trip_warning: Duration,
     /// For how long each member that lacks log entries has acknowledged none, and the leader has committed none of its own.
     pub stalls: &'a BTreeMap<JobManagerId, Duration>,
+    /// For each member that is behind, at least how long the leader has had a log entry that it lacks.
+    pub delays: &'a BTreeMap<JobManagerId, Duration>,
     /// Registered TaskManagers.
     pub taskmanagers: &'a [TaskManagerSummary],
     /// `heartbeat.timeout`.

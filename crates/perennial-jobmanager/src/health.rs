@@ -194,6 +194,7 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
         round_trips: &round_trips.collect(),
         round_trip_warning: local.meta.round_trip_warning(),
         stalls: &local.peers.stalls(),
+        delays: &local.peers.lag.delays(),
         taskmanagers: &taskmanagers,
         heartbeat_timeout: leader.settings.heartbeat_timeout,
         jobs: &jobs,

@@ -90,6 +90,13 @@ impl LagMonitor {
         marks.iter().filter(|(_, mark)| mark.is_lagging).map(|(id, _)| *id).collect()
     }
 
+    /// For each member that is behind, at least how long the leader has had an entry that it lacks.
+    pub(crate) fn delays(&self) -> BTreeMap<JobManagerId, Duration> {
+        let ((_, acknowledged), marks) = (self.acknowledged(), lock(&self.marks));
+        let delay = |(id, index)| Some((id, marks.get(&id).filter(|mark| index < mark.index)?.set_at.elapsed()));
+        acknowledged.into_iter().filter_map(delay).collect()
+    }
+
     /// The end of the log, and how much of it each other member has acknowledged to this leader.
     fn acknowledged(&self) -> (u64, Vec<(JobManagerId, u64)>) {
         let last_log = self.meta.standing().last_log;

@@ -14,6 +14,9 @@ const LAG_MAX: u64 = 1000;
 /// Time in which a member must store one of the entries that it lacks. With a hanging disk it still answers heartbeats.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
+/// Time in which a member must get an entry. Over a slow link it keeps storing some, and may lack only a few large ones.
+const DELAY_MAX: Duration = Duration::from_secs(10);
+
 /// Time in which the leader must commit one of its pending entries.
 const COMMIT_MAX: Duration = Duration::from_secs(10);
 
@@ -57,7 +60,13 @@ pub(super) fn stalled_log(facts: &Facts<'_>) -> Option<Reason> {
     let stall = facts.leader?.stalls.get(&facts.cluster.leader?).filter(|stall| **stall >= COMMIT_MAX)?;
     let reason = Reason::new(ReasonKind::LogStalled, "", "the leader cannot commit")
         .detail(format!("no Raft log entry was committed for {} s, so checkpoints and restarts wait", stall.as_secs()));
-    Some(reason.next_step("Check the disks of the JobManagers."))
+    let is_behind_link = |member: &&MemberSummary| {
+        member.voter && status(member, facts).is_ok_and(|own| waits_for_link(member, own, facts.cluster))
+    };
+    Some(match facts.cluster.members.iter().find(is_behind_link) {
+        Some(member) => reason.next_step(check_link(&member.name)),
+        None => reason.next_step("Check the disks of the JobManagers."),
+    })
 }
 
 /// The health of each member, and the reasons and warnings about them.
@@ -95,10 +104,14 @@ fn fault(member: &MemberSummary, facts: &Facts<'_>) -> Option<Reason> {
             Reason::new(ReasonKind::MemberUnreachable, name, "is unreachable").detail(error).next_step(next)
         }
         Ok(own) => {
-            let next = format!(
-                "Wait until the JobManager has caught up. If it does not, read its log: `perennial log tail {name}`."
-            );
-            let detail = behind(member, own, facts.cluster).or_else(|| stalled(member, facts))?;
+            let is_link = waits_for_link(member, own, facts.cluster);
+            let detail = behind(member, own, facts.cluster).or_else(|| late(member, is_link, facts))?;
+            let next = match is_link {
+                true => check_link(name),
+                false => format!(
+                    "Wait until the JobManager has caught up. If it does not, read its log: `perennial log tail {name}`."
+                ),
+            };
             Reason::new(ReasonKind::MemberBehind, name, "is behind").detail(detail).next_step(next)
         }
     })
@@ -127,10 +140,31 @@ fn behind(member: &MemberSummary, own: &ClusterStatus, view: &ClusterStatus) -> 
     })
 }
 
-fn stalled(member: &MemberSummary, facts: &Facts<'_>) -> Option<String> {
-    let stall = facts.leader?.stalls.get(&member.id)?;
-    (*stall >= STALL_MAX && member.lag > Some(0)).then(|| {
-        format!("the JobManager has stored no Raft log entry for {} s; its disk may be unresponsive", stall.as_secs())
+/// Whether a member lacks entries although it has acknowledged all that have reached it. With a slow disk, its log is ahead of that.
+fn waits_for_link(member: &MemberSummary, own: &ClusterStatus, view: &ClusterStatus) -> bool {
+    let is_known = view.leader == Some(view.from) && member.id != view.from;
+    is_known && member.lag.is_some_and(|lag| lag > 0 && own.own.last_log <= view.own.last_log.saturating_sub(lag))
+}
+
+fn check_link(name: &str) -> String {
+    format!(
+        "Wait until {name} has caught up. If that takes long, check the bandwidth of the link from the leader to it."
+    )
+}
+
+/// How a member that lacks only a few entries is too slow with them.
+fn late(member: &MemberSummary, is_link: bool, facts: &Facts<'_>) -> Option<String> {
+    let known = facts.leader.filter(|_| member.lag > Some(0))?;
+    let stall = known.stalls.get(&member.id).filter(|stall| **stall >= STALL_MAX);
+    let delay = known.delays.get(&member.id).filter(|delay| **delay >= DELAY_MAX);
+    let (symptom, disk) = match (stall, delay) {
+        (Some(stall), _) => (format!("has stored no Raft log entry for {} s", stall.as_secs()), "unresponsive"),
+        (None, Some(delay)) => (format!("lacks Raft log entries that are {} s old", delay.as_secs()), "too slow"),
+        (None, None) => return None,
+    };
+    Some(match is_link {
+        true => format!("the JobManager {symptom}; it has stored all that reached it, so its link may be too slow"),
+        false => format!("the JobManager {symptom}; its disk may be {disk}"),
     })
 }
 

@@ -20,6 +20,7 @@ struct Cluster {
     round_trip_ms: u64,
     stall_s: u64,
     commit_stall_s: u64,
+    delay_s: u64,
     taskmanagers: Vec<TaskManagerSummary>,
     job: Job,
     stored: Option<StoredFiles>,
@@ -66,6 +67,7 @@ impl Cluster {
             round_trip_ms: 150,
             stall_s: 0,
             commit_stall_s: 0,
+            delay_s: 0,
             taskmanagers: vec![taskmanager],
             job: Job::new(),
             stored: Some(StoredFiles { needed: 4, short: BTreeMap::new(), members }),
@@ -79,6 +81,7 @@ impl Cluster {
             stalls: &[(1, self.commit_stall_s), (3, self.stall_s)]
                 .map(|(id, s)| (JobManagerId(id), Duration::from_secs(s)))
                 .into(),
+            delays: &[(JobManagerId(3), Duration::from_secs(self.delay_s))].into(),
             taskmanagers: &self.taskmanagers,
             heartbeat_timeout: Duration::from_secs(5),
             jobs: std::slice::from_ref(&self.job.summary),
@@ -197,6 +200,8 @@ fn members_that_are_dead_or_behind_degrade_the_cluster() {
         (|it| (it.view.members[2].lag, it.stall_s) = (Some(1), 4), "healthy"),
         (|it| (it.view.members[2].lag, it.stall_s) = (Some(1), 5), "degraded; jm-2 is behind"),
         (|it| it.stall_s = 5, "healthy"),
+        (|it| (it.view.members[2].lag, it.delay_s) = (Some(1), 9), "healthy"),
+        (|it| (it.view.members[2].lag, it.delay_s) = (Some(1), 10), "degraded; jm-2 is behind"),
         (|it| it.view.members[2].lag = None, "degraded; jm-2 is behind"),
         (|it| (it.view.from, it.view.members[2].lag) = (JobManagerId(2), None), "healthy"),
         (|it| it.member(2).epoch = LeaderEpoch(6), "degraded; jm-1 is behind"),
@@ -499,5 +504,18 @@ fn a_change_that_waits_for_the_takeover_degrades_the_cluster() {
 fn an_artifact_on_no_majority_blocks_a_rolling_restart_unless_it_is_lost() {
     for (replicas, verdict) in [(&[][..], Verdict::Healthy), (&[0], Verdict::Healthy), (&[0, 1], Verdict::Degraded)] {
         assert_eq!(with_artifacts(Cluster::new().health(), replicas).group_verdict(), verdict, "{replicas:?}");
+    }
+}
+
+#[test]
+fn the_link_is_blamed_for_entries_that_have_not_arrived_and_the_disk_for_those_that_have() {
+    for (last_log, cause, other) in [(90, "link", "disk"), (91, "disk", "link")] {
+        for (stall_s, delay_s) in [(5, 0), (0, 10)] {
+            let mut cluster = Cluster { stall_s, delay_s, commit_stall_s: 10, ..Cluster::new() };
+            (cluster.view.own.last_log, cluster.view.members[2].lag) = (100, Some(10));
+            cluster.member(3).own.last_log = last_log;
+            let texts = Vec::from_iter(cluster.health().reasons.iter().map(|reason| format!("{reason:?}")));
+            assert!(texts.len() == 2 && texts.iter().all(|it| it.contains(cause) && !it.contains(other)), "{texts:?}");
+        }
     }
 }
