@@ -64,10 +64,15 @@ pub(crate) async fn reach_base_level(meta: &MetaStore) -> Result<(), OutdatedMem
     Ok(())
 }
 
+/// Whether the feature gate is open, so that the log may have what the previous release cannot read.
+pub(crate) fn is_upgraded(meta: &MetaStore) -> bool {
+    meta.state().level().is_ok_and(|level| level >= COMMANDS_READ)
+}
+
 /// Raises the log to [`COMMANDS_READ`] as soon as all members read that level.
 pub(crate) async fn finish_upgrade(meta: MetaStore) {
     let mut logged = None;
-    while !meta.state().level().is_ok_and(|level| level >= COMMANDS_READ) {
+    while !is_upgraded(&meta) {
         let reason = match awaited_member(&meta).await {
             Some(reason) => reason,
             None => match meta.write(Command::RequireLevel { level: COMMANDS_READ }).await {

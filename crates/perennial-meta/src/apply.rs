@@ -70,6 +70,10 @@ pub(crate) fn apply(view: &impl View, entry: EntryId, command: Command) -> Appli
         Command::SetStatus { job, status, at_ms, failure } => {
             on_live_job(view, job, |head| set_status(head, status, at_ms, failure))
         }
+        Command::CountRestarts { job, restarts } => on_live_job(view, job, |head| {
+            let head = JobHead { restarts: head.restarts.max(restarts), ..head };
+            Ok((Outcome::Done, vec![put::<kv::job::Job>(&job, &head)]))
+        }),
         Command::PlaceExecutions { job, executions, at_ms: _ } => on_live_job(view, job, |_| {
             let placed = executions.into_iter().map(|record| PlacedExecution { record, finished: false });
             let changes = placed.map(|placed| put::<kv::execution::Execution>(&slot_of(job, &placed), &placed));

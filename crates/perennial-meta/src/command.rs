@@ -318,6 +318,13 @@ pub enum Command {
         /// As [`COMMANDS_READ`] counts.
         level: u32,
     },
+    /// Raises the restart count of a job that has failed again while RESTARTING. Needs level 8.
+    CountRestarts {
+        /// The job.
+        job: JobId,
+        /// Its restarts since its submission.
+        restarts: u32,
+    },
 }
 
 /// A change of the SQL catalog.
@@ -447,6 +454,7 @@ impl Command {
             Self::EnableSql => "EnableSql",
             Self::EnableRebuilds => "EnableRebuilds",
             Self::RequireLevel { .. } => "RequireLevel",
+            Self::CountRestarts { .. } => "CountRestarts",
             Self::ChangeCatalog { .. } => "ChangeCatalog",
             Self::StoreSqlSession { .. } => "StoreSqlSession",
         }

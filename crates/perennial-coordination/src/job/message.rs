@@ -320,6 +320,8 @@ pub enum Intent {
         /// What failed.
         cause: String,
     },
+    /// A job that is RESTARTING has failed again, and has now been restarted so often.
+    RestartCount(u32),
     /// What has failed is to be remembered, without waiting for something else that is recorded; see
     /// [`Job::exceptions_since`](super::Job::exceptions_since).
     Exceptions,
@@ -371,8 +373,8 @@ pub enum IntentKind {
     Placement,
     /// [`Intent::Deployment`].
     Deployment,
-    /// [`Intent::Running`], [`Intent::Restarting`], [`Intent::Exceptions`], [`Intent::Failing`], or the end of a rescale: nothing waits
-    /// for it.
+    /// [`Intent::Running`], [`Intent::Restarting`], [`Intent::RestartCount`], [`Intent::Exceptions`], [`Intent::Failing`], or the end of
+    /// a rescale: nothing waits for it.
     Status,
     /// [`Intent::Rescale`] with [`RescaleMove::Stop`].
     StopForRescale,
@@ -396,7 +398,11 @@ impl Intent {
         match self {
             Self::Placement(_) => IntentKind::Placement,
             Self::Deployment => IntentKind::Deployment,
-            Self::Running | Self::Restarting { .. } | Self::Exceptions | Self::Failing { .. } => IntentKind::Status,
+            Self::Running
+            | Self::Restarting { .. }
+            | Self::RestartCount(_)
+            | Self::Exceptions
+            | Self::Failing { .. } => IntentKind::Status,
             Self::Rescale { advance: RescaleMove::Stop { .. }, .. } => IntentKind::StopForRescale,
             Self::Rescale { advance: RescaleMove::Reshape { .. }, .. } => IntentKind::Reshape,
             Self::Rescale { advance: RescaleMove::GiveUp { .. } | RescaleMove::Finish, .. } => IntentKind::Status,

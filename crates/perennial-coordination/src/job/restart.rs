@@ -66,15 +66,15 @@ impl Job {
             }
             return;
         }
-        let taken_over = |region: &usize| self.regions.step(*region) == Step::Reconciling;
-        if self.restart_is_logged() && fresh.iter().all(taken_over) && self.is_recorded(&fresh) {
+        let is_taken_over = fresh.iter().all(|region| self.regions.step(*region) == Step::Reconciling);
+        if self.restart_is_logged() && is_taken_over && self.is_recorded(&fresh) {
             // An earlier leader has decided about it: that is no failure of today, but its wait may not be over.
             let (number, rest) =
                 (self.exceptions().last().map(|newest| newest.number), self.strategy.remaining(now_ms));
             self.restart(&fresh, cause, number, rest, now_ms, out);
             return;
         }
-        if self.deploys_rescaled() && fresh.iter().all(taken_over) {
+        if self.deploys_rescaled() && is_taken_over {
             // An earlier leader has died on the way to another parallelism, and nobody knows what it has told.
             self.restart(&fresh, cause, None, Duration::ZERO, now_ms, out);
             return;
@@ -93,9 +93,24 @@ impl Job {
         match self.strategy.decide(kind, now_ms) {
             Decision::Restart { after } => {
                 let number = self.open_exception(&failure, cause, now_ms);
+                // Tasks that a new leader misses belong to the restart that the earlier leader had begun.
+                let is_inherited = kind == FailureKind::Loss && is_taken_over;
+                if kind != FailureKind::Move && !is_inherited {
+                    self.count_repeated_restart(out);
+                }
                 self.restart(&fresh, cause, Some(number), after, now_ms, out);
             }
             Decision::Suppress { reason } => self.fail_for(&failure, format!("{cause}; {reason}"), now_ms, out),
+        }
+    }
+
+    /// Counts the restart of a job that has not been RUNNING since its last one, so that no change of its status counts it. As in the
+    /// restart strategy, failures during the delay of a restart belong to that restart.
+    fn count_repeated_restart(&mut self, out: &mut Vec<Effect>) {
+        let is_delayed = |region| matches!(self.regions.step(region), Step::Restarting { waits: true, .. });
+        if self.restart_is_logged() && !self.is_stopping_for_rescale() && !self.regions.all().any(is_delayed) {
+            self.restarts = self.restarts.saturating_add(1);
+            out.push(Effect::Record(Intent::RestartCount(self.restarts)));
         }
     }
 

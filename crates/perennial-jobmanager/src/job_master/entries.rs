@@ -11,6 +11,7 @@ use tracing::warn;
 use super::log_writer::Entries;
 use super::{JobMaster, crash_points};
 use crate::checkpoints::{self, final_checkpoint};
+use crate::upgrade::is_upgraded;
 
 /// Placements in one entry: with the longest names of TaskManagers they take less than the log accepts.
 const PLACEMENTS_MAX: usize = 20_000;
@@ -126,7 +127,8 @@ impl JobMaster {
             }
             Intent::AbortCheckpoint { checkpoint, reason, fails: None, .. } => self.abort_command(checkpoint, reason),
             Intent::Rescale { request, advance } => Command::AdvanceRescale { job, request, advance, at_ms },
-            Intent::Exceptions => self.record_exceptions(None),
+            Intent::RestartCount(restarts) if is_upgraded(&self.meta) => Command::CountRestarts { job, restarts },
+            Intent::RestartCount(_) | Intent::Exceptions => self.record_exceptions(None),
         }
     }
 

@@ -340,6 +340,19 @@ fn the_entry_of_the_feature_gate_keeps_its_bytes() {
 }
 
 #[test]
+fn the_restart_count_only_rises_and_keeps_its_bytes() {
+    let mut map = Map::default();
+    map.run(add_artifact_command(DIGEST, &[1]));
+    map.run(submit_command(job(1), request(1)));
+    let count = |restarts| Command::CountRestarts { job: job(1), restarts };
+    for (restarts, stored) in [(3, 3), (3, 3), (2, 3), (4, 4)] {
+        assert_eq!(map.run(count(restarts)), Outcome::Done);
+        assert_eq!(read::<kv::job::Job>(&map, &job(1)).unwrap().unwrap().restarts, stored);
+    }
+    assert_eq!(perennial_types::hex(&count(3).encode()), format!("0124{}03", "01".repeat(16)));
+}
+
+#[test]
 fn commands_keep_their_bytes() {
     let hex = |command: Command| perennial_types::hex(&command.encode());
     let cluster = ClusterId::from_bytes([1; 16]);

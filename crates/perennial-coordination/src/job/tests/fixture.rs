@@ -171,6 +171,7 @@ pub(super) fn text(effect: &Effect) -> String {
         Effect::Record(Intent::Deployment) => "record CREATED".to_owned(),
         Effect::Record(Intent::Running) => "record RUNNING".to_owned(),
         Effect::Record(Intent::Restarting { .. }) => "record RESTARTING".to_owned(),
+        Effect::Record(Intent::RestartCount(count)) => format!("record restart {count}"),
         Effect::Record(Intent::Exceptions) => "record failures".to_owned(),
         Effect::Record(Intent::Failing { .. }) => "record FAILING".to_owned(),
         Effect::Record(Intent::FinishExecutions { attempts }) => format!("record {} finished", attempts.len()),

@@ -144,7 +144,8 @@ fn check_laws(mut job: Job, events: Vec<Event>) -> Result<(), TestCaseError> {
                     prop_assert_eq!(current, Some(ExecutionState::Deploying));
                 }
             }
-            restarts += u32::from(matches!(effect, Effect::Record(Intent::Restarting { .. })));
+            restarts +=
+                u32::from(matches!(effect, Effect::Record(Intent::Restarting { .. } | Intent::RestartCount(_))));
             ends += usize::from(matches!(effect, Effect::Record(Intent::End { .. })));
             closed += usize::from(effect == Effect::Close);
         }

@@ -147,7 +147,7 @@ fn regions_restart_side_by_side() {
     assert_eq!(f.job.status(), JobStatus::Restarting);
     f.ready("a");
     assert_eq!(f.report("a", 0, ExecutionState::Running), ["record RUNNING"]);
-    assert_eq!(f.job.restarts(), 1, "the log counts ways from RUNNING to RESTARTING");
+    assert_eq!(f.job.restarts(), 1, "one incident is one restart");
 }
 
 #[test]
@@ -162,8 +162,26 @@ fn what_is_lost_on_its_way_back_starts_over() {
     assert_eq!(f.apply(Event::SlotsGranted(vec![at("d", 0)])), ["place d b"]);
     f.recorded(IntentKind::Placement, 41);
     f.now_ms += 1000;
-    assert_eq!(f.refused("d", CommandKind::StartExecutor), ["record failures", "timer Restart 1000 ms"]);
+    assert_eq!(
+        f.refused("d", CommandKind::StartExecutor),
+        ["record restart 2", "record failures", "timer Restart 1000 ms"]
+    );
     assert_eq!(f.job.status(), JobStatus::Restarting);
+}
+
+#[test]
+fn every_restart_counts_although_the_job_never_runs_in_between() {
+    let mut f = Fixture::running(Apart, always());
+    for count in 1..=5 {
+        f.report("a", 0, ExecutionState::Failed);
+        f.report("b", 1, ExecutionState::Failed);
+        assert_eq!((f.job.status(), f.job.restarts()), (JobStatus::Restarting, count), "both fail within one delay");
+        f.apply(Event::TimerFired(Timer::Restart(2 * count - 1)));
+        f.apply(Event::TimerFired(Timer::Restart(2 * count)));
+        f.recorded(IntentKind::Placement, 40);
+        f.recorded(IntentKind::Placement, 41);
+    }
+    assert_eq!(f.attempts(), [5, 5]);
 }
 
 /// A grant that was on its way when another TaskManager was lost is used, and the rest is asked for.

@@ -448,6 +448,7 @@ impl World {
                 log.in_flight.remove(&checkpoint);
                 log.asked.retain(|asked| Some(asked.request) != fails);
             }
+            Intent::RestartCount(count) => log.restarts = log.restarts.max(count),
             Intent::Exceptions => {}
             Intent::Rescale { request, advance } => {
                 let rescale = log.rescale.as_mut().expect("there is a wish");
