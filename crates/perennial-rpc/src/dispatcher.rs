@@ -454,6 +454,11 @@ impl ClusterStatus {
         member.map_or_else(|| format!("#{}", id.0), |member| member.name.clone())
     }
 
+    /// Whether the member that answers is the leader in Raft, but no quorum acknowledges it, so that it serves nothing.
+    pub fn lacks_quorum(&self) -> bool {
+        self.own.role == MemberRole::Leader && self.leader != Some(self.from)
+    }
+
     /// Of several answers the greatest by this knows most: of the leader, else of the newest epoch.
     pub fn knowledge(&self) -> impl Ord + use<> {
         (self.epoch, self.leader == Some(self.from), self.leader.is_some(), self.applied)

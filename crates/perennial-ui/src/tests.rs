@@ -28,3 +28,7 @@ async fn get(app: &Router, path: &str) -> (StatusCode, String) {
     let body = to_bytes(response.into_body(), 16 << 20).await.unwrap();
     (status, String::from_utf8(body.to_vec()).unwrap())
 }
+
+fn section<'a>(html: &'a str, id: &str) -> &'a str {
+    html.split(&format!("<section id=\"{id}\">")).nth(1).unwrap().split("</section>").next().unwrap()
+}

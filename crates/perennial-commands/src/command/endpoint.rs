@@ -131,6 +131,7 @@ impl Row<'_> {
     fn role(&self) -> &'static str {
         match (self.leads, self.said, self.member) {
             (true, ..) => "leader",
+            (false, Some(said), _) if said.lacks_quorum() => "no-quorum",
             (false, Some(said), _) => said.own.role.as_str(),
             (false, None, Some(member)) if !member.voter => "learner",
             (false, None, Some(_)) => "follower",

@@ -80,3 +80,15 @@ async fn the_header_shows_the_verdict() {
         assert!(html.split("</header>").next().unwrap().contains(verdict), "{html}");
     }
 }
+
+#[tokio::test]
+async fn a_leader_without_a_quorum_has_a_warning_on_its_card() {
+    let fake = Fake::new(1, 1);
+    let app = app(&fake);
+    for (has_leader, role) in [(true, " leader<"), (false, " no quorum<")] {
+        fake.has_leader.store(has_leader, Relaxed);
+        let html = get(&app, "/ui/cluster").await.1;
+        let card = section(&html, "members");
+        assert!(card.contains(role) && card.contains("good") == has_leader, "{card}");
+    }
+}

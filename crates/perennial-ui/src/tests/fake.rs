@@ -12,8 +12,8 @@ use perennial_client::request::{self, AnyRequest, AnyResponse};
 use perennial_client::{
     Answer, CancelJobError, ChangedMember, ClusterStatus, DeploymentError, DispatcherGateway, ErrorCode,
     ExecutionSummary, GroupError, GroupGateway, Hardware, Instruction, JobDetails, JobSummary, LeaderTransfer,
-    LeadershipSummary, LeaseStep, MemberChange, MemberStatus, MemberSummary, Node, Place, Query, RequestError,
-    RescaleJobError, SnapshotContent, Stale, StateAge, TaskManagerSummary, Unavailable, health, query,
+    LeadershipSummary, LeaseStep, MemberChange, MemberRole, MemberStatus, MemberSummary, Node, Place, Query,
+    RequestError, RescaleJobError, SnapshotContent, Stale, StateAge, TaskManagerSummary, Unavailable, health, query,
 };
 use perennial_types::deployment::{
     DeploymentAction, DeploymentSpec, DeploymentStatus, Revision, RevisionOutcome, RolloutPhase,
@@ -148,7 +148,11 @@ impl Fake {
             leader: self.has_leader.load(Relaxed).then_some(id),
             applied: 17,
             members: vec![MemberSummary { id, name, address: "127.0.0.1:1".to_owned(), voter: true, lag: None }],
-            own: MemberStatus { certificate: self.certificate.get().cloned(), ..Default::default() },
+            own: MemberStatus {
+                role: MemberRole::Leader,
+                certificate: self.certificate.get().cloned(),
+                ..Default::default()
+            },
             age_ms: Some(250),
         }
     }

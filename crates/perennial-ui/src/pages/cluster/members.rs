@@ -92,6 +92,9 @@ fn card(context: &Context<'_>, survey: &Survey, Asked { member, said }: &Asked, 
 fn role(context: &Context<'_>, votes: bool, said: Option<&ClusterStatus>) -> Markup {
     let (tone, text) = match said.map(|said| (said.own.role, said.own.maintenance)) {
         None => (Tone::Bad, context.text("unreachable", "無法連上")),
+        Some((MemberRole::Leader, _)) if said.is_some_and(ClusterStatus::lacks_quorum) => {
+            (Tone::Bad, context.text("no quorum", "沒有法定多數"))
+        }
         Some((MemberRole::Leader, _)) => (Tone::Good, context.text("leader", "leader")),
         Some((_, true)) => (Tone::Warn, context.text("maintenance", "維護中")),
         Some((MemberRole::Candidate, _)) => (Tone::Warn, context.text("candidate", "候選者")),
