@@ -426,6 +426,23 @@ pub struct TaskManagerSummary {
     pub unfit: Option<String>,
 }
 
+impl TaskManagerSummary {
+    /// Whether it offers no slots on request, and jobs still hold some.
+    pub fn is_draining(&self) -> bool {
+        self.slots == 0 && self.unfit.is_none() && !self.allocated.is_empty()
+    }
+
+    /// Whether it offers no slots on request, and all tasks have left, so that it can be stopped.
+    pub fn is_drained(&self) -> bool {
+        self.slots == 0 && self.unfit.is_none() && self.allocated.is_empty()
+    }
+
+    /// The slots that it offers, or those that jobs still hold while it offers none.
+    pub fn total_slots(&self) -> u32 {
+        self.slots.max(self.allocated.len() as u32)
+    }
+}
+
 /// The JobManager group as one member sees it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterStatus {

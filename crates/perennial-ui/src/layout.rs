@@ -169,7 +169,7 @@ pub(crate) async fn status(context: &Context<'_>) -> Markup {
     };
     let running = jobs.map(|jobs| jobs.iter().filter(|job| job.status == JobStatus::Running).count());
     let slots = taskmanagers.map(|all| {
-        let slots: u32 = all.iter().map(|taskmanager| taskmanager.slots).sum();
+        let slots: u32 = all.iter().map(|taskmanager| taskmanager.total_slots()).sum();
         (slots - all.iter().map(|taskmanager| taskmanager.free_slots).sum::<u32>().min(slots), slots)
     });
     html! {

@@ -252,7 +252,7 @@ fn tables(seen: &Seen) -> String {
                 taskmanager.id.to_string(),
                 taskmanager.host.clone(),
                 taskmanager.pid.to_string(),
-                format!("{}/{}", taskmanager.free_slots, taskmanager.slots),
+                format!("{}/{}", taskmanager.free_slots, taskmanager.total_slots()),
                 format!("{} ms", taskmanager.heartbeat_age_ms),
                 seen.versions.cell(taskmanager),
             ]

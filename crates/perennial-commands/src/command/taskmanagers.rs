@@ -69,6 +69,7 @@ fn answer(at: &TaskManagerSummary, versions: &Versions) -> Value {
         "cpu-cores": at.hardware.cpu_cores, "memory-bytes": at.hardware.memory_bytes,
         "managed-memory-bytes": at.hardware.managed_memory_bytes,
         "metrics": metrics.collect::<serde_json::Map<_, _>>(), "unfit": at.unfit, "version": versions.get(at),
+        "state": state(at),
     })
 }
 
@@ -106,10 +107,18 @@ fn last_heard(at: &TaskManagerSummary) -> String {
 
 /// How many slots it offers, or why none.
 fn slots(at: &TaskManagerSummary) -> String {
-    match (at.slots, &at.unfit) {
-        (_, Some(_)) => "unfit".to_owned(),
-        (0, None) => "drained".to_owned(),
-        (slots, None) => slots.to_string(),
+    match state(at) {
+        "ready" => at.slots.to_string(),
+        state => state.to_owned(),
+    }
+}
+
+fn state(at: &TaskManagerSummary) -> &'static str {
+    match at.unfit {
+        Some(_) => "unfit",
+        None if at.is_draining() => "draining",
+        None if at.is_drained() => "drained",
+        None => "ready",
     }
 }
 
@@ -135,7 +144,7 @@ fn about(at: &TaskManagerSummary, versions: &Versions) -> String {
         ("Name", at.id.to_string()),
         ("Process", format!("{} on {}", at.pid, at.host)),
         ("Version", versions.cell(at)),
-        ("Slots", at.unfit.clone().unwrap_or_else(|| format!("{}, {} free", at.slots, at.free_slots))),
+        ("Slots", at.unfit.clone().unwrap_or_else(|| format!("{}, {} free", slots(at), at.free_slots))),
         ("Last heartbeat", last_heard(at)),
         ("CPUs", format!("{} busy", processors(at))),
         ("Memory", memory),

@@ -68,7 +68,7 @@ fn numbers(
     all.iter().for_each(|job| *states.entry(job.status).or_default() += 1);
     let running = states.remove(&JobStatus::Running).unwrap_or_default();
     let sum = |of: fn(&TaskManagerSummary) -> u32| taskmanagers.map(|all| all.iter().map(of).sum::<u32>());
-    let (slots, free) = (sum(|at| at.slots), sum(|at| at.free_slots));
+    let (slots, free) = (sum(TaskManagerSummary::total_slots), sum(|at| at.free_slots));
     let card = |address: &str, name: &str, big: Markup, small: Markup| {
         html! { div.card { h2 { a href=(link::below(address)) { (name) } } div.big { (big) } div.muted { (small) } } }
     };

@@ -65,16 +65,17 @@ fn names(jobs: Vec<JobSummary>) -> BTreeMap<JobId, String> {
 
 /// Whether it offers slots, as a badge, and why not.
 fn state(context: &Context<'_>, at: &TaskManagerSummary) -> Markup {
-    html! { @match (&at.unfit, at.slots) {
-        (Some(reason), _) => { (parts::badge(Tone::Bad, context.text("unhealthy", "無法使用"))) " " (reason) }
-        (None, 0) => (parts::badge(Tone::Warn, context.text("drained", "已排空"))),
+    html! { @match &at.unfit {
+        Some(reason) => { (parts::badge(Tone::Bad, context.text("unhealthy", "無法使用"))) " " (reason) }
+        _ if at.is_draining() => (parts::badge(Tone::Warn, context.text("draining", "排空中"))),
+        _ if at.is_drained() => (parts::badge(Tone::Warn, context.text("drained", "已排空"))),
         _ if at.heartbeat_age_ms > HEARTBEAT_LATE_MS => (parts::badge(Tone::Warn, context.text("heartbeat overdue", "心跳逾時"))),
         _ => (parts::badge(Tone::Good, context.text("ready", "就緒"))),
     } }
 }
 
 fn sum(context: &Context<'_>, all: &[TaskManagerSummary]) -> Markup {
-    let (slots, free) = all.iter().fold((0, 0), |(slots, free), at| (slots + at.slots, free + at.free_slots));
+    let (slots, free) = all.iter().fold((0, 0), |(slots, free), at| (slots + at.total_slots(), free + at.free_slots));
     html! { p {
         strong { (all.len()) } " TaskManager" @if all.len() != 1 { "s" } " · "
         (context.text("slots", "slot")) " " strong { (slots) } ", " (context.text("free", "可用")) " " strong { (free) }

@@ -92,3 +92,17 @@ async fn a_leader_without_a_quorum_has_a_warning_on_its_card() {
         assert!(card.contains(role) && card.contains("good") == has_leader, "{card}");
     }
 }
+
+#[tokio::test]
+async fn a_taskmanager_is_drained_only_when_its_tasks_have_left() {
+    let fake = Fake::new(0, 1);
+    let app = app(&fake);
+    fake.offers_slots.store(false, Relaxed);
+    for (jobs, state, slots) in [(2, " draining<", "slots 2/2"), (0, " drained<", "slots 0/0")] {
+        fake.jobs.store(jobs, Relaxed);
+        for path in ["/ui/taskmanagers", "/ui/taskmanagers/tm-1"] {
+            let html = get(&app, path).await.1;
+            assert!(html.contains(state) && html.contains(slots), "{path}: {html}");
+        }
+    }
+}

@@ -35,12 +35,13 @@ pub(super) struct Fake {
     /// How often the first page was made: no other question is asked for it alone.
     pub(super) looks: AtomicUsize,
     pub(super) certificate: OnceLock<CertificateEnd>,
+    pub(super) offers_slots: AtomicBool,
 }
 
 impl Fake {
     pub(super) fn new(jobs: u8, vertices: usize) -> Arc<Self> {
         let (has_leader, looks, certificate) = (AtomicBool::new(true), AtomicUsize::new(0), OnceLock::new());
-        Arc::new(Self { has_leader, jobs: jobs.into(), vertices, looks, certificate })
+        Arc::new(Self { has_leader, jobs: jobs.into(), vertices, looks, certificate, offers_slots: true.into() })
     }
 
     fn leader(&self) -> Result<(), Unavailable> {
@@ -118,12 +119,13 @@ impl Fake {
     }
 
     fn taskmanagers(&self) -> Vec<TaskManagerSummary> {
+        let (slots, free_slots) = if self.offers_slots.load(Relaxed) { (4, 2) } else { (0, 0) };
         vec![TaskManagerSummary {
             id: TaskManagerId("tm-1".to_owned()),
             host: "127.0.0.1".to_owned(),
             pid: 42,
-            slots: 4,
-            free_slots: 2,
+            slots,
+            free_slots,
             heartbeat_age_ms: 10,
             stale_commands: 0,
             allocated: self.summaries().into_iter().take(2).map(|job| job.job).collect(),

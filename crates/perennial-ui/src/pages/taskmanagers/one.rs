@@ -74,7 +74,7 @@ fn buttons(context: &Context<'_>, at: &TaskManagerSummary) -> Markup {
 fn facts(context: &Context<'_>, at: &TaskManagerSummary, version: Option<String>) -> Markup {
     html! { div.card { div.figures {
         div { span.muted { (context.text("State", "狀態")) } span { (state(context, at)) } }
-        div { span.muted { (context.text("Free slots", "可用 slot")) } strong { (at.free_slots) " / " (at.slots) } }
+        div { span.muted { (context.text("Free slots", "可用 slot")) } strong { (at.free_slots) " / " (at.total_slots()) } }
         div { span.muted { (context.text("CPUs in use", "使用中的處理器")) } (load(context, at)) }
         div { span.muted { (context.text("Memory", "記憶體")) } (memory(context, at)) }
         div { span.muted { (context.text("Last heartbeat", "上次心跳")) } strong { (heartbeat(context, at)) } }

@@ -54,7 +54,7 @@ pub(super) fn cells(
             }
             @if all > CELLS_MAX { li.more { "+" (all - CELLS_MAX) } }
         }
-        span.muted { (at.free_slots) " / " (at.slots) " " (context.text("free", "可用")) }
+        span.muted { (at.free_slots) " / " (at.total_slots()) " " (context.text("free", "可用")) }
     }
 }
 
