@@ -62,8 +62,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_types::{
-    AllocationId, ExceptionKind, ExecutionAttemptId, ExecutionState, JobGraph, JobStatus, Rescale, TaskManagerId,
-    WaitCause,
+    AllocationId, ExceptionKind, ExecutionAttemptId, ExecutionState, JobGraph, JobStatus, RequestId, Rescale,
+    TaskManagerId, WaitCause,
 };
 
 use crate::checkpoint::{self, CheckpointRecord, Coordinator};
@@ -217,6 +217,8 @@ pub struct Job {
     /// The wish for another parallelism that is under way, and the number of its newest wait.
     rescaling: Option<Rescaling>,
     rescale_wait: u32,
+    /// The rescale that was given up last. Until that is committed, the log still has it as wanted.
+    given_up_rescale: Option<RequestId>,
 }
 
 impl Job {
@@ -264,6 +266,7 @@ impl Job {
             restart_wait: 0,
             rescaling: None,
             rescale_wait: 0,
+            given_up_rescale: None,
         }
     }
 
@@ -394,6 +397,7 @@ impl Job {
             Event::SnapshotRequested(request) => self.on_snapshot_requested(request, out),
             Event::CancelRequested { index } => self.cancel(index, now_ms, out),
             Event::RescaleRequested { index, wish } => self.want_rescale(index, wish),
+            Event::RescaleWithdrawn { request, step } => self.withdraw_rescale(request, step, out),
             Event::TimerFired(Timer::Slots(wait)) => self.on_slots_timeout(wait, now_ms, out),
             Event::TimerFired(Timer::Reconciliation) => self.on_reconciliation_over(now_ms, out),
             Event::TimerFired(Timer::Restart(wait)) => self.on_restart_due(wait),

@@ -134,7 +134,12 @@ impl Symptoms<'_> {
         let cause = self.summary.wait_cause?;
         let (kind, next) = match cause {
             WaitCause::Restart => return None,
-            WaitCause::Slots | WaitCause::RescaleSlots => {
+            WaitCause::RescaleSlots => (
+                "slots",
+                "Start a TaskManager, rescale the job to a lower parallelism, or withdraw the rescale with \
+                 `perennial rescale JOB --withdraw`.",
+            ),
+            WaitCause::Slots => {
                 ("slots", "Start a TaskManager, cancel another job, or run this job with a lower parallelism.")
             }
             WaitCause::ArtifactTooOld => ("artifact-too-old", RESUME_WITH_NEW_ARTIFACT),
@@ -204,7 +209,11 @@ impl Symptoms<'_> {
 fn describe_wait(cause: WaitCause, text: &str) -> String {
     // Not abbreviated, because the text may end with a command to run.
     let text = text.lines().next().unwrap_or_default();
-    if cause == WaitCause::Slots { text.to_owned() } else { format!("waits for {text}") }
+    match cause {
+        WaitCause::Slots => text.to_owned(),
+        WaitCause::RescaleSlots => format!("waits for additional slots: {text}"),
+        _ => format!("waits for {text}"),
+    }
 }
 
 /// The prefix of a job's id that commands accept.

@@ -218,7 +218,7 @@ impl Job {
 /// What is odd, the change that makes it so, the kind of the first cause, and its sentence.
 type Case = (&'static str, fn(&mut Job), &'static str, &'static str);
 
-const CASES: [Case; 35] = [
+const CASES: [Case; 36] = [
     (
         "a sink is slow",
         |job| job.is_slow(&[(SINK_WAIT_TIME, 970.0)]),
@@ -307,6 +307,15 @@ const CASES: [Case; 35] = [
         },
         "slots",
         "The job needs 8 slots, 4 are free: tm-1 4 of 4.",
+    ),
+    (
+        "there are too few slots for a rescale",
+        |job| {
+            job.summary.waiting_for = "the new parallelism needs 7 slots, 3 are free".to_owned();
+            job.summary.wait_cause = Some(WaitCause::RescaleSlots);
+        },
+        "slots",
+        "The job waits for additional slots: the new parallelism needs 7 slots, 3 are free.",
     ),
     (
         "it waits for something else",

@@ -77,7 +77,7 @@ pub trait DispatcherGateway: Send + Sync + 'static {
     }
 
     /// Asks a job to run at another parallelism. Resolves once the wish is recorded; it is carried out later, and
-    /// [`JobDetails::rescale`] says how far it is.
+    /// [`JobDetails::rescale`] says how far it is. It replaces a rescale that still waits for slots or for its checkpoint.
     async fn rescale_job(&self, job: JobId, request: RequestId, wanted: Parallelism) -> Result<(), RescaleJobError> {
         join_unavailable(self.request(request::Rescale(job, request, wanted)).await)
     }
@@ -347,6 +347,15 @@ pub struct JobSummary {
     pub restarts: u32,
 }
 
+impl JobSummary {
+    /// The job's newest rescale, if the job is still carrying it out. The log keeps the last step of one that the job's end has interrupted.
+    pub fn pending_rescale<'a>(&self, rescale: Option<&'a Rescale>) -> Option<&'a Rescale> {
+        let ends =
+            self.status.is_globally_terminal() || matches!(self.status, JobStatus::Cancelling | JobStatus::Failing);
+        rescale.filter(|rescale| rescale.is_under_way() && !ends)
+    }
+}
+
 /// A job with its vertices.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JobDetails {
@@ -368,6 +377,14 @@ pub struct JobDetails {
     pub rescale: Option<Rescale>,
     /// Where its checkpoints go; empty when it takes none, or has ended.
     pub checkpoint_directory: String,
+}
+
+impl JobDetails {
+    /// The parallelism to ask for in order to withdraw the pending rescale. `None` if there is none, or the job is already going back.
+    pub fn parallelism_before_rescale(&self) -> Option<Parallelism> {
+        let pending = self.summary.pending_rescale(self.rescale.as_ref()).filter(|it| it.given_up.is_none())?;
+        Some(Parallelism::Vertices(pending.before.iter().copied().collect()))
+    }
 }
 
 /// One execution.

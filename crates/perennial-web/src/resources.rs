@@ -53,7 +53,7 @@ pub(crate) async fn show(
 /// What a job has, or is about to have.
 fn requirements(job: &JobDetails) -> Requirements {
     let mut graph = job.graph.clone();
-    if let Some(wish) = job.rescale.as_ref().filter(|wish| wish.is_under_way()) {
+    if let Some(wish) = job.summary.pending_rescale(job.rescale.as_ref()) {
         graph.set_parallelism(&wish.wanted);
     }
     let of = |(id, upper_bound)| (id, Vertex { parallelism: Bounds { lower_bound: 1, upper_bound } });

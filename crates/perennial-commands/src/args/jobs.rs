@@ -184,7 +184,11 @@ pub struct Rescale {
     pub job: JobName,
     /// New parallelism of every vertex, except non-parallel ones
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    pub parallelism: u32,
+    #[arg(required_unless_present = "withdraw")]
+    pub parallelism: Option<u32>,
+    /// Withdraw a rescale that waits for slots, so that the job keeps its earlier parallelism
+    #[arg(long, conflicts_with = "parallelism")]
+    pub withdraw: bool,
     /// Return without waiting until the job runs at the new parallelism
     #[arg(short, long)]
     pub detached: bool,

@@ -32,13 +32,19 @@ struct VertexChange {
 
 pub(crate) async fn run(options: Rescale, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     let client = settings::client(global, config).await?;
-    let Rescale { job, parallelism, detached, output } = options;
+    let Rescale { job, parallelism, withdraw, detached, output } = options;
     let job = job.find(&client).await?;
+    let wanted = match parallelism {
+        Some(parallelism) => Parallelism::Job(parallelism),
+        None => details(&client, job).await?.parallelism_before_rescale().ok_or_else(|| {
+            Failure::new(Exit::Refused, anyhow::anyhow!("job {job} has no rescale that could be withdrawn"))
+        })?,
+    };
     let (request, begun) = (RequestId::random(), Instant::now());
-    client.rescale_job(job, request, Parallelism::Job(parallelism)).await?;
+    client.rescale_job(job, request, wanted.clone()).await?;
     let goes_on = format!(
-        "the rescale continues; perennial list shows what the job waits for, and perennial cancel {job} \
-            cancels the job"
+        "the rescale continues; perennial list shows what the job waits for, and perennial rescale {job} \
+            --withdraw withdraws the rescale"
     );
     let end = async {
         match detached {
@@ -54,6 +60,13 @@ pub(crate) async fn run(options: Rescale, global: &Global, config: &Configuratio
             return Ok(Exit::Interrupted);
         }
     };
+    let is_replaced = details.rescale.as_ref().is_some_and(|wish| wish.request != request)
+        && details.graph.at_parallelism(&wanted).is_ok_and(|wanted| wanted != details.graph.parallelism());
+    if is_replaced && !detached {
+        let error =
+            anyhow::anyhow!("job {job} was not rescaled as requested: a later request has replaced the rescale");
+        return Err(Failure::new(Exit::Refused, error));
+    }
     if let (false, Some(reason)) = (detached, details.rescale.as_ref().and_then(|wish| wish.given_up.as_ref())) {
         let error = anyhow::anyhow!("job {job} keeps its parallelism: {reason}");
         return Err(Failure::new(Exit::Refused, error).hint("perennial status shows the available slots"));
@@ -68,6 +81,7 @@ pub(crate) async fn run(options: Rescale, global: &Global, config: &Configuratio
             rows,
         );
         match took_ms {
+            _ if withdraw => format!("{table}\nWithdrew the rescale of job {job}."),
             Some(took_ms) => format!("{table}\nRescaled job {job} in {took_ms} ms."),
             None => format!("{table}\nRescaling job {job}."),
         }
@@ -86,7 +100,7 @@ async fn wait(client: &Client, job: JobId, request: RequestId) -> Result<JobDeta
     loop {
         let details = details(client, job).await?;
         let status = details.summary.status;
-        // One that came later could only come when this one was over.
+        // A later rescale has followed this one, or replaced it.
         let over = details.rescale.as_ref().is_none_or(|wish| wish.request != request || !wish.is_under_way());
         if over {
             return Ok(details);

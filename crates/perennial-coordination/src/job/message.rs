@@ -6,7 +6,7 @@ use std::time::Duration;
 use perennial_types::frozen_text::FailureCause;
 use perennial_types::{
     CheckpointCause, CheckpointId, Declined, ExecutionAttemptId, ExecutionState, JobStatus, RequestId, Rescale,
-    RescaleMove, SnapshotKind, SnapshotRequest, TaskManagerId, TaskMetrics, TaskSnapshot, VertexSnapshot,
+    RescaleMove, RescaleStep, SnapshotKind, SnapshotRequest, TaskManagerId, TaskMetrics, TaskSnapshot, VertexSnapshot,
 };
 
 use super::Directory;
@@ -184,6 +184,13 @@ pub enum Event {
         index: u64,
         /// What is wanted, as the log has it.
         wish: Rescale,
+    },
+    /// A user wants another parallelism than that of this rescale. Without effect if the rescale has stopped tasks and waits for no slots.
+    RescaleWithdrawn {
+        /// The rescale.
+        request: RequestId,
+        /// Without effect unless it is still at this step.
+        step: RescaleStep,
     },
     /// A timer set by [`Effect::SetTimer`] is over.
     TimerFired(Timer),

@@ -15,6 +15,8 @@
 //! with a step of the same path. All subtasks get an attempt number that is higher than any before, also of subtasks that will be
 //! gone and come back with a later rescale: an executor never takes a new one for one that it knows.
 //!
+//! A rescale that waits for slots or for its checkpoint is withdrawn when a user asks for another.
+//!
 //! A job that does not run waits for no checkpoint. A failure before the tasks are stopped is handled as any other; once they are
 //! stopped, how each of them ends makes no difference.
 
@@ -79,7 +81,7 @@ impl Job {
     pub(super) fn want_rescale(&mut self, index: u64, wish: Rescale) {
         self.index = self.index.max(index);
         let takes_it = self.rescaling.is_none() && matches!(self.phase, Phase::Fresh | Phase::Active);
-        if takes_it && wish.step == RescaleStep::Wanted {
+        if takes_it && wish.step == RescaleStep::Wanted && self.given_up_rescale != Some(wish.request) {
             self.rescaling = Some(self.begin_rescale(wish, Progress::Slots));
         }
     }
@@ -216,8 +218,27 @@ impl Job {
     /// The job goes on as it is.
     pub(super) fn give_up_rescale(&mut self, reason: String, now_ms: u64, out: &mut Vec<Effect>) {
         self.note_given_up(&reason, now_ms);
-        self.record_rescale(RescaleMove::GiveUp { reason }, out);
         self.wait = None;
+        self.record_given_up(reason, out);
+    }
+
+    /// Makes way for another rescale. After the graph has changed, the job keeps the new graph and still waits for its slots.
+    pub(super) fn withdraw_rescale(&mut self, request: RequestId, step: RescaleStep, out: &mut Vec<Effect>) {
+        let Some(rescaling) = self.rescaling.as_ref().filter(|rescaling| rescaling.request == request) else { return };
+        let is_waiting = match rescaling.progress {
+            Progress::Slots | Progress::Checkpoint { .. } | Progress::Executors { .. } => step == RescaleStep::Wanted,
+            Progress::Deploying => step == RescaleStep::Reshaped && self.lacks_slots(),
+            Progress::Deciding | Progress::Stopping | Progress::Reshaping { .. } => false,
+        };
+        if is_waiting && !self.is_over() {
+            self.wait.take_if(|(cause, _)| matches!(cause, WaitCause::Rescale | WaitCause::RescaleSlots));
+            self.record_given_up("a later request has replaced the rescale".to_owned(), out);
+        }
+    }
+
+    fn record_given_up(&mut self, reason: String, out: &mut Vec<Effect>) {
+        self.given_up_rescale = self.rescaling.as_ref().map(|rescaling| rescaling.request);
+        self.record_rescale(RescaleMove::GiveUp { reason }, out);
         self.drop_rescale(out);
     }
 

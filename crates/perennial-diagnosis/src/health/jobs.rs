@@ -123,8 +123,7 @@ fn down(job: &Symptoms<'_>) -> Option<Reason> {
     let waits = &job.summary.waiting_for;
     let (limit_ms, detail) = match job.summary.wait_cause {
         None => (START_MAX_MS, "the job's tasks are still starting or stopping".to_owned()),
-        Some(WaitCause::Slots) => (WAIT_MAX_MS, format!("it {}", first_line(waits))),
-        Some(_) => (WAIT_MAX_MS, format!("it waits for {}", first_line(waits))),
+        Some(cause) => (WAIT_MAX_MS, format!("it {}", describe_wait(cause, &first_line(waits)))),
     };
     (down_ms >= limit_ms).then(|| {
         let problem = format!("has been down for {}", span(down_ms));

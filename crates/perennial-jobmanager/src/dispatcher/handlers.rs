@@ -53,7 +53,7 @@ pub(super) async fn handle(
             AnyResponse::Dispose(split_unavailable(dispatcher()?.dispose_savepoint(path).await)?)
         }
         AnyRequest::Rescale(request::Rescale(job, id, wanted)) => {
-            AnyResponse::Rescale(split_unavailable(dispatcher()?.rescale(job, id, wanted).await)?)
+            AnyResponse::Rescale(split_unavailable(dispatcher()?.replace_rescale(job, id, wanted).await)?)
         }
         AnyRequest::Watch(request::Watch(job)) => AnyResponse::Watch(dispatcher()?.watch(job).await?),
         AnyRequest::Apply(request::Apply(apply)) => AnyResponse::Apply(deploy(local, leader()?, *apply).await?),

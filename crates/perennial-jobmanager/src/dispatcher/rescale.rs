@@ -1,20 +1,71 @@
 //! Wishes to run a job at another parallelism: looked at, recorded, and told to the JobMaster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use perennial_base::unix_ms;
 use perennial_coordination::job::Event;
 use perennial_coordination::validate;
 use perennial_meta::{Command, JobRecord, Outcome, ReadError};
 use perennial_rpc::dispatcher::RescaleJobError;
-use perennial_types::{JobId, JobStatus, Parallelism, RequestId, VertexParallelism};
+use perennial_types::{JobId, JobStatus, Parallelism, RequestId, Rescale, RescaleStep, VertexParallelism, WaitCause};
 
 use super::Dispatcher;
 use crate::error::{unexpected, unreadable, unwritten};
-use crate::job_master::masters::Mail;
+use crate::job_master::masters::{JobMasterHandle, Mail};
 use crate::tasks::to_the_end;
+use crate::upgrade::is_upgraded;
+
+/// Time in which a JobMaster records that it has given up a rescale. Less than a member that forwards the request waits.
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Dispatcher {
+    /// Records a user's rescale. It replaces one that still waits for slots or for its checkpoint.
+    pub(crate) async fn replace_rescale(
+        self: &Arc<Self>,
+        job: JobId,
+        request: RequestId,
+        wanted: Parallelism,
+    ) -> Result<(), RescaleJobError> {
+        self.meta.read_barrier().await.map_err(unwritten)?;
+        let state = self.meta.state();
+        // Read before the check of the request, so that a repeated request never withdraws itself.
+        let pending = state.rescale(job).map_err(unreadable)?.filter(|(pending, _)| pending.is_under_way());
+        if let Some((pending, _)) = pending
+            && !state.knows_rescale(job, request).map_err(unreadable)?
+            && let Some(record) = state.job(job).map_err(unreadable)?
+        {
+            // A request that is refused leaves the earlier one in effect.
+            self.plan_rescale(&record, &wanted)?;
+            self.withdraw_rescale(job, &pending).await?;
+        }
+        self.rescale(job, request, wanted).await
+    }
+
+    /// Asks the JobMaster to give up a rescale, and waits until the log shows whether it has.
+    async fn withdraw_rescale(&self, job: JobId, pending: &Rescale) -> Result<(), RescaleJobError> {
+        let Rescale { request, step, .. } = *pending;
+        let (state, mut applied) = (self.meta.state(), self.meta.applied());
+        let deployments = state.deployments().map_err(unreadable)?;
+        if let Some(owner) = deployments.iter().find(|it| it.rollout.as_ref().is_some_and(|it| it.request == request)) {
+            let reason = format!("deployment {} is rescaling job {job}; try again when that has ended", owner.name);
+            return Err(RescaleJobError::Refused { reason });
+        }
+        let lacks_slots = |master: JobMasterHandle| master.view.borrow().summary.wait_cause == Some(WaitCause::Slots);
+        let is_waiting = match step {
+            RescaleStep::Wanted => true,
+            RescaleStep::Reshaped => is_upgraded(&self.meta) && self.masters.get(job).is_some_and(lacks_slots),
+            RescaleStep::Stopping | RescaleStep::Done => false,
+        };
+        if is_waiting {
+            self.masters.tell(job, Mail::Event(Event::RescaleWithdrawn { request, step })).await;
+            let is_unchanged = || matches!(state.rescale(job), Ok(Some((now, _))) if now == *pending);
+            let changed = async { while is_unchanged() && applied.changed().await.is_ok() {} };
+            _ = tokio::time::timeout(WITHDRAWAL_TIMEOUT, changed).await;
+        }
+        Ok(())
+    }
+
     /// Records a wish for another parallelism. What cannot be is refused before anything is written.
     pub(crate) async fn rescale(
         self: &Arc<Self>,

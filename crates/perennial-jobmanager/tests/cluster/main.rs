@@ -6,6 +6,7 @@ mod deployments;
 mod group;
 mod jobs;
 mod life;
+mod rescale;
 mod restart;
 mod retention;
 mod support;

@@ -80,6 +80,11 @@ pub(super) fn advance(
             newest.step = RescaleStep::Done;
             newest.given_up = Some(reason);
         }
+        // Members of 0.1.5 refuse this.
+        (RescaleMove::GiveUp { reason }, RescaleStep::Reshaped) if read::<kv::level::Level>(view, &())? >= Some(8) => {
+            newest.step = RescaleStep::Done;
+            newest.given_up = Some(reason);
+        }
         (RescaleMove::GiveUp { .. } | RescaleMove::Finish, RescaleStep::Done) => {
             return Ok((Outcome::Ignored, Vec::new()));
         }

@@ -7,7 +7,7 @@ use axum::extract::{Form, Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::post;
-use perennial_client::{CancelJobError, TakeSnapshot};
+use perennial_client::{Ask, CancelJobError, TakeSnapshot, query};
 use perennial_types::config::options;
 use perennial_types::{JobId, JobStatus, Parallelism, RequestId, SnapshotKind};
 use serde::Deserialize;
@@ -23,6 +23,7 @@ pub(super) fn routes() -> Router<Arc<Ui>> {
         .route("/ui/jobs/{job}/savepoint", post(savepoint))
         .route("/ui/jobs/{job}/stop", post(stop))
         .route("/ui/jobs/{job}/checkpoint", post(checkpoint))
+        .route("/ui/jobs/{job}/withdraw-rescale", post(withdraw_rescale))
 }
 
 /// What a form has to say of a savepoint.
@@ -52,9 +53,22 @@ async fn cancel(State(ui): Shared, Path(job): Path<JobId>, reader: Reader) -> Re
 }
 
 async fn rescale(State(ui): Shared, Path(job): Path<JobId>, reader: Reader, Form(form): Form<Rescale>) -> Response {
-    match ui.gateway.rescale_job(job, RequestId::random(), Parallelism::Job(form.parallelism)).await {
-        Ok(()) => back(job, None),
+    rescale_to(&ui, &reader, job, Parallelism::Job(form.parallelism)).await
+}
+
+async fn withdraw_rescale(State(ui): Shared, Path(job): Path<JobId>, reader: Reader) -> Response {
+    match ui.gateway.ask(query::Job(job)).await.map(|details| details?.parallelism_before_rescale()) {
+        Ok(Some(before)) => rescale_to(&ui, &reader, job, before).await,
+        // A second click, or the rescale has just ended. The job's page shows how.
+        Ok(None) => back(job, None),
         Err(error) => refuse(&ui, &reader, job, &error),
+    }
+}
+
+async fn rescale_to(ui: &Ui, reader: &Reader, job: JobId, wanted: Parallelism) -> Response {
+    match ui.gateway.rescale_job(job, RequestId::random(), wanted).await {
+        Ok(()) => back(job, None),
+        Err(error) => refuse(ui, reader, job, &error),
     }
 }
 

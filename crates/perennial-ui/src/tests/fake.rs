@@ -20,8 +20,8 @@ use perennial_types::deployment::{
 };
 use perennial_types::{
     ArtifactDigest, CertificateEnd, CheckpointStatistics, ExecutionState, JobEdge, JobGraph, JobId, JobManagerId,
-    JobStatus, JobVertex, LeaderEpoch, MaxParallelism, PlanRequest, ProcessMetrics, RequestId, ShipStrategy,
-    TaskManagerId, TaskMetrics, VertexId,
+    JobStatus, JobVertex, LeaderEpoch, MaxParallelism, Parallelism, PlanRequest, ProcessMetrics, RequestId, Rescale,
+    ShipStrategy, TaskManagerId, TaskMetrics, VertexId,
 };
 
 /// What somebody calls a job who wants to know what the pages make of it.
@@ -36,12 +36,28 @@ pub(super) struct Fake {
     pub(super) looks: AtomicUsize,
     pub(super) certificate: OnceLock<CertificateEnd>,
     pub(super) offers_slots: AtomicBool,
+    pub(super) is_cancelled: AtomicBool,
+    /// The newest rescale of every job.
+    pub(super) rescale: OnceLock<Rescale>,
+    /// The first rescale that was requested.
+    pub(super) requested: OnceLock<Parallelism>,
 }
 
 impl Fake {
     pub(super) fn new(jobs: u8, vertices: usize) -> Arc<Self> {
         let (has_leader, looks, certificate) = (AtomicBool::new(true), AtomicUsize::new(0), OnceLock::new());
-        Arc::new(Self { has_leader, jobs: jobs.into(), vertices, looks, certificate, offers_slots: true.into() })
+        let (offers_slots, (is_cancelled, rescale, requested)) = (true.into(), Default::default());
+        Arc::new(Self {
+            has_leader,
+            jobs: jobs.into(),
+            vertices,
+            looks,
+            certificate,
+            offers_slots,
+            is_cancelled,
+            rescale,
+            requested,
+        })
     }
 
     fn leader(&self) -> Result<(), Unavailable> {
@@ -57,7 +73,7 @@ impl Fake {
         JobSummary {
             job,
             name: NAME.to_owned(),
-            status: JobStatus::Running,
+            status: if self.is_cancelled.load(Relaxed) { JobStatus::Canceled } else { JobStatus::Running },
             start_ms: 1000,
             end_ms: None,
             modified_ms: 2000,
@@ -113,7 +129,7 @@ impl Fake {
             executions: (0..self.vertices).map(execution).collect(),
             previous: Arc::default(),
             entered: BTreeMap::from([(JobStatus::Running, 1200)]),
-            rescale: None,
+            rescale: self.rescale.get().cloned(),
             checkpoint_directory: String::new(),
         })
     }
@@ -195,7 +211,8 @@ impl DispatcherGateway for Fake {
             AnyRequest::Cancel(request::Cancel(job, _)) => AnyResponse::Cancel(Err(CancelJobError::UnknownJob { job })),
             AnyRequest::Snapshot(_) => AnyResponse::Snapshot(Ok(self.leader()?)),
             AnyRequest::Dispose(_) => AnyResponse::Dispose(Ok(self.leader()?)),
-            AnyRequest::Rescale(request::Rescale(job, ..)) => {
+            AnyRequest::Rescale(request::Rescale(job, _, wanted)) => {
+                _ = self.requested.set(wanted);
                 AnyResponse::Rescale(Err(RescaleJobError::UnknownJob { job }))
             }
             AnyRequest::Deployments(_) => {

@@ -53,6 +53,7 @@ pub(super) const UI: &[(&str, &str, Role)] = &[
     ("POST", "/ui/jobs/{job}/rescale", Submitter),
     ("POST", "/ui/jobs/{job}/savepoint", Submitter),
     ("POST", "/ui/jobs/{job}/stop", Submitter),
+    ("POST", "/ui/jobs/{job}/withdraw-rescale", Submitter),
     ("POST", "/ui/submit", Submitter),
     ("POST", "/ui/submit/delete", Submitter),
     ("POST", "/ui/submit/run", Submitter),

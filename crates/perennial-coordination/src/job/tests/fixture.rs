@@ -116,7 +116,7 @@ pub(super) fn stored(checkpoint: CheckpointId) -> Arc<StoredCheckpoint> {
 /// A wish for this parallelism of a whole job.
 pub(super) fn wish(graph: &JobGraph, parallelism: u32) -> Rescale {
     Rescale {
-        request: RequestId::from_bytes([9; 16]),
+        request: RequestId::from_bytes([parallelism as u8; 16]),
         wanted: graph.at_parallelism(&Parallelism::Job(parallelism)).expect("it is possible"),
         before: graph.parallelism(),
         step: RescaleStep::Wanted,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use perennial_test_seeds::seeded;
-use perennial_types::{CheckpointId, Declined, ExecutionState, JobStatus, TaskSnapshot};
+use perennial_types::{CheckpointId, Declined, ExecutionState, JobStatus, RescaleStep, TaskSnapshot};
 use proptest::prelude::*;
 
 use super::fixture::*;
@@ -79,6 +79,10 @@ fn event(shape: Shape) -> impl Strategy<Value = Event> {
         1 => (20u64..40).prop_map(|index| Event::CancelRequested { index }),
         2 => (20u64..40, 1u32..4).prop_map(move |(index, parallelism)| {
             Event::RescaleRequested { index, wish: wish(&shape.graph(), parallelism) }
+        }),
+        1 => (1u32..4, any::<bool>()).prop_map(move |(parallelism, is_reshaped)| Event::RescaleWithdrawn {
+            request: wish(&shape.graph(), parallelism).request,
+            step: if is_reshaped { RescaleStep::Reshaped } else { RescaleStep::Wanted },
         }),
         1 => (0u32..3).prop_map(|wait| Event::TimerFired(Timer::Rescale(wait))),
         1 => (0u32..3).prop_map(|wait| Event::TimerFired(Timer::Slots(wait))),

@@ -13,6 +13,10 @@ impl Fixture {
         self.apply(Event::RescaleRequested { index: 60, wish })
     }
 
+    fn withdraw(&mut self, parallelism: u32, step: RescaleStep) -> Vec<String> {
+        self.apply(Event::RescaleWithdrawn { request: wish(self.job.graph(), parallelism).request, step })
+    }
+
     /// Checkpoint 1 of two running tasks is completed.
     fn with_checkpoint() -> Self {
         let mut f = Fixture::with(Apart, losses_only(), every_second());
@@ -142,6 +146,37 @@ fn without_slots_in_time_the_job_goes_on_and_says_so() {
     assert_eq!(newest.root.kind, ExceptionKind::RescaleGivenUp);
     assert_eq!(newest.root.text, format!("the job keeps its parallelism: {reason}"));
     assert_eq!(f.want(1), ["timer Rescale", "reserve 2", "timer Checkpoint"], "another wish may come");
+}
+
+const WITHDRAWN: &str = "record given up: a later request has replaced the rescale";
+
+#[test]
+fn a_rescale_that_waits_for_slots_makes_way_for_another() {
+    let mut f = Fixture::with_checkpoint();
+    f.want(9);
+    f.apply(Event::SlotsMissing("needs 7 slots, 1 is free".to_owned()));
+    assert!(f.withdraw(8, RescaleStep::Wanted).is_empty(), "that is another rescale");
+    assert_eq!(f.withdraw(9, RescaleStep::Wanted), [WITHDRAWN, "want 0"]);
+    assert_eq!((f.job.status(), f.job.waiting_for(), f.job.exceptions().len()), (JobStatus::Running, "", 0));
+    assert!(f.want(9).is_empty(), "the log has it as wanted until the withdrawal is committed");
+    assert_eq!(f.want(3), ["want 1", "timer Slots"]);
+    assert!(f.apply(Event::TimerFired(Timer::Slots(2))).is_empty(), "the new rescale has its own timeout");
+}
+
+#[test]
+fn a_rescale_that_has_stopped_the_tasks_is_withdrawn_only_if_it_lacks_slots() {
+    let mut f = Fixture::with_checkpoint();
+    f.want(3);
+    f.apply(Event::SlotsGranted(vec![at("c", 0)]));
+    f.ready("c");
+    f.take_checkpoint(2);
+    assert!(f.withdraw(3, RescaleStep::Wanted).is_empty());
+    f.stopped();
+    f.lose("c");
+    f.recorded(IntentKind::Reshape, 71);
+    assert!(f.withdraw(3, RescaleStep::Wanted).is_empty(), "the feature gate was not checked for this step");
+    assert_eq!(f.withdraw(3, RescaleStep::Reshaped), [WITHDRAWN]);
+    assert_eq!(f.want(2).first().map(String::as_str), Some("record stop"));
 }
 
 /// Slots may be lost on the way. A job that ran fails for a wish neither then.

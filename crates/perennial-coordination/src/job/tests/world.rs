@@ -71,6 +71,8 @@ enum Act {
     Cancel,
     /// A user wants this parallelism. The largest needs more slots than there are.
     Rescale(u32),
+    /// A user wants to replace the newest rescale.
+    WithdrawRescale,
     /// The newest wait for slots is over, while a rescale is under way.
     EndSlotWait,
     /// A user wants a snapshot.
@@ -101,6 +103,7 @@ fn act() -> impl Strategy<Value = Act> {
         6 => Just(Act::Write),
         4 => Just(Act::Due),
         2 => (1u32..8).prop_map(Act::Rescale),
+        2 => Just(Act::WithdrawRescale),
         1 => Just(Act::EndSlotWait),
         3 => asked().prop_map(Act::Ask),
     ]
@@ -477,7 +480,7 @@ impl World {
                         rescale.step = RescaleStep::Reshaped;
                     }
                     RescaleMove::GiveUp { reason } => {
-                        assert_eq!(rescale.step, RescaleStep::Wanted);
+                        assert!(matches!(rescale.step, RescaleStep::Wanted | RescaleStep::Reshaped), "{rescale:?}");
                         (rescale.step, rescale.given_up) = (RescaleStep::Done, Some(reason));
                     }
                     RescaleMove::Finish => {
@@ -773,6 +776,11 @@ impl World {
                 }
             }
             Act::EndSlotWait => {}
+            Act::WithdrawRescale => {
+                if let Some(Rescale { request, step, .. }) = self.log.rescale {
+                    self.tell(Event::RescaleWithdrawn { request, step });
+                }
+            }
             Act::Ask(kind) => self.ask(kind),
             Act::Break(_) | Act::Return(_) | Act::GiveUp(_) | Act::EndReconciliation => {}
         }

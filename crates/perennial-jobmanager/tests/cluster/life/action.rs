@@ -15,6 +15,8 @@ pub(super) enum Action {
     Abort,
     /// Rescales the job, not the deployment.
     Rescale(u32),
+    /// Requests the first parallelism, and at once the second.
+    ReplaceRescale(u32, u32),
     Stop,
     Cancel,
     Delete,
@@ -116,7 +118,7 @@ impl Life {
 }
 
 /// Generators of actions. One that is listed twice is twice as likely.
-const KINDS: [fn(&mut StdRng) -> Action; 28] = [
+const KINDS: [fn(&mut StdRng) -> Action; 29] = [
     |_| Action::Deploy(Change::Program(UpgradeMode::LastState)),
     |_| Action::Deploy(Change::Program(UpgradeMode::Savepoint)),
     |_| Action::Deploy(Change::Program(UpgradeMode::Stateless)),
@@ -129,6 +131,7 @@ const KINDS: [fn(&mut StdRng) -> Action; 28] = [
     |_| Action::RollBack,
     |_| Action::Abort,
     |random| Action::Rescale(random.random_range(1..=4)),
+    |random| Action::ReplaceRescale(random.random_range(1..=4), random.random_range(1..=4)),
     |_| Action::Stop,
     |random| if random.random() { Action::Cancel } else { Action::Delete },
     |_| Action::Savepoint,

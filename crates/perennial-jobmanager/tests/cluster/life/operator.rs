@@ -225,11 +225,10 @@ impl Operator {
                 self.version.program.output = self.deletions;
                 self.desired.parallelism_limit = None;
             }
-            (Action::Rescale(wanted), Some(job)) => {
-                let rescaled =
-                    self.cluster.dispatcher().rescale_job(job, RequestId::random(), Parallelism::Job(wanted)).await;
-                self.desired.rescaled.insert(job, rescaled.is_ok().then_some(wanted));
-                self.note(rescaled);
+            (Action::Rescale(wanted), Some(job)) => self.rescale(job, wanted).await,
+            (Action::ReplaceRescale(first, second), Some(job)) => {
+                self.rescale(job, first).await;
+                self.rescale(job, second).await;
             }
             (Action::Stop, Some(job)) => {
                 if self.snapshot(job, SnapshotKind::Suspend { drain: false }).await.is_some() {
@@ -322,6 +321,12 @@ impl Operator {
             self.desired.forget_rescales();
         }
         Some(plan)
+    }
+
+    async fn rescale(&mut self, job: JobId, wanted: u32) {
+        let rescaled = self.cluster.dispatcher().rescale_job(job, RequestId::random(), Parallelism::Job(wanted)).await;
+        self.desired.rescaled.insert(job, rescaled.is_ok().then_some(wanted));
+        self.note(rescaled);
     }
 
     /// Returns `None` if the job had ended before.

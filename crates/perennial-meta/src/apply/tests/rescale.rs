@@ -107,6 +107,20 @@ fn a_wish_is_given_up_before_or_after_the_graph_has_changed() {
 }
 
 #[test]
+fn a_rescale_is_withdrawn_after_the_graph_has_changed_only_behind_the_feature_gate() {
+    let mut map = running();
+    map.run(want(7, 4));
+    map.run(advance(7, stop(None)));
+    map.run(advance(7, RescaleMove::Reshape { first_attempt: 4 }));
+    let withdraw = || advance(7, RescaleMove::GiveUp { reason: "replaced".to_owned() });
+    assert_eq!(map.run(withdraw()), Outcome::NoSuchRescale(job(1)));
+    map.run(Command::RequireLevel { level: 8 });
+    assert_eq!(map.run(withdraw()), Outcome::Done);
+    assert_eq!((parallelism(&map), map.head(job(1)).status), (4, JobStatus::Restarting));
+    assert_eq!(map.run(want(8, 2)), Outcome::Done);
+}
+
+#[test]
 fn what_a_job_has_already_is_done_at_once_and_a_job_that_ends_takes_no_wish() {
     let mut map = running();
     assert_eq!(map.run(want(7, 2)), Outcome::Done);

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use perennial_client::query::{self, JobOverview};
-use perennial_client::{SnapshotStatus, StateAge};
+use perennial_client::{JobSummary, SnapshotStatus, StateAge};
 use perennial_types::config::{Origin, options};
 use perennial_types::{JobId, JobStatus, Rescale};
 
@@ -28,16 +28,16 @@ pub(super) fn summary(context: &Context<'_>, job: &JobOverview, age: Option<Stat
         @if age.is_some() {
             p.note.warn { (context.text("No leader is reachable. This is the last known state; running tasks continue.", "目前沒有 leader 回應。以下是這個 JobManager 所知的狀態；作業仍繼續執行。")) }
         }
-        @if let Some(rescale) = &job.rescale { (rescaled(context, rescale)) }
+        @if let Some(rescale) = &job.rescale { (rescaled(context, summary, rescale)) }
     }
 }
 
 /// A wish for another parallelism that is under way or was given up.
-fn rescaled(context: &Context<'_>, rescale: &Rescale) -> Markup {
+fn rescaled(context: &Context<'_>, job: &JobSummary, rescale: &Rescale) -> Markup {
     html! {
         @if let Some(reason) = &rescale.given_up {
             p.note.warn { (context.text("Rescaling failed", "未能調整平行度")) ": " (reason) }
-        } @else if rescale.is_under_way() {
+        } @else if job.pending_rescale(Some(rescale)).is_some() {
             @let most = rescale.wanted.iter().map(|(_, parallelism)| *parallelism).max().unwrap_or_default();
             p.note { (context.text("Rescaling to parallelism", "正在調整平行度為")) " " (most) }
         }
@@ -96,6 +96,9 @@ pub(super) fn actions(context: &Context<'_>, job: &JobOverview, has_deployment: 
         (savepoint.render(context))
         (parts::action(&to("checkpoint"), context.text("Checkpoint", "建立檢查點"), html! {}))
         (rescale.render(context))
+        @if job.summary.pending_rescale(job.rescale.as_ref()).is_some_and(|pending| pending.given_up.is_none()) {
+            (parts::action(&to("withdraw-rescale"), context.text("Withdraw rescale", "撤回平行度調整"), html! {}))
+        }
         @if context.config.get(&options::WEB_CANCEL_ENABLE) { (cancel.render(context)) }
     } }
 }
