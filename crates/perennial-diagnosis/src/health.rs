@@ -7,6 +7,7 @@ mod automation;
 mod barrier;
 mod jobs;
 mod members;
+mod outages;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use perennial_types::JobManagerId;
 use crate::{Symptoms, first_line, span};
 
 pub use self::automation::{Automation, Backups, with_automation, with_drill};
+pub use self::outages::with_outages;
 pub use self::storage::with_storage;
 
 /// A member's own view of the group, or why it has not answered.

@@ -28,7 +28,7 @@ pub use self::autoscaler::{Autoscaler, AutoscalerSettings, Observation, ScalingR
 pub use self::bottleneck::{BACK_PRESSURED_MIN, bottleneck};
 pub use self::health::{
     Automation, Backups, Facts, LeaderFacts, Reply, health, with_artifacts, with_automation, with_blocked_rollouts,
-    with_drill, with_provisioning, with_rollouts, with_storage,
+    with_drill, with_outages, with_provisioning, with_rollouts, with_storage,
 };
 pub use self::links::{LinkEndpoint, LinkMonitor};
 

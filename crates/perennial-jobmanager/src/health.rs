@@ -11,7 +11,7 @@ use perennial_base::{TaskGroup, boxed, next_output, unix_ms};
 use perennial_blobs::Lagging;
 use perennial_diagnosis::{
     Automation, Facts, LeaderFacts, Reply, health, with_artifacts, with_automation, with_blocked_rollouts, with_drill,
-    with_provisioning, with_rollouts, with_storage,
+    with_outages, with_provisioning, with_rollouts, with_storage,
 };
 use perennial_meta::MetaStore;
 use perennial_rpc::dispatcher::query::{self, ClusterHealth};
@@ -23,6 +23,7 @@ use tokio::task::JoinSet;
 
 use crate::artifacts::replicas_below_majority;
 use crate::dispatcher::Local;
+use crate::error::unreadable;
 use crate::lag::LagMonitor;
 use crate::leader::Leader;
 use crate::provisioning::Status;
@@ -209,6 +210,7 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
     verdict = with_blocked_rollouts(verdict, &leader.deployments.blocked_rollouts()?);
     verdict = with_storage(verdict, &lock(&local.peers.state).disks, &count.backlogs);
     verdict = with_artifacts(verdict, &replicas_below_majority(&local.meta));
+    verdict = with_outages(verdict, &local.meta.state().outages().map_err(unreadable)?, &jobs, now_ms);
     verdict = leader.taskmanagers.links.monitor().add_reasons(verdict);
     let mut requested = None;
     if leader.settings.provisioning.is_some() {

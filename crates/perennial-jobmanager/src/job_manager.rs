@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use perennial_base::{BoxFuture, OnError, TaskFailure, TaskGroup, Threads};
+use perennial_base::{BoxFuture, OnError, TaskFailure, TaskGroup, Threads, unix_ms};
 use perennial_blobs::{BlobHandle, BlobStore, Repair};
 use perennial_meta::{Command, ConfigError, LeadershipView, MetaConfig, MetaStore, OpenError, rpc_port};
 use perennial_rpc::artifact::ArtifactServer;
 use perennial_rpc::attendance::AttendanceServer;
 use perennial_rpc::blob::{BlobPeers, BlobServer};
 use perennial_rpc::dispatcher::DispatcherServer;
+use perennial_rpc::dispatcher::query::{OutageEvent, QuorumLoss};
 use perennial_rpc::group::GroupServer;
 use perennial_rpc::taskmanager::TaskManagerServer;
 use perennial_rpc::transport::{self, Port};
@@ -38,6 +39,7 @@ use crate::health::Peers;
 use crate::leader::Leader;
 use crate::maintenance::Maintenance;
 use crate::metrics::{self, JobManagerMetrics};
+use crate::outages::contacts::Contacts;
 use crate::provisioning::{Provisioning, ProvisioningError};
 use crate::resource_manager::connection::Attachments;
 use crate::role::{Role, Standby, while_leading};
@@ -164,6 +166,7 @@ impl JobManager {
                 peers,
                 blobs.lagging(),
             );
+            let contacts = Contacts::spawn(&tasks, &data_dir, meta.clone());
             let local = Local {
                 this,
                 meta: meta.clone(),
@@ -174,6 +177,7 @@ impl JobManager {
                 peers: Peers::spawn(&tasks, meta.clone(), watched.clone(), blobs.lagging()),
                 repair: repair.clone(),
                 backups,
+                contacts: contacts.clone(),
             };
             let detector = settings.failure_detector.clone();
             let attachments = Attachments {
@@ -220,7 +224,7 @@ impl JobManager {
             let monitor = FailureMonitor { detector, role: watched.clone(), meta: meta.clone() };
             tasks.spawn_until_stopped("failure-monitor", monitor.run());
             let ended = EndedJobs::default();
-            let roles = play_roles(this, role, meta.clone(), settings, ended.clone(), tasks.clone());
+            let roles = play_roles(this, role, meta.clone(), settings, ended.clone(), contacts, tasks.clone());
             tasks.spawn("roles", OnError::StopProcess, roles);
             maintenance.spawn(&tasks, meta.clone(), watched.clone());
             let schedule = Arc::new(Schedule {
@@ -286,17 +290,22 @@ async fn play_roles(
     meta: MetaStore,
     settings: Arc<Settings>,
     ended: EndedJobs,
+    contacts: Contacts,
     tasks: TaskGroup,
 ) -> Result<(), TaskFailure> {
     let mut leadership = meta.leadership();
     let mut leading: Option<Arc<Leader>> = None;
     let mut served = None;
+    // The epoch in which this member has stopped serving, and its last contact with a quorum before that.
+    let mut interrupted = None;
     let follow = async {
         loop {
             let view = leadership.borrow_and_update().clone();
             if leading.as_ref().is_none_or(|leader| Some(leader.leadership.epoch) != view.serving) {
                 role.send_replace(standby(this, &view));
                 if let Some(leader) = leading.take() {
+                    let silence = meta.last_contact().unwrap_or_default();
+                    interrupted = Some((leader.leadership.epoch, unix_ms().saturating_sub(silence.as_millis() as u64)));
                     leader.leadership.stop().await;
                 }
                 if let Some(epoch) = view.serving {
@@ -313,8 +322,14 @@ async fn play_roles(
                         }
                         Ok(()) = leadership.changed() => continue,
                     }
-                    match Leader::start(epoch, meta.clone(), Arc::clone(&settings), ended.clone()).await {
+                    match Leader::start(epoch, meta.clone(), Arc::clone(&settings), ended.clone(), contacts.clone())
+                        .await
+                    {
                         Ok(leader) => {
+                            if let Some((_, start_ms)) = interrupted.take().filter(|(during, _)| *during == epoch) {
+                                let loss = QuorumLoss { epoch, start_ms, end_ms: unix_ms() };
+                                leader.outages.record(OutageEvent::QuorumRegained(loss));
+                            }
                             role.send_replace(Role::Leader(Arc::clone(&leader)));
                             leading = Some(leader);
                         }

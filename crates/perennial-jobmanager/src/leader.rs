@@ -18,6 +18,8 @@ use crate::dispatcher::ended::EndedJobs;
 use crate::dispatcher::{Dispatcher, recover, retention};
 use crate::job_master::masters::Masters;
 use crate::leadership::Leadership;
+use crate::outages::OutageRecorder;
+use crate::outages::contacts::Contacts;
 use crate::resource_manager::taskmanagers::TaskManagers;
 use crate::settings::Settings;
 use crate::sql_gateway::SqlGateway;
@@ -39,6 +41,7 @@ pub(crate) struct Leader {
     pub(crate) deployments: Arc<Deployments>,
     pub(crate) sql_gateway: Arc<SqlGateway>,
     pub(crate) restore: Arc<TakeoverCoordinator>,
+    pub(crate) outages: OutageRecorder,
 }
 
 impl Leader {
@@ -48,6 +51,7 @@ impl Leader {
         meta: MetaStore,
         settings: Arc<Settings>,
         ended: EndedJobs,
+        contacts: Contacts,
     ) -> Result<Arc<Self>, ReadError> {
         let begun = Instant::now();
         let mut applied = meta.applied();
@@ -70,7 +74,8 @@ impl Leader {
         let leadership = Arc::new(Leadership::new(epoch, cluster, index, meta));
         let masters = Arc::<Masters>::default();
         let expected = awaited.taskmanagers.clone();
-        let taskmanagers = TaskManagers::start(&leadership, &settings, &masters, ledger, expected);
+        let outages = OutageRecorder::start(&leadership);
+        let taskmanagers = TaskManagers::start(&leadership, &settings, &masters, ledger, expected, outages.clone());
         let dispatcher = Dispatcher::start(&leadership, &settings, &taskmanagers, &masters, &ended, &takeover);
         let autoscalers = Arc::new(Autoscalers::new(Arc::clone(&dispatcher)));
         let deployments = Deployments::new(&leadership, &settings, &dispatcher, &taskmanagers, &takeover);
@@ -87,8 +92,14 @@ impl Leader {
         leadership.spawn("deployments", deployments::supervise(Arc::clone(&deployments)));
         leadership.spawn("takeover", Arc::clone(&restore).run());
         let sessions = Arc::clone(&taskmanagers.sessions);
-        let timer =
-            FailoverTimer { leadership: Arc::clone(&leadership), sessions, masters: Arc::clone(&masters), ended };
+        let timer = FailoverTimer {
+            leadership: Arc::clone(&leadership),
+            sessions,
+            masters: Arc::clone(&masters),
+            ended,
+            contacts,
+            outages: outages.clone(),
+        };
         timer.start(awaited);
         dispatcher.clean_up_ended();
         info!(%epoch, jobs, elapsed_ms = begun.elapsed().as_millis() as u64, "leading");
@@ -102,6 +113,7 @@ impl Leader {
             deployments,
             sql_gateway,
             restore,
+            outages,
         }))
     }
 }

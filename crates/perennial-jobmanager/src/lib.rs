@@ -51,6 +51,7 @@ mod leader;
 mod leadership;
 mod maintenance;
 mod metrics;
+mod outages;
 mod provisioning;
 mod resource_manager;
 mod role;

@@ -15,12 +15,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use perennial_base::unix_ms;
 use perennial_coordination::execution_graph::Assignment;
 use perennial_coordination::failure_detector::{self, FailureDetector, should_move};
 use perennial_coordination::job::Event;
 use perennial_coordination::provisioning::{Provisioner, Target};
 use perennial_coordination::slot::{Fault, Ledger, Priority};
 use perennial_rpc::dispatcher::TaskManagerSummary;
+use perennial_rpc::dispatcher::query::{OutageEvent, TaskManagerLoss};
 use perennial_rpc::taskmanager::ToTaskManager;
 use perennial_types::{AllocationId, ClusterId, Incarnation, JobId, LeaderEpoch, TaskManagerId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -30,6 +32,7 @@ use tracing::{info, warn};
 use crate::failure_detector::FailureDetectorHandle;
 use crate::job_master::masters::{Mail, Masters};
 use crate::leadership::Leadership;
+use crate::outages::OutageRecorder;
 use crate::provisioning::Status;
 use crate::settings::Settings;
 use session::{Session, Sessions};
@@ -199,6 +202,9 @@ pub(crate) struct ResourceManager {
     provider_status: Option<Status>,
     requested_taskmanagers: Option<u32>,
     known: BTreeMap<TaskManagerId, Known>,
+    /// TaskManagers with tasks from before this leadership, until they register or count as lost.
+    expected: BTreeSet<TaskManagerId>,
+    outages: OutageRecorder,
     started: Instant,
     offers: HashMap<JobId, watch::Sender<Offer>>,
     /// Shared with JobMasters, which send commands through it.
@@ -217,10 +223,11 @@ impl ResourceManager {
         expected: BTreeSet<TaskManagerId>,
         sessions: Arc<Sessions>,
         masters: Arc<Masters>,
+        outages: OutageRecorder,
     ) -> (Self, ResourceManagerHandle) {
         let (sender, inbox) = mpsc::channel(INBOX_CAPACITY);
         let (known, offers) = (BTreeMap::new(), HashMap::new());
-        settings.failure_detector.apply(failure_detector::Event::Elected { expected });
+        settings.failure_detector.apply(failure_detector::Event::Elected { expected: expected.clone() });
         let this = Self {
             cluster: leadership.cluster,
             epoch: leadership.epoch,
@@ -232,6 +239,8 @@ impl ResourceManager {
             requested_taskmanagers: None,
             ledger,
             known,
+            expected,
+            outages,
             started: Instant::now(),
             offers,
             sessions,
@@ -342,7 +351,7 @@ impl ResourceManager {
         self.ledger.lose(taskmanager);
         let held = self.ledger.jobs_on(taskmanager).filter_map(|job| self.masters.get(job));
         let candidates = held.filter(|master| {
-            let age = master.view.borrow().checkpoint_age(perennial_base::unix_ms());
+            let age = master.view.borrow().checkpoint_age(unix_ms());
             let has_leases = jobs_with_leases.contains(&master.about.job);
             should_move(has_leases, master.about.checkpointing.when.interval, age, self.heartbeat_timeout)
         });
@@ -374,6 +383,12 @@ impl ResourceManager {
             warn!(taskmanager = %id, problem, "TaskManager cannot start executor processes, which run the jobs' \
                 tasks, and so offers no slots");
         }
+        if let Some(old) = self.known.get(&id).filter(|old| old.session.incarnation != session.incarnation) {
+            let silence = self.detector.silence(&id).unwrap_or_default();
+            self.record_loss_of(&old.session, silence, "its process ended or hung, and a new one took its name");
+        }
+        self.expected.remove(&id);
+        self.outages.record(OutageEvent::TaskManagerRegistered { taskmanager: id.clone(), at_ms: unix_ms() });
         self.detector.apply(failure_detector::Event::Registered { taskmanager: id.clone(), session: session.number });
         if let Some(old) = self.sessions.insert(Arc::clone(&session)) {
             if old.incarnation != session.incarnation {
@@ -456,6 +471,7 @@ impl ResourceManager {
 
     /// Removes the TaskManagers that the detector declares lost.
     fn lose_silent(&mut self) {
+        self.record_absent();
         let lost = self.detector.with(FailureDetector::take_lost);
         if lost.is_empty() {
             return;
@@ -468,6 +484,7 @@ impl ResourceManager {
                 false => format!("no heartbeat for {timeout} (heartbeat.timeout)"),
             };
             warn!(%taskmanager, reason, "TaskManager lost");
+            self.record_loss_of(&session, self.heartbeat_timeout, &reason);
             if let Some(provisioner) = &mut self.provisioner {
                 provisioner.mark_lost(taskmanager.clone(), self.started.elapsed());
             }
@@ -477,6 +494,33 @@ impl ResourceManager {
             self.tell_all(Event::TaskManagerLost { taskmanager, reason });
         }
         self.grant();
+    }
+
+    /// Records the TaskManagers that were lost together with the previous leader, or while there was none. Their jobs notice that themselves.
+    fn record_absent(&mut self) {
+        let waited = self.started.elapsed();
+        if waited >= self.heartbeat_timeout {
+            for taskmanager in std::mem::take(&mut self.expected) {
+                let timeout = perennial_types::format_duration(self.heartbeat_timeout);
+                let reason = format!("it did not register with the new leader within {timeout} (heartbeat.timeout)");
+                info!(%taskmanager, reason, "TaskManager lost");
+                self.record_loss(taskmanager, waited, reason);
+            }
+        }
+    }
+
+    /// A TaskManager that was drained, or released by the provisioner, is expected to stop.
+    fn record_loss_of(&self, session: &Session, silence: Duration, reason: &str) {
+        let is_drained = session.slots == 0 && session.unfit.is_none();
+        if !is_drained && !self.ledger.is_cordoned(&session.taskmanager) {
+            self.record_loss(session.taskmanager.clone(), silence, reason.to_owned());
+        }
+    }
+
+    fn record_loss(&self, taskmanager: TaskManagerId, silence: Duration, reason: String) {
+        let at_ms = unix_ms().saturating_sub(silence.as_millis() as u64);
+        let loss = TaskManagerLoss { taskmanager, epoch: self.epoch, at_ms, reason, returned_ms: None };
+        self.outages.record(OutageEvent::TaskManagerLost(loss));
     }
 
     /// Tells every JobMaster, in a task of its own: that may wait for them, which this one never does. A JobMaster compares

@@ -101,6 +101,13 @@ pub(crate) fn apply(view: &impl View, entry: EntryId, command: Command) -> Appli
         Command::RecordTakeOver { epoch, take_over } => {
             Ok((Outcome::Done, vec![put::<kv::take_over::TakeOvers>(&epoch, &take_over)]))
         }
+        Command::RecordOutage(event) => {
+            let mut outages = read::<kv::outages::OutageRecord>(view, &())?.unwrap_or_default();
+            Ok(match outages.apply(event) {
+                true => (Outcome::Done, vec![put::<kv::outages::OutageRecord>(&(), &outages)]),
+                false => (Outcome::Ignored, Vec::new()),
+            })
+        }
         Command::ReserveCheckpoint { job, checkpoint, kind, directory, request, deleted, at_ms } => {
             let new = ReservedCheckpoint { id: checkpoint, kind, directory, request, at_ms };
             on_live_job(view, job, |_| checkpoint::reserve(view, job, new, &deleted))

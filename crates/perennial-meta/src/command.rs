@@ -5,6 +5,7 @@
 //! Stored form: one version byte, then postcard. `JobGraph` and `PlanRequest` are JSON inside it, because they gain
 //! fields over time and postcard cannot read a value that lacks one.
 
+use perennial_rpc::dispatcher::query::OutageEvent;
 use perennial_types::deployment::record::Deployment;
 use perennial_types::sql_catalog::{Entry, Name};
 use perennial_types::{
@@ -325,6 +326,8 @@ pub enum Command {
         /// Its restarts since its submission.
         restarts: u32,
     },
+    /// Adds to the record of outages. Needs level 8.
+    RecordOutage(OutageEvent),
 }
 
 /// A change of the SQL catalog.
@@ -455,6 +458,7 @@ impl Command {
             Self::EnableRebuilds => "EnableRebuilds",
             Self::RequireLevel { .. } => "RequireLevel",
             Self::CountRestarts { .. } => "CountRestarts",
+            Self::RecordOutage(_) => "RecordOutage",
             Self::ChangeCatalog { .. } => "ChangeCatalog",
             Self::StoreSqlSession { .. } => "StoreSqlSession",
         }

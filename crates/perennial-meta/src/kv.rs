@@ -34,6 +34,7 @@
 //! | `22` | [`catalog`] | name | an entry of the SQL catalog |
 //! | `23` | [`catalog`] | – | the catalog's version and latest requests |
 //! | `24` | [`sql_session`] | session | a session of the SQL gateway |
+//! | `25` | [`outages`] | – | the latest losses of the quorum and of TaskManagers |
 
 pub(crate) mod applied;
 pub(crate) mod artifact;
@@ -53,6 +54,7 @@ pub(crate) mod job_graph;
 pub(crate) mod leadership;
 pub(crate) mod level;
 pub(crate) mod membership;
+pub(crate) mod outages;
 pub(crate) mod predecessor;
 pub(crate) mod removed_member;
 pub(crate) mod request;

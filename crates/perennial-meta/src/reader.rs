@@ -1,5 +1,6 @@
 //! Reads of the applied state.
 
+use perennial_rpc::dispatcher::query::Outages;
 use perennial_types::deployment::record::Deployment;
 use perennial_types::sql_catalog::Catalog;
 use perennial_types::{
@@ -212,6 +213,11 @@ impl StateReader {
     /// How a leadership began, if its leader recorded it.
     pub fn take_over(&self, epoch: LeaderEpoch) -> Result<Option<TakeOver>, ReadError> {
         Ok(read::<kv::take_over::TakeOvers>(&Shared(&self.state), &epoch)?)
+    }
+
+    /// The latest losses of the quorum and of TaskManagers.
+    pub fn outages(&self) -> Result<Outages, ReadError> {
+        Ok(read::<kv::outages::OutageRecord>(&Shared(&self.state), &())?.unwrap_or_default())
     }
 
     /// Log index of the last entry applied.

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use perennial_base::version;
+use perennial_client::request::{Outages, SendRequest};
 use perennial_client::rest::{Leadership, Members, Overview, Transfer};
 use perennial_client::{Ask, query};
 use serde::Serialize;
@@ -94,7 +95,8 @@ pub(crate) struct Leaderships {
 /// The newest leaderships, newest first, as this member has applied them.
 pub(crate) async fn leaderships(State(web): Shared) -> Result<Json<Leaderships>, Refusal> {
     let leaderships = web.gateway.ask(query::Leaderships).await?;
-    Ok(Json(Leaderships { leaderships: leaderships.iter().map(Leadership::from).collect() }))
+    let outages = web.gateway.request(Outages).await.unwrap_or_default();
+    Ok(Json(Leaderships { leaderships: leaderships.iter().map(|one| Leadership::new(one, &outages)).collect() }))
 }
 
 /// The process answers. Never depends on a quorum: else a partition would restart every JobManager.

@@ -1,9 +1,10 @@
 //! The cluster as a whole, and its group of JobManagers.
 
 use perennial_base::version;
+use perennial_rpc::dispatcher::query::Outages;
 use perennial_rpc::dispatcher::{ClusterStatus, JobSummary, LeadershipSummary, MemberSummary, TaskManagerSummary};
 use perennial_rpc::group::{GroupMember, LeaderTransfer};
-use perennial_types::{ClusterId, JobManagerId, JobStatus, LeaderEpoch, TakeOver};
+use perennial_types::{ClusterId, JobManagerId, JobStatus, LeaderEpoch, TakeOver, TaskManagerId};
 use serde::Serialize;
 
 /// Flink's `ClusterOverviewWithVersion`.
@@ -121,6 +122,27 @@ pub struct Leadership {
     start_time: u64,
     #[serde(flatten)]
     beginning: Option<Beginning>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    quorum_losses: Vec<LostQuorum>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    lost_taskmanagers: Vec<LostTaskManager>,
+}
+
+/// A period without a quorum, right before a leadership or during it.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct LostQuorum {
+    start_time: u64,
+    end_time: u64,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct LostTaskManager {
+    id: TaskManagerId,
+    time: u64,
+    reason: String,
+    return_time: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -136,9 +158,25 @@ struct Beginning {
     jobs_restarted: u32,
 }
 
-impl From<&LeadershipSummary> for Leadership {
-    fn from(&LeadershipSummary { epoch, leader, at_ms, take_over }: &LeadershipSummary) -> Self {
-        Self { epoch, leader, start_time: at_ms, beginning: take_over.map(Beginning::from) }
+impl Leadership {
+    /// A leadership with the outages that it has recorded.
+    pub fn new(&LeadershipSummary { epoch, leader, at_ms, take_over }: &LeadershipSummary, outages: &Outages) -> Self {
+        let quorum_losses = outages.quorum_losses.iter().filter(|loss| loss.epoch == epoch);
+        let quorum_losses = quorum_losses.map(|loss| LostQuorum { start_time: loss.start_ms, end_time: loss.end_ms });
+        let lost = outages.taskmanager_losses.iter().filter(|loss| loss.epoch == epoch).map(|loss| LostTaskManager {
+            id: loss.taskmanager.clone(),
+            time: loss.at_ms,
+            reason: loss.reason.clone(),
+            return_time: loss.returned_ms,
+        });
+        Self {
+            epoch,
+            leader,
+            start_time: at_ms,
+            beginning: take_over.map(Beginning::from),
+            quorum_losses: quorum_losses.collect(),
+            lost_taskmanagers: lost.collect(),
+        }
     }
 }
 

@@ -1,5 +1,7 @@
-//! `perennial raft history`: past leaderships and how they began.
+//! `perennial raft history`: past leaderships and how they began, and outages.
 
+use perennial_client::query::Outages;
+use perennial_client::request::{self, SendRequest};
 use perennial_client::rest::Leadership;
 use perennial_client::{Ask, LeadershipSummary, query};
 use perennial_types::{Configuration, JobManagerId, TakeOver};
@@ -11,11 +13,35 @@ use crate::{output, settings};
 pub(crate) async fn run(format: Format, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
     let client = settings::client(global, config).await?;
     let (leaderships, cluster) = (client.ask(query::Leaderships).await?, client.ask(query::Cluster).await?);
-    let answer: Vec<Leadership> = leaderships.iter().map(Leadership::from).collect();
+    // A JobManager of the previous release has no such record.
+    let outages = client.request(request::Outages).await.unwrap_or_default();
+    let answer: Vec<Leadership> = leaderships.iter().map(|one| Leadership::new(one, &outages)).collect();
     output::show(format, leaderships.iter().map(|one| one.epoch), &answer, || {
-        table(&leaderships, |id| cluster.name_of(id)).join("\n")
+        let leaderships = table(&leaderships, |id| cluster.name_of(id)).join("\n");
+        match outage_rows(&outages) {
+            rows if rows.is_empty() => leaderships,
+            rows => {
+                format!("{leaderships}\n\n{}", output::table(["LOST", "SINCE", "UNTIL", "DURATION", "REASON"], rows))
+            }
+        }
     })?;
     Ok(Exit::Done)
+}
+
+/// One row for each outage, newest first.
+fn outage_rows(outages: &Outages) -> Vec<[String; 5]> {
+    let row = |what: String, start_ms: u64, end_ms: Option<u64>, reason: &str| {
+        let duration = end_ms.map(|end_ms| format!("{:.1} s", end_ms.saturating_sub(start_ms) as f64 / 1e3));
+        let [until, duration] = [end_ms.map(output::date), duration].map(|cell| cell.unwrap_or_else(|| "-".to_owned()));
+        (start_ms, [what, output::date(start_ms), until, duration, reason.to_owned()])
+    };
+    let quorum = outages.quorum_losses.iter();
+    let quorum = quorum.map(|it| row("quorum".to_owned(), it.start_ms, Some(it.end_ms), "no leader had a quorum"));
+    let lost = outages.taskmanager_losses.iter();
+    let lost = lost.map(|it| row(format!("TaskManager {}", it.taskmanager), it.at_ms, it.returned_ms, &it.reason));
+    let mut rows: Vec<_> = quorum.chain(lost).collect();
+    rows.sort_by_key(|(start_ms, _)| std::cmp::Reverse(*start_ms));
+    rows.into_iter().map(|(_, row)| row).collect()
 }
 
 /// One line a leadership. Phases are milliseconds since contact with the leader before was lost.
@@ -61,9 +87,22 @@ fn table(leaderships: &[LeadershipSummary], name_of: impl Fn(JobManagerId) -> St
 
 #[cfg(test)]
 mod tests {
-    use perennial_types::{ElectionCause, LeaderEpoch};
+    use perennial_client::query::{QuorumLoss, TaskManagerLoss};
+    use perennial_types::{ElectionCause, LeaderEpoch, TaskManagerId};
 
     use super::*;
+
+    #[test]
+    fn outages_are_listed_newest_first_with_their_length() {
+        let (epoch, taskmanager, reason) = (LeaderEpoch(2), TaskManagerId("tm-2".to_owned()), "silent".to_owned());
+        let outages = Outages {
+            quorum_losses: vec![QuorumLoss { epoch, start_ms: 1000, end_ms: 50_000 }],
+            taskmanager_losses: vec![TaskManagerLoss { taskmanager, epoch, at_ms: 61_000, reason, returned_ms: None }],
+        };
+        let rows = outage_rows(&outages).into_iter().map(|[what, _, _, duration, reason]| [what, duration, reason]);
+        let expected = [["TaskManager tm-2", "-", "silent"], ["quorum", "49.0 s", "no leader had a quorum"]];
+        assert_eq!(rows.collect::<Vec<_>>(), expected);
+    }
 
     #[test]
     fn a_leadership_is_a_line_with_its_phases_in_milliseconds() {

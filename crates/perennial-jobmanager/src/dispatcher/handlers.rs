@@ -14,6 +14,7 @@ use perennial_types::sql_catalog::Change;
 
 use super::Local;
 use super::retained::retained_snapshots;
+use crate::error::unreadable;
 use crate::health;
 use crate::leader::Leader;
 
@@ -86,6 +87,8 @@ pub(super) async fn handle(
         AnyRequest::ReplicatedBytes(request::ReplicatedBytes(digest)) => {
             AnyResponse::ReplicatedBytes(local.artifacts.replicated_bytes(digest))
         }
+        AnyRequest::Outages(_) => AnyResponse::Outages(local.meta.state().outages().map_err(unreadable)?),
+        AnyRequest::LastContact(request::LastContact(epoch)) => AnyResponse::LastContact(local.contacts.last(epoch)),
         AnyRequest::CheckSavepoint(request::CheckSavepoint(location)) => {
             dispatcher()?.check_savepoint(location).await.map(AnyResponse::CheckSavepoint)?
         }

@@ -20,6 +20,8 @@ use crate::artifacts::ArtifactHandle;
 use crate::backup::ScheduleStatus;
 use crate::error::unreadable;
 use crate::health::Peers;
+use crate::outages::QUORUM_LOSS_MIN;
+use crate::outages::contacts::Contacts;
 use crate::room::Room;
 
 /// This member as others see it, with or without a leader.
@@ -36,6 +38,7 @@ pub(crate) struct Local {
     pub(crate) repair: Repair,
     pub(crate) peers: Peers,
     pub(crate) backups: watch::Receiver<ScheduleStatus>,
+    pub(crate) contacts: Contacts,
 }
 
 impl Local {
@@ -74,6 +77,8 @@ impl Local {
             voter: member.voter,
             lag: member.lag,
         });
+        // A recent contact of an earlier process would make this one count as healthy before it has heard a leader.
+        let before_restart = || self.contacts.age().filter(|age| *age > QUORUM_LOSS_MIN);
         Ok(ClusterStatus {
             cluster: self.meta.cluster(),
             from: self.this,
@@ -82,7 +87,7 @@ impl Local {
             applied: self.meta.state().applied(),
             members: members.collect(),
             own: self.own_status(),
-            age_ms: self.age().age_ms,
+            age_ms: self.age().age_ms.or_else(|| Some(before_restart()?.as_millis() as u64)),
         })
     }
 

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use perennial_base::boxed;
 use perennial_base::{next_output, unix_ms};
 use perennial_meta::{Beginning, Command};
-use perennial_types::{JobId, JobStatus, TakeOver, TaskManagerId};
+use perennial_rpc::dispatcher::query::{OutageEvent, QuorumLoss};
+use perennial_types::{ElectionCause, JobId, JobStatus, TakeOver, TaskManagerId};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -17,6 +18,8 @@ use tracing::{info, warn};
 use crate::dispatcher::ended::EndedJobs;
 use crate::job_master::masters::Masters;
 use crate::leadership::Leadership;
+use crate::outages::contacts::Contacts;
+use crate::outages::{OutageRecorder, QUORUM_LOSS_MIN};
 use crate::resource_manager::session::Sessions;
 
 /// A phase that takes longer is not recorded.
@@ -39,6 +42,8 @@ pub(super) struct FailoverTimer {
     pub(super) sessions: Arc<Sessions>,
     pub(super) masters: Arc<Masters>,
     pub(super) ended: EndedJobs,
+    pub(super) contacts: Contacts,
+    pub(super) outages: OutageRecorder,
 }
 
 impl FailoverTimer {
@@ -90,11 +95,12 @@ impl FailoverTimer {
         };
         // Concurrent, so that a slow write does not lengthen a phase.
         let record = async {
+            let gap = self.measure_outage(beginning, take_over).await;
             let mut is_last = false;
             while !is_last {
                 is_last = timeout(RECORD_INTERVAL, ended.cancelled()).await.is_ok();
                 if measured.has_changed().unwrap_or(false) {
-                    take_over = *measured.borrow_and_update();
+                    take_over = with_gap(*measured.borrow_and_update(), gap);
                     (take_over.jobs_adopted, take_over.jobs_restarted) = self.count_adopted(&awaited.jobs);
                     self.write_take_over(take_over).await;
                 }
@@ -102,6 +108,26 @@ impl FailoverTimer {
         };
         tokio::join!(boxed(measure), boxed(record));
         info!(epoch = %self.leadership.epoch, %cause, ?take_over, "took over");
+    }
+
+    /// Records the time before this leadership if it was an outage. Returns the time from the last quorum until the election, unless
+    /// `measured` is more precise: this member's own measurement begins at its start at the earliest.
+    async fn measure_outage(&self, beginning: Beginning, measured: TakeOver) -> Option<Duration> {
+        let Beginning { epoch, cause, elected, .. } = beginning;
+        let leaderships = self.leadership.meta.state().leaderships().ok()?;
+        let previous =
+            leaderships.iter().rfind(|it| it.epoch < epoch).filter(|_| cause != ElectionCause::HandedOver)?;
+        let is_restart = cause == ElectionCause::FirstStart;
+        let is_slow = |take_over: TakeOver| Duration::from_micros(take_over.first_commit_us) >= QUORUM_LOSS_MIN;
+        let gap = self.contacts.gap_after(previous.epoch, elected).await;
+        let gap = gap.filter(|gap| is_restart || is_slow(measured) || *gap >= QUORUM_LOSS_MIN);
+        let take_over = with_gap(measured, gap);
+        // Without a known contact, a start may be that of a cluster which was restored from a backup.
+        if (is_restart && gap.is_some()) || (!is_restart && is_slow(take_over)) {
+            let (start_ms, end_ms) = (take_over.lost_ms, take_over.lost_ms + take_over.first_commit_us / 1000);
+            self.outages.record(OutageEvent::QuorumRegained(QuorumLoss { epoch, start_ms, end_ms }));
+        }
+        gap
     }
 
     async fn write_take_over(&self, take_over: TakeOver) {
@@ -171,5 +197,21 @@ impl FailoverTimer {
             }
         }
         (adopted, restarted)
+    }
+}
+
+/// The same phases, measured from `gap` before the election.
+fn with_gap(measured: TakeOver, gap: Option<Duration>) -> TakeOver {
+    let Some(gap) = gap else { return measured };
+    let gap_us = gap.as_micros() as u64;
+    let shift = |us: u64| us.saturating_sub(measured.elected_us).saturating_add(gap_us);
+    TakeOver {
+        lost_ms: (measured.lost_ms + measured.elected_us / 1000).saturating_sub(gap_us / 1000),
+        elected_us: gap_us,
+        first_commit_us: shift(measured.first_commit_us),
+        attached_us: measured.attached_us.map(shift),
+        adopted_us: measured.adopted_us.map(shift),
+        first_checkpoint_us: measured.first_checkpoint_us.map(shift),
+        ..measured
     }
 }

@@ -27,6 +27,7 @@ use super::{ResourceManager, ResourceManagerHandle, leases, prefetch};
 use crate::error::unreadable;
 use crate::job_master::masters::{Mail, Masters};
 use crate::leadership::Leadership;
+use crate::outages::OutageRecorder;
 use crate::provisioning;
 use crate::settings::Settings;
 
@@ -72,11 +73,19 @@ impl TaskManagers {
         masters: &Arc<Masters>,
         ledger: Ledger,
         expected: BTreeSet<TaskManagerId>,
+        outages: OutageRecorder,
     ) -> Arc<Self> {
         let pause = settings.blobs.transfer_pause();
         let sessions = Arc::new(Sessions::new(leadership.epoch, settings.command_deadline, pause));
-        let (manager, resources) =
-            ResourceManager::new(leadership, settings, ledger, expected, Arc::clone(&sessions), Arc::clone(masters));
+        let (manager, resources) = ResourceManager::new(
+            leadership,
+            settings,
+            ledger,
+            expected,
+            Arc::clone(&sessions),
+            Arc::clone(masters),
+            outages,
+        );
         leadership.tasks.spawn("resource-manager", OnError::Report, manager.run());
         if let Some(options) = &settings.provisioning {
             let work = provisioning::run(options.provider(), resources.clone(), leadership.meta.clone());

@@ -6,6 +6,7 @@ mod deployments;
 mod group;
 mod jobs;
 mod life;
+mod outages;
 mod rescale;
 mod restart;
 mod retention;

@@ -90,6 +90,8 @@ mod tests {
         ("Disks", "null", Role::Viewer),
         ("Lagging", "[3]", Role::Operator),
         ("ReplicatedBytes", "DIGEST", Role::Submitter),
+        ("Outages", "null", Role::Viewer),
+        ("LastContact", "3", Role::Viewer),
         ("MaskedCatalog", "null", Role::Viewer),
         ("Catalog", "null", Role::Submitter),
         ("ChangeCatalog", r#"{"request": JOB, "version": 1, "change": {"Drop": {"database": "a"}}}"#, Role::Submitter),

@@ -10,6 +10,7 @@ mod health;
 mod history;
 mod leaders;
 mod load;
+mod outages;
 mod overview;
 mod retained;
 mod stored;
@@ -35,6 +36,7 @@ pub use health::{ClusterHealth, MemberHealth, Reason, ReasonKind, Setpoint, Verd
 pub use history::CheckpointHistory;
 pub use leaders::LeaderChange;
 pub use load::{Load, StateSize};
+pub use outages::{LeaderContact, OutageEvent, Outages, QuorumLoss, TaskManagerLoss};
 pub use overview::{AttemptOverview, Executions, JobOverview, TaskOverview};
 pub use retained::{RetainedSnapshot, RetainedSnapshots, SnapshotOwner};
 pub use stored::{StoredAt, StoredFiles};

@@ -13,7 +13,8 @@ use perennial_security::Role;
 use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
 use perennial_types::layout::OlderPlan;
 use perennial_types::{
-    ArtifactDigest, JobId, JobManagerId, Parallelism, ReplicationSlot, RequestId, TaskManagerId, sql_catalog,
+    ArtifactDigest, JobId, JobManagerId, LeaderEpoch, Parallelism, ReplicationSlot, RequestId, TaskManagerId,
+    sql_catalog,
 };
 use serde::{Deserialize, Serialize};
 
@@ -237,6 +238,12 @@ requests! {
         Lagging(Vec<JobManagerId>) { name: "Lagging", role: Operator, responder: AnyMember, response: () }
         /// How many bytes of an artifact the leader has sent to other members, while it copies the artifact to a majority.
         ReplicatedBytes(ArtifactDigest) { name: "ReplicatedBytes", role: Submitter, responder: Leader, response: u64 }
+        /// The record of outages, as the asked member has applied it.
+        Outages { name: "Outages", role: Viewer, responder: AnyMember, response: query::Outages }
+        /// The last contact of the asked member with the leader of an epoch, if it remembers one.
+        LastContact(LeaderEpoch) {
+            name: "LastContact", role: Viewer, responder: AnyMember, response: Option<query::LeaderContact>
+        }
         /// Checks that the leader can read the checkpoint or savepoint at a location. Refused with
         /// [`ErrorCode::NotFound`](super::ErrorCode::NotFound) if there is none.
         CheckSavepoint(String) { name: "CheckSavepoint", role: Submitter, responder: Leader, response: () }

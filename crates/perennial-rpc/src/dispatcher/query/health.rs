@@ -162,6 +162,10 @@ pub enum ReasonKind {
     TaskmanagerUnreachable,
     /// A deployment without a running job owns a replication slot.
     ReplicationSlot,
+    /// A TaskManager was lost recently.
+    TaskmanagerLost,
+    /// No member led with a quorum for a while, and that has ended recently.
+    QuorumLost,
     /// A rule of a later release.
     #[serde(other)]
     Other,
@@ -189,6 +193,8 @@ impl ReasonKind {
             (Self::Maintenance, "maintenance", Verdict::Healthy),
             (Self::Certificate, "certificate", Verdict::Healthy),
             (Self::TaskmanagerSilent, "taskmanager-silent", Verdict::Healthy),
+            (Self::TaskmanagerLost, "taskmanager-lost", Verdict::Healthy),
+            (Self::QuorumLost, "quorum-lost", Verdict::Healthy),
             (Self::JobFailed, "job-failed", Verdict::Healthy),
             (Self::Deployment, "deployment", Verdict::Degraded),
             (Self::Backup, "backup", Verdict::Degraded),
