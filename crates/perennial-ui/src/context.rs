@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri, header};
 use perennial_client::RequestError;
 use perennial_client::query::{self, JobActivity, JobOverview};
-use perennial_client::request::{MaskedCatalog, SendRequest, TaskManagerVersions};
+use perennial_client::request::{MaskedCatalog, Outages, SendRequest, TaskManagerVersions};
 use perennial_client::{Ask, DispatcherGateway, JobSummary, Members, Stale, StateAge, TaskManagerSummary, Unavailable};
 use perennial_security::Role;
 use perennial_types::deployment::DeploymentStatus;
@@ -103,6 +103,11 @@ impl<'a> Context<'a> {
     /// The versions of the TaskManagers.
     pub(crate) async fn taskmanager_versions(&self) -> BTreeMap<TaskManagerId, String> {
         Self::with_timeout(async { Ok(self.gateway.request(TaskManagerVersions).await?) }).await.unwrap_or_default()
+    }
+
+    /// The record of outages, which needs no leader.
+    pub(crate) async fn outages(&self) -> query::Outages {
+        self.gateway.request(Outages).await.unwrap_or_default()
     }
 
     /// Asks the leader, and does not wait long for one.

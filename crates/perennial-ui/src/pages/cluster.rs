@@ -16,7 +16,7 @@ use maud::html;
 use perennial_client::{Ask, query};
 
 use self::noticed::Noticed;
-use super::{Missing, View};
+use super::{Missing, View, outages};
 use crate::context::Context;
 use crate::{Page, Section};
 
@@ -27,6 +27,7 @@ pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Mis
     let survey = Survey::take(context.members, context.gateway.ask(query::Cluster).await?).await;
     let health = survey.health(context).await;
     let leaderships = context.gateway.ask(query::Leaderships).await?;
+    let recorded = context.outages().await;
     let chosen = take_over::chosen(view, &leaderships);
     let noticed = match chosen {
         // Without a leader the answer would only be waited for.
@@ -43,7 +44,11 @@ pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Mis
         Section::new("verdict", members::verdict(context, &survey, &health)),
         Section::new("members", members::cards(context, &survey, &health)),
         Section::new("take-over", card(take_over::to_scale(context, &survey, chosen))),
-        Section::new("leadership", card(leaderships::strip(context, view, &survey, &leaderships))),
+        Section::new(
+            "leadership",
+            card(leaderships::strip(context, view, &survey, &leaderships, &recorded.quorum_losses)),
+        ),
+        Section::new("quorum-losses", outages::quorum_losses(context, &recorded)),
         Section::new(
             "cost",
             html! { div.halves {

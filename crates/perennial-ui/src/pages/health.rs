@@ -84,7 +84,13 @@ fn page(reason: &Reason) -> String {
     match (reason.job, reason.kind) {
         (Some(job), _) => link::to(&format!("/ui/jobs/{job}"), tab.map(|tab| ("tab", tab))),
         (None, ReasonKind::NoTaskmanager | ReasonKind::Provisioning) => "ui/taskmanagers".to_owned(),
-        (None, ReasonKind::TaskmanagerUnfit | ReasonKind::TaskmanagerUnreachable | ReasonKind::TaskmanagerSilent) => {
+        (
+            None,
+            ReasonKind::TaskmanagerUnfit
+            | ReasonKind::TaskmanagerUnreachable
+            | ReasonKind::TaskmanagerSilent
+            | ReasonKind::TaskmanagerLost,
+        ) => {
             format!("ui/taskmanagers/{}", link::escape(&reason.subject))
         }
         (None, ReasonKind::Deployment) => "ui/deployments".to_owned(),

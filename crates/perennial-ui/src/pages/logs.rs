@@ -7,7 +7,7 @@ use perennial_client::{Ask, ClusterStatus, Finding, Inquiry, LogFile, LogName, N
 use perennial_types::TaskManagerId;
 
 use self::part::{Part, SEARCHED_BYTES, SHOWN_BYTES};
-use super::{Missing, View};
+use super::{Missing, View, outages};
 use crate::context::Context;
 use crate::{Page, Section, link, units};
 
@@ -40,10 +40,17 @@ pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Mis
         ),
         Err(error) => (Vec::new(), Err(error.to_string())),
     };
-    let form = form(context, view, &offered(context, &cluster).await, process, &files);
+    let leader = cluster.leader.map(|leader| cluster.name_of(leader));
+    let form = form(context, view, &offered(context, &cluster).await, leader.as_deref(), process, &files);
     let html = match &read {
         Ok(part) => shown(context, view, part, download.map(|at| address(&at, file))),
-        Err(reason) => html! { div.card { p.empty { (reason) } } },
+        Err(reason) => match outages::missing(context, process).await.filter(|_| !is_member) {
+            Some((_, loss)) => html! { (loss) p.empty { (context.text(
+                "The TaskManager's own log is on its machine, and can be read here when it is back.",
+                "TaskManager 的日誌位於其主機上，待它恢復後即可在此查看。",
+            )) } },
+            None => html! { div.card { p.empty { (reason) } } },
+        },
     };
     Ok(Page {
         title: context.text("Logs", "日誌").to_owned(),
@@ -104,13 +111,20 @@ async fn read(context: &Context<'_>, node: &Node, file: &str, search: &str, end:
     Ok(Part::new(&bytes, start, end, size, search))
 }
 
-fn form(context: &Context<'_>, view: &View, offered: &[String], process: &str, files: &[LogFile]) -> Markup {
+fn form(
+    context: &Context<'_>,
+    view: &View,
+    offered: &[String],
+    leader: Option<&str>,
+    process: &str,
+    files: &[LogFile],
+) -> Markup {
     let chosen = view.parameters.get("file").map_or("", String::as_str);
     let option = |value: &str, label: &str| html! { option value=(value) selected[value == chosen] { (label) } };
     html! {
         form.filters method="get" action=(link::below(&view.path)) {
             label { (context.text("Process", "行程")) " " input name="process" list="processes" value=(process) autocomplete="off"; }
-            datalist id="processes" { @for name in offered { option value=(name) {} } }
+            datalist id="processes" { @for name in offered { option value=(name) label=[(leader == Some(name.as_str())).then(|| format!("{name} (leader)"))] {} } }
             label { (context.text("File", "檔案")) " " select name="file" {
                 (option("", context.text("log", "日誌")))
                 (option("out", context.text("job output", "作業輸出")))

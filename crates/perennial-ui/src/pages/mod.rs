@@ -9,6 +9,7 @@ pub(crate) mod health;
 mod job;
 mod jobs;
 mod logs;
+mod outages;
 mod overview;
 mod sql;
 pub(crate) mod submit;

@@ -10,7 +10,7 @@ use perennial_types::deployment::DeploymentStatus;
 use perennial_types::{JobId, JobStatus};
 
 use super::cluster::{Survey, cause};
-use super::{Missing, deployments, health, jobs};
+use super::{Missing, deployments, health, jobs, outages};
 use crate::context::Context;
 use crate::parts::{self, Tone};
 use crate::{Page, Section, link, units};
@@ -38,6 +38,7 @@ pub(super) async fn page(context: &Context<'_>) -> Result<Page, Missing> {
         Section::new("running", table(context, &running(&all), &activity)),
         Section::new("deployments", deployments_card(context, &deployed.unwrap_or_default())),
         Section::new("leaderships", newest(context, &cluster, &leaderships)),
+        Section::new("quorum-losses", outages::quorum_losses(context, &context.outages().await)),
     ];
     Ok(Page { title: context.text("Overview", "總覽").to_owned(), sections })
 }

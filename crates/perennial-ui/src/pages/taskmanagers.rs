@@ -12,7 +12,7 @@ use perennial_types::{JobId, TaskManagerId};
 
 use self::order::{Order, matches, processors};
 use self::slots::Letters;
-use super::{Missing, View};
+use super::{Missing, View, outages};
 use crate::context::Context;
 use crate::parts::{self, Paged, Tone};
 use crate::{Page, Section, link, units};
@@ -24,9 +24,10 @@ const HEARTBEAT_LATE_MS: u64 = 5000;
 
 pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Missing> {
     let search = view.parameters.get("q").map_or("", String::as_str);
+    let lost = outages::taskmanager_losses(context).await;
     let Ok(taskmanagers) = context.taskmanagers().await else {
         // The same sections, which are filled as soon as there is a leader.
-        return Ok(sections(form(context, view, search), html! {}, unknown(context)));
+        return Ok(sections(form(context, view, search), html! {}, unknown(context), lost));
     };
     let names = names(context.jobs().await?.value);
     let versions = context.taskmanager_versions().await;
@@ -42,12 +43,16 @@ pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Mis
             (paged.pager(context, view))
         }
     } };
-    Ok(sections(form(context, view, search), sum, html))
+    Ok(sections(form(context, view, search), sum, html, lost))
 }
 
-fn sections(search: Markup, sum: Markup, taskmanagers: Markup) -> Page {
-    let sections =
-        vec![Section::new("search", search), Section::new("sum", sum), Section::new("taskmanagers", taskmanagers)];
+fn sections(search: Markup, sum: Markup, taskmanagers: Markup, lost: Markup) -> Page {
+    let sections = vec![
+        Section::new("search", search),
+        Section::new("sum", sum),
+        Section::new("taskmanagers", taskmanagers),
+        Section::new("lost", lost),
+    ];
     Page { title: "TaskManagers".to_owned(), sections }
 }
 

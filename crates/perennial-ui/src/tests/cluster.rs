@@ -106,3 +106,25 @@ async fn a_taskmanager_is_drained_only_when_its_tasks_have_left() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_lost_taskmanager_has_its_time_its_reason_and_a_link_to_the_log_of_the_leader() {
+    let app = app(&Fake::new(1, 1));
+    for path in ["/ui/taskmanagers", "/ui/taskmanagers/tm-2", "/ui/logs?process=tm-2"] {
+        let (status, html) = get(&app, path).await;
+        assert_eq!(status, StatusCode::OK, "{path}");
+        let loss = html.split(" was lost at ").nth(1).unwrap();
+        let parts = ["61000", "&lt;script&gt;alert(1)", "ui/logs?process=jm-1&amp;q=tm-2"];
+        assert!(parts.iter().all(|part| loss.contains(part)), "{path}: {loss}");
+    }
+    assert_eq!(get(&app, "/ui/taskmanagers/tm-3").await.0, StatusCode::NOT_FOUND);
+}
+
+#[tokio::test]
+async fn a_lost_quorum_is_listed_with_its_length() {
+    let app = app(&Fake::new(1, 1));
+    for path in ["/", "/ui/cluster"] {
+        let html = get(&app, path).await.1;
+        assert!(section(&html, "quorum-losses").contains(">49 s<"), "{path}: {html}");
+    }
+}

@@ -198,6 +198,21 @@ fn deployment() -> DeploymentStatus {
     status
 }
 
+/// The quorum was lost for 49 s, and then the TaskManager `tm-2`.
+fn outages() -> query::Outages {
+    let (epoch, taskmanager, reason) = (LeaderEpoch(3), TaskManagerId("tm-2".to_owned()), NAME.to_owned());
+    query::Outages {
+        quorum_losses: vec![query::QuorumLoss { epoch, start_ms: 2000, end_ms: 51_000 }],
+        taskmanager_losses: vec![query::TaskManagerLoss {
+            taskmanager,
+            epoch,
+            at_ms: 61_000,
+            reason,
+            returned_ms: None,
+        }],
+    }
+}
+
 fn refused() -> GroupError {
     GroupError::Refused(NAME.to_owned())
 }
@@ -223,6 +238,7 @@ impl DispatcherGateway for Fake {
             }
             AnyRequest::RollBack(_) => AnyResponse::RollBack(Err(refused)),
             AnyRequest::Abort(_) => AnyResponse::Abort(Err(refused)),
+            AnyRequest::Outages(_) => AnyResponse::Outages(outages()),
             AnyRequest::Autoscaling(_) => AnyResponse::Autoscaling(None),
             AnyRequest::Health(_) => AnyResponse::Health(self.leader().map(|()| self.verdict())?),
             other => return Err(RequestError::refused(ErrorCode::Unsupported, other.name())),

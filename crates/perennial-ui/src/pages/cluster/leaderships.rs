@@ -2,9 +2,10 @@
 
 use maud::{Markup, html};
 use perennial_client::LeadershipSummary;
+use perennial_client::query::QuorumLoss;
 use perennial_types::JobManagerId;
 
-use super::reigns::{Reign, gaps, reigns};
+use super::reigns::{Reign, gaps, interrupted, reigns};
 use super::survey::Survey;
 use crate::context::Context;
 use crate::drawing::{Axis, Band, lane};
@@ -57,13 +58,19 @@ impl Span {
     }
 }
 
-pub(super) fn strip(context: &Context<'_>, view: &View, survey: &Survey, newest_first: &[LeadershipSummary]) -> Markup {
+pub(super) fn strip(
+    context: &Context<'_>,
+    view: &View,
+    survey: &Survey,
+    newest_first: &[LeadershipSummary],
+    losses: &[QuorumLoss],
+) -> Markup {
     let now_ms = perennial_base::unix_ms();
     let span = Span::of(view);
     let axis = Axis::until(now_ms, span.ms());
     let is_led = survey.best.leader.is_some();
     let lost_ms = (!is_led).then(|| now_ms.saturating_sub(survey.best.age_ms.unwrap_or_default()));
-    let mut shown = reigns(newest_first, lost_ms);
+    let mut shown = interrupted(reigns(newest_first, lost_ms), losses);
     shown.retain(|reign| reign.until_ms.is_none_or(|until| until > axis.from_ms));
     let mut leaders: Vec<JobManagerId> = survey.best.members.iter().map(|member| member.id).collect();
     for reign in &shown {
@@ -100,7 +107,11 @@ pub(super) fn strip(context: &Context<'_>, view: &View, survey: &Survey, newest_
         Band { from_ms, until_ms, tone: "warn", label: what, title }
     };
     let faults: Vec<Band> = context.faults.since(axis.from_ms).into_iter().map(fault).collect();
-    let label = format!("{}: {}", context.text("Leaders in this period", "這段時間的 leader 任期"), shown.len());
+    let label = format!(
+        "{}: {}",
+        context.text("Leaders in this period", "這段時間的 leader 任期"),
+        shown.chunk_by(|a, b| a.epoch == b.epoch).count()
+    );
     html! {
         div.row.apart {
             h2 { (context.text("Leader timeline", "領導歷程")) }

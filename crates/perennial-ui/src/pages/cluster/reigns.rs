@@ -1,6 +1,7 @@
 //! When which leadership began and ended.
 
 use perennial_client::LeadershipSummary;
+use perennial_client::query::QuorumLoss;
 use perennial_types::{JobManagerId, LeaderEpoch};
 
 /// One leadership between two times.
@@ -24,6 +25,20 @@ pub(super) fn reigns(newest_first: &[LeadershipSummary], lost_ms: Option<u64>) -
         Reign { leader, epoch, from_ms: at_ms, until_ms }
     };
     newest_first.iter().map(reign).collect()
+}
+
+/// Splits each leadership at the losses of the quorum during it. `losses` are oldest first.
+pub(super) fn interrupted(newest_first: Vec<Reign>, losses: &[QuorumLoss]) -> Vec<Reign> {
+    let mut parts = Vec::new();
+    for mut reign in newest_first {
+        let Reign { epoch, from_ms, .. } = reign;
+        for loss in losses.iter().rev().filter(|loss| loss.epoch == epoch && loss.start_ms >= from_ms) {
+            parts.push(Reign { from_ms: loss.end_ms, ..reign });
+            reign.until_ms = Some(loss.start_ms);
+        }
+        parts.push(reign);
+    }
+    parts
 }
 
 /// Times between two leaderships, and after the last one if nobody leads.
@@ -62,6 +77,14 @@ mod tests {
         assert_eq!(ends(Some(950)), [Some(950), Some(850), Some(500)]);
         let all = reigns(&newest_first, Some(950));
         assert_eq!(gaps(&all).collect::<Vec<_>>(), [(950, u64::MAX), (850, 900), (500, 500)]);
+    }
+
+    #[test]
+    fn a_leader_that_regains_its_quorum_leaves_a_gap() {
+        let loss = |start_ms, end_ms| QuorumLoss { epoch: LeaderEpoch(2), start_ms, end_ms };
+        let all = reigns(&[led(2, 500, Some(200)), led(1, 100, None)], None);
+        let all = interrupted(all, &[loss(200, 501), loss(600, 700), loss(800, 900)]);
+        assert_eq!(gaps(&all).collect::<Vec<_>>(), [(800, 900), (600, 700), (200, 500)]);
     }
 
     #[test]

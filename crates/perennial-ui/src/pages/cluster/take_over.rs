@@ -68,7 +68,7 @@ pub(super) fn precise(us: u64) -> String {
 
 pub(in crate::pages) fn cause(context: &Context<'_>, cause: ElectionCause) -> &'static str {
     match cause {
-        ElectionCause::FirstStart => context.text("first start of the cluster", "首次啟動"),
+        ElectionCause::FirstStart => context.text("start of the JobManagers", "JobManager 啟動"),
         ElectionCause::ProcessGone => context.text("the leader's process ended", "leader 行程結束"),
         ElectionCause::Silence => context.text("leader heartbeat timeout", "leader 失去回應"),
         ElectionCause::HandedOver => context.text("leadership transfer", "主動移交"),
@@ -102,7 +102,7 @@ pub(super) fn to_scale(
     };
     let title = match how.cause {
         ElectionCause::HandedOver => context.text("Leadership transfer timeline", "移交（依比例）"),
-        ElectionCause::FirstStart => context.text("Timeline of the cluster's first start", "首次啟動（依比例）"),
+        ElectionCause::FirstStart => context.text("Timeline of the JobManagers' start", "JobManager 啟動（依比例）"),
         _ => context.text("Failover timeline", "容錯移轉（依比例）"),
     };
     html! {

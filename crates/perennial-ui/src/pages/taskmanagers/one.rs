@@ -7,7 +7,7 @@ use super::{heartbeat, load, memory, state, unknown};
 use crate::context::Context;
 use crate::dialog::Dialog;
 use crate::graph::label::readable;
-use crate::pages::{Missing, View};
+use crate::pages::{Missing, View, outages};
 use crate::parts::{self, Paged, action, hidden};
 use crate::{Page, Section, link, units};
 
@@ -17,7 +17,10 @@ pub(in crate::pages) async fn page(context: &Context<'_>, view: &View, id: &str)
         return Ok(sections(id.to_owned(), [html! {}, unknown(context), html! {}, html! {}]));
     };
     // The path has the name as a link wrote it, or as somebody typed it.
-    let at = all.into_iter().find(|at| at.id.0 == id || link::escape(&at.id.0) == id).ok_or(Missing::NotFound)?;
+    let Some(at) = all.into_iter().find(|at| at.id.0 == id || link::escape(&at.id.0) == id) else {
+        let (name, loss) = outages::missing(context, id).await.ok_or(Missing::NotFound)?;
+        return Ok(sections(name, [html! {}, loss, html! {}, html! {}]));
+    };
     let version = context.taskmanager_versions().await.remove(&at.id);
     let tab = match view.parameters.get("tab").map_or("", String::as_str) {
         "metrics" => metrics(context, &at),
