@@ -1,56 +1,41 @@
 //! A wall clock for each machine, by a library that its processes preload.
 
-use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
+
+use crate::preload::Library;
 
 /// The library that gives processes clocks of their own.
 #[derive(Debug, Clone)]
-pub struct Clocks {
-    library: PathBuf,
-}
+pub struct Clocks(pub(crate) Library);
 
 impl Clocks {
     /// Compiles the library into a directory. It needs `cc`.
     pub fn compile(directory: &Path) -> Result<Self> {
-        let (source, library) = (directory.join("clock.c"), directory.join("clock.so"));
-        fs::write(&source, include_str!("clock.c"))?;
-        let mut cc = Command::new("cc");
-        let output = cc.args(["-shared", "-fPIC", "-O", "-o"]).args([&library, &source]).arg("-ldl").output();
-        let output = output.context("cannot start the C compiler `cc`")?;
-        ensure!(output.status.success(), "the C compiler `cc` has failed: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(Self { library })
+        Library::compile(directory, "clock", include_str!("clock.c"), "PERENNIAL_CLOCK").map(Self)
     }
-
-    /// The environment of a process whose offset stands in this file.
-    pub(crate) fn environment(&self, file: &Path) -> [(&'static str, PathBuf); 2] {
-        [("LD_PRELOAD", self.library.clone()), ("PERENNIAL_CLOCK", file.to_owned())]
-    }
-}
-
-/// Writes an offset in place: processes have the file mapped.
-pub(crate) fn set(file: &Path, seconds: i64) -> Result<()> {
-    let file = File::options().create(true).write(true).truncate(false).open(file)?;
-    Ok(file.write_all_at(&seconds.to_ne_bytes(), 0)?)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
     use super::*;
+    use crate::{Dns, preload};
 
     #[test]
-    fn a_process_sees_its_offset() {
+    fn a_process_sees_its_offset_beside_another_library() {
         let directory = tempfile::tempdir().unwrap();
         let (clocks, file) = (Clocks::compile(directory.path()).unwrap(), directory.path().join("offset"));
-        set(&file, -86_400).unwrap();
+        preload::set(&file, -86_400).unwrap();
+        let mut date = Command::new("date");
+        clocks.0.add_to(&mut date, &file).unwrap();
+        Dns::compile(directory.path()).unwrap().0.add_to(&mut date, &directory.path().join("delay")).unwrap();
         let seconds = |date: &mut Command| -> i64 {
             String::from_utf8(date.arg("+%s").output().unwrap().stdout).unwrap().trim().parse().unwrap()
         };
-        let (before, skewed) =
-            (seconds(&mut Command::new("date")), seconds(Command::new("date").envs(clocks.environment(&file))));
+        let (before, skewed) = (seconds(&mut Command::new("date")), seconds(&mut date));
         assert!((before..=seconds(&mut Command::new("date"))).contains(&(skewed + 86_400)));
     }
 }

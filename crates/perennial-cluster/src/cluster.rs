@@ -1,5 +1,7 @@
 //! A cluster of real processes in one directory.
 
+mod foreign;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::Ipv4Addr;
@@ -15,7 +17,7 @@ use perennial_types::config::options;
 use serde_json::Value;
 
 use crate::endpoint::JSON;
-use crate::{Clocks, Endpoint, Process, Proxy, SyncInterceptor, wait_for};
+use crate::{Clocks, Dns, DnsFault, Endpoint, Process, Proxy, SyncInterceptor, dns, preload, wait_for};
 
 /// Longest wait for a cluster to be ready, on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(120);
@@ -62,6 +64,7 @@ pub struct ClusterBuilder {
     directory: Option<PathBuf>,
     attended: bool,
     clocks: Option<Clocks>,
+    dns: Option<Dns>,
     sync_interceptor: Option<SyncInterceptor>,
     application: Vec<String>,
 }
@@ -82,6 +85,7 @@ impl ClusterBuilder {
             directory: None,
             attended: false,
             clocks: None,
+            dns: None,
             sync_interceptor: None,
             application: Vec::new(),
         }
@@ -150,6 +154,12 @@ impl ClusterBuilder {
         self
     }
 
+    /// Gives the JobManagers a host name in the peer list, and each machine name lookups that [`Cluster::set_dns`] breaks.
+    pub fn dns(mut self, dns: Dns) -> Self {
+        self.dns = Some(dns);
+        self
+    }
+
     /// Starts every process through `interceptor`, which can then delay or fail its syncs.
     pub fn sync_interceptor(mut self, interceptor: SyncInterceptor) -> Self {
         self.sync_interceptor = Some(interceptor);
@@ -206,6 +216,7 @@ impl ClusterBuilder {
             is_temporary: self.directory.is_none(),
             attended: self.attended,
             clocks: self.clocks,
+            dns: self.dns,
             sync_interceptor: self.sync_interceptor,
             proxy,
             data_proxied: self.data_proxied,
@@ -232,6 +243,7 @@ pub struct Cluster {
     is_temporary: bool,
     attended: bool,
     clocks: Option<Clocks>,
+    dns: Option<Dns>,
     sync_interceptor: Option<SyncInterceptor>,
     proxy: Option<Proxy>,
     data_proxied: bool,
@@ -332,10 +344,10 @@ impl Cluster {
             command.env(PARENT_VARIABLE, std::process::id().to_string()).process_group(0);
         }
         if let Some(clocks) = &self.clocks {
-            if !self.clock_file(name).exists() {
-                self.set_clock(name, 0)?;
-            }
-            command.envs(clocks.environment(&self.clock_file(name)));
+            clocks.0.add_to(&mut command, &self.clock_file(name))?;
+        }
+        if let Some(dns) = &self.dns {
+            dns.0.add_to(&mut command, &self.dns_file(name))?;
         }
         let mut options = vec![
             ("jobmanager.raft.peers".to_owned(), self.peers()),
@@ -357,20 +369,30 @@ impl Cluster {
 
     /// The value of `jobmanager.raft.peers`.
     pub fn peers(&self) -> String {
+        let host = if self.dns.is_some() { dns::HOST } else { "127.0.0.1" };
         let peer = |(number, port): (usize, &u16)| {
             let front = self.proxy.as_ref().and_then(|proxy| proxy.front(&format!("jm-{number}")));
-            format!("jm-{number}=127.0.0.1:{}", front.unwrap_or(*port))
+            format!("jm-{number}={host}:{}", front.unwrap_or(*port))
         };
         (1..).zip(&self.rpc_ports).map(peer).collect::<Vec<_>>().join(",")
     }
 
     /// Sets the clock of a machine so many seconds ahead, in a cluster that has [clocks](ClusterBuilder::clocks).
     pub fn set_clock(&self, name: &str, seconds: i64) -> Result<()> {
-        crate::clock::set(&self.clock_file(name), seconds)
+        preload::set(&self.clock_file(name), seconds)
     }
 
     fn clock_file(&self, name: &str) -> PathBuf {
         self.dir.join(format!("{name}.clock"))
+    }
+
+    /// Breaks or restores the name lookups of a machine, in a cluster that has [DNS](ClusterBuilder::dns). A restart keeps the fault.
+    pub fn set_dns(&self, name: &str, fault: Option<DnsFault>) -> Result<()> {
+        dns::set(&self.dns_file(name), fault)
+    }
+
+    fn dns_file(&self, name: &str) -> PathBuf {
+        self.dir.join(format!("{name}.dns"))
     }
 
     /// Starts every process, and waits for none.
@@ -391,6 +413,18 @@ impl Cluster {
 
     fn start_jobmanager_with(&mut self, index: usize, options: &[&str], wrapper: &[String]) -> Result<()> {
         let name = format!("jm-{}", index + 1);
+        let command = self.jobmanager_command(index, options)?;
+        let mut command = crate::wrap::wrapped(&command, wrapper).unwrap_or(command);
+        if self.attended {
+            command.process_group(0);
+        }
+        let process = self.launch(&name, command, &self.dir.join(format!("{name}.log")))?;
+        *self.jobmanagers.get_mut(index).with_context(|| format!("there is no jobmanager {index}"))? = Some(process);
+        Ok(())
+    }
+
+    fn jobmanager_command(&self, index: usize, options: &[&str]) -> Result<Command> {
+        let name = format!("jm-{}", index + 1);
         let role = if self.application.is_empty() { "jobmanager" } else { "standalone-job" };
         let mut command = self.command(role, &name)?;
         for (key, ports) in [("jobmanager.rpc.port", &self.rpc_ports), ("rest.port", &self.rest_ports)] {
@@ -401,13 +435,7 @@ impl Cluster {
             command.arg("-D").arg(option);
         }
         command.args(&self.application);
-        let mut command = crate::wrap::wrapped(&command, wrapper).unwrap_or(command);
-        if self.attended {
-            command.process_group(0);
-        }
-        let process = self.launch(&name, command)?;
-        *self.jobmanagers.get_mut(index).with_context(|| format!("there is no jobmanager {index}"))? = Some(process);
-        Ok(())
+        Ok(command)
     }
 
     /// Name and free ports of a JobManager that joins the group; it is not started. Gives its index.
@@ -447,7 +475,7 @@ impl Cluster {
         let name = format!("tm-{}", index + 1);
         let mut command = self.command("taskmanager", &name)?;
         command.args(self.address_options.get(&name).into_iter().flatten().flat_map(|option| ["-D", option]));
-        let process = self.launch(&name, command)?;
+        let process = self.launch(&name, command, &self.dir.join(format!("{name}.log")))?;
         *self.taskmanagers.get_mut(index).with_context(|| format!("there is no taskmanager {index}"))? = Some(process);
         Ok(())
     }
@@ -467,11 +495,10 @@ impl Cluster {
     }
 
     /// Starts a JobManager or TaskManager, and tells the proxy whose process it is.
-    fn launch(&self, name: &str, command: Command) -> Result<Process> {
-        let log = self.dir.join(format!("{name}.log"));
+    fn launch(&self, name: &str, command: Command, log: &Path) -> Result<Process> {
         let process = match &self.sync_interceptor {
-            Some(interceptor) => interceptor.start(name, command, &log)?,
-            None => Process::start(name, command, &log)?,
+            Some(interceptor) => interceptor.start(name, command, log)?,
+            None => Process::start(name, command, log)?,
         };
         if let Some(proxy) = &self.proxy {
             proxy.know(process.pid(), process.name());

@@ -16,10 +16,13 @@
 //! a TCP stream with a hole in it is no fault that a network has. One-way loss is [`Flow::Hold`]: nothing passes, and
 //! connections stay open, as with a network that has gone silent.
 
+mod bandwidth;
+
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -32,6 +35,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
+use self::bandwidth::Bandwidth;
 use crate::Socket;
 use crate::faults::executors_below;
 
@@ -87,9 +91,10 @@ pub enum Held {
 }
 
 /// One way.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 struct Way {
     flow: Flow,
+    bandwidth: Option<Mutex<Bandwidth>>,
     /// Connections from before the last reset end.
     resets: u64,
 }
@@ -98,6 +103,7 @@ impl Way {
     fn mend(&mut self, held: Held) {
         self.resets += u64::from(matches!(self.flow, Flow::Hold | Flow::HoldAbove(_)) && held == Held::IsReset);
         self.flow = Flow::Pass;
+        self.bandwidth = None;
     }
 }
 
@@ -221,6 +227,13 @@ impl Proxy {
         self.set(other, one, flow);
     }
 
+    /// Limits the bandwidth from one process to another, in addition to the way's [`Flow`]. All its connections take turns.
+    pub fn limit(&self, from: &str, to: &str, bits_per_second: NonZeroU64) {
+        let bandwidth = Some(Mutex::new(Bandwidth::new(bits_per_second, Instant::now())));
+        let key = (from.to_owned(), to.to_owned());
+        self.shared.ways.send_modify(|ways| ways.entry(key).or_default().bandwidth = bandwidth);
+    }
+
     /// Opens one way again.
     pub fn mend(&self, from: &str, to: &str, held: Held) {
         self.shared.ways.send_modify(|ways| ways.entry((from.to_owned(), to.to_owned())).or_default().mend(held));
@@ -303,8 +316,9 @@ impl Direction {
 
     /// What holds now; an error when the connection is over.
     fn now(&mut self) -> Result<Flow, Reset> {
-        let way = self.ways.borrow_and_update().get(&self.key).copied().unwrap_or_default();
-        if way.flow == Flow::Cut || way.resets != self.resets { Err(Reset) } else { Ok(way.flow) }
+        let (flow, resets) =
+            self.ways.borrow_and_update().get(&self.key).map(|way| (way.flow, way.resets)).unwrap_or_default();
+        if flow == Flow::Cut || resets != self.resets { Err(Reset) } else { Ok(flow) }
     }
 
     /// Waits until packets without data pass.
@@ -326,6 +340,18 @@ impl Direction {
                 Flow::Hold | Flow::HoldAbove(_) | Flow::Cut => self.ways.changed().await.map_err(|_| Reset)?,
             }
         }
+    }
+
+    /// Waits until the way's bandwidth has let the first of so many bytes pass, and returns how many.
+    async fn transmit(&self, bytes: usize) -> usize {
+        let admitted = self.ways.borrow().get(&self.key).and_then(|way| {
+            Some(way.bandwidth.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner).admit(bytes, Instant::now()))
+        });
+        let Some((bytes, sent)) = admitted else { return bytes };
+        if sent > Instant::now() {
+            tokio::time::sleep_until(sent).await;
+        }
+        bytes
     }
 
     /// Resolves when the connection is over by a change of the way.
@@ -353,9 +379,17 @@ impl Direction {
                 // The way may have been closed while nothing was there to read; an end or a reset waits like any byte.
                 let takes = self.admit(*read.as_ref().unwrap_or(&0)).await?;
                 let read = read?;
-                tokio::select! {
-                    sent = line.send((Instant::now() + takes, piece.get(..read).unwrap_or_default().to_vec())) => sent.map_err(|_| Reset)?,
-                    reset = self.reset() => return Err(reset),
+                let mut rest = piece.get(..read).unwrap_or_default();
+                loop {
+                    let (packet, later) = rest.split_at(self.transmit(rest.len()).await);
+                    tokio::select! {
+                        sent = line.send((Instant::now() + takes, packet.to_vec())) => sent.map_err(|_| Reset)?,
+                        reset = self.reset() => return Err(reset),
+                    }
+                    rest = later;
+                    if rest.is_empty() {
+                        break;
+                    }
                 }
                 if read == 0 {
                     return Ok(());
@@ -628,6 +662,35 @@ mod tests {
         stream.write_all(&[10]).unwrap();
         assert_eq!([ask(&mut stream, 20).unwrap(), hear(&mut stream).unwrap()], [11, 21]);
         assert!(start.elapsed() >= 2 * SILENCE);
+    }
+
+    #[test]
+    fn connections_share_a_limited_bandwidth_until_the_way_is_restored() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let proxy = Proxy::start(&[("there".to_owned(), listener.local_addr().unwrap().port())]).unwrap();
+        proxy.know(std::process::id(), "here");
+        let sent = Vec::from_iter((0..10_000_u32).map(|number| (number % 251) as u8));
+        let send = || {
+            let mut stream = dial(proxy.front("there").unwrap());
+            stream.write_all(&sent).unwrap();
+            stream.shutdown(std::net::Shutdown::Write).unwrap();
+            stream
+        };
+        let receive = || {
+            let (mut stream, mut received) = (listener.accept().unwrap().0, Vec::new());
+            stream.set_read_timeout(Some(LIMIT)).unwrap();
+            stream.read_to_end(&mut received).unwrap();
+            assert!(received == sent);
+        };
+        let start = std::time::Instant::now();
+        proxy.limit("here", "there", NonZeroU64::new(400_000).unwrap());
+        let senders = [send(), send()];
+        senders.iter().for_each(|_| receive());
+        assert!(start.elapsed() >= Duration::from_millis(400));
+        proxy.limit("here", "there", NonZeroU64::MIN);
+        proxy.heal(Held::Arrives);
+        let _sender = send();
+        receive();
     }
 
     #[test]

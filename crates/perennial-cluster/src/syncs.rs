@@ -3,6 +3,7 @@
 //! `strace` can do that too, but it stops a process twice at every system call. On a busy machine that delays its network I/O and
 //! heartbeats by seconds, which a slow disk does not.
 
+mod page_cache;
 mod seccomp;
 
 use std::collections::BTreeMap;
@@ -10,12 +11,13 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 
+use self::page_cache::PageCache;
 use self::seccomp::{Call, Listener, Response};
 use crate::{Process, descendants};
 
@@ -30,12 +32,22 @@ pub enum SyncFault {
     Delay(Duration),
     /// It fails with `EIO`.
     Error,
+    /// It fails with `EIO` if the file has new bytes from `pwrite`. Unless any process writes these bytes again, they are lost at
+    /// [`SyncFaultGuard::drop_page_cache`]. This needs [`SyncInterceptor::with_writes`].
+    LostWrites,
 }
 
 /// An injected fault. It ends when it is dropped.
 #[must_use]
 pub struct SyncFaultGuard {
-    _rule: Arc<Rule>,
+    rule: Arc<Rule>,
+}
+
+impl SyncFaultGuard {
+    /// Ends the fault, and removes the [lost writes](SyncFault::LostWrites) from their files, as a reboot does. No process may use them.
+    pub fn drop_page_cache(self) -> Result<()> {
+        self.rule.page_cache().evict().context("cannot remove the lost writes from a file")
+    }
 }
 
 /// Starts processes whose syncs it can delay or fail. Drop it after them: its two threads end with it, and their syncs then fail.
@@ -51,9 +63,14 @@ struct Rule {
     fault: SyncFault,
     /// Whether the fault applies, by pid. A process that is not listed inherits that from its parent.
     affected: Mutex<BTreeMap<u32, bool>>,
+    page_cache: Mutex<PageCache>,
 }
 
 impl Rule {
+    fn page_cache(&self) -> MutexGuard<'_, PageCache> {
+        self.page_cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn applies_to(&self, pid: u32) -> bool {
         let mut affected = self.affected.lock().unwrap_or_else(PoisonError::into_inner);
         let mut ancestry = std::iter::successors(Some(pid), |pid| status_field(*pid, "PPid:"));
@@ -67,10 +84,21 @@ impl Rule {
 impl SyncInterceptor {
     /// Fails before Linux 5.7, and where a container runtime intercepts system calls itself.
     pub fn new() -> Result<Self> {
+        Self::install(false)
+    }
+
+    /// The same, and each `pwrite` is intercepted too, which makes it slower.
+    pub fn with_writes() -> Result<Self> {
+        Self::install(true)
+    }
+
+    fn install(with_writes: bool) -> Result<Self> {
         let (launcher, launches) = sync_channel::<Box<dyn FnOnce() + Send>>(0);
         thread::Builder::new().name("launcher".to_owned()).spawn(|| launches.into_iter().for_each(|run| run()))?;
         let interceptor = Self { launcher, rules: Arc::default() };
-        let listener = interceptor.on_launcher(Listener::install)?.context("cannot install a seccomp filter")?;
+        let listener = interceptor
+            .on_launcher(move || Listener::install(with_writes))?
+            .context("cannot install a seccomp filter")?;
         let rules = Arc::downgrade(&interceptor.rules);
         thread::Builder::new().name("syncs".to_owned()).spawn(move || supervise(&listener, &rules))?;
         Ok(interceptor)
@@ -80,11 +108,11 @@ impl SyncInterceptor {
     pub fn inject(&self, pids: &[u32], fault: SyncFault) -> SyncFaultGuard {
         let mut affected: BTreeMap<_, _> = pids.iter().copied().flat_map(descendants).map(|pid| (pid, false)).collect();
         affected.extend(pids.iter().map(|pid| (*pid, true)));
-        let rule = Arc::new(Rule { fault, affected: Mutex::new(affected) });
+        let rule = Arc::new(Rule { fault, affected: Mutex::new(affected), page_cache: Mutex::default() });
         let mut rules = self.rules.lock().unwrap_or_else(PoisonError::into_inner);
         rules.retain(|rule| rule.strong_count() > 0);
         rules.push(Arc::downgrade(&rule));
-        SyncFaultGuard { _rule: rule }
+        SyncFaultGuard { rule }
     }
 
     /// The same as [`Process::start`].
@@ -101,7 +129,7 @@ impl SyncInterceptor {
     }
 }
 
-/// Responds to syncs until the interceptor is dropped.
+/// Responds to system calls until the interceptor is dropped.
 fn supervise(listener: &Listener, rules: &Weak<Rules>) {
     // By thread. A call that is repeated after a signal keeps its start, or a process that is often paused would never finish one.
     let mut suspended: BTreeMap<u32, (Call, Instant)> = BTreeMap::new();
@@ -113,23 +141,39 @@ fn supervise(listener: &Listener, rules: &Weak<Rules>) {
         let active: Vec<_> =
             rules.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).collect();
         suspended.retain(|thread, (call, since)| {
-            let response = match fault_of(*thread, &active) {
-                Some(SyncFault::Delay(delay)) if since.elapsed() < delay => return true,
-                Some(SyncFault::Delay(_)) | None => Response::Execute,
-                Some(SyncFault::Error) => Response::IoError,
-            };
+            let Some(response) = response_to(call, *since, &active) else { return true };
             !listener.respond(*call, response) && Path::new(&format!("/proc/{thread}")).exists()
         });
     }
 }
 
-/// The latest fault that applies to a thread.
-fn fault_of(thread: u32, rules: &[Arc<Rule>]) -> Option<SyncFault> {
+/// Returns `None` while the call is delayed.
+fn response_to(call: &Call, since: Instant, rules: &[Arc<Rule>]) -> Option<Response> {
+    let rule = rule_of(call.thread, rules);
+    if let Some(written) = call.written() {
+        match rule.filter(|rule| rule.fault == SyncFault::LostWrites) {
+            // The file cannot be read if the thread has just been killed. Then the write does not happen either.
+            Some(rule) => _ = rule.page_cache().write_before_failure(&call.file(), written),
+            None => rules.iter().for_each(|rule| rule.page_cache().write(&call.file(), &written)),
+        }
+        return Some(Response::Execute);
+    }
+    let Some(rule) = rule else { return Some(Response::Execute) };
+    match rule.fault {
+        SyncFault::Delay(delay) => (since.elapsed() >= delay).then_some(Response::Execute),
+        SyncFault::Error => Some(Response::IoError),
+        SyncFault::LostWrites if rule.page_cache().fail_sync(&call.file()) => Some(Response::IoError),
+        SyncFault::LostWrites => Some(Response::Execute),
+    }
+}
+
+/// The latest rule that applies to a thread.
+fn rule_of(thread: u32, rules: &[Arc<Rule>]) -> Option<&Arc<Rule>> {
     if rules.is_empty() {
         return None;
     }
     let pid = status_field(thread, "Tgid:")?;
-    rules.iter().rfind(|rule| rule.applies_to(pid)).map(|rule| rule.fault)
+    rules.iter().rfind(|rule| rule.applies_to(pid))
 }
 
 /// Returns `None` if the thread has ended.
@@ -188,6 +232,28 @@ mod tests {
         assert!(other.wait(LIMIT)?.success() && other.log().is_empty(), "{}", other.log());
         assert!(!chosen.wait(LIMIT)?.success());
         assert_eq!(chosen.log().matches("Input/output error").count(), 2, "{}", chosen.log());
+        Ok(())
+    }
+
+    #[test]
+    #[ignore = "needs seccomp; tests/run runs it"]
+    fn a_later_sync_does_not_save_lost_writes_but_a_later_write_does() -> Result<()> {
+        let (interceptor, file) = (SyncInterceptor::with_writes()?, tempfile::NamedTempFile::new()?);
+        fs::write(&file, "......")?;
+        let write = |text: &str, offset: u64| {
+            let program =
+                format!("f = os.open(sys.argv[1], os.O_WRONLY); os.pwrite(f, b'{text}', {offset}); os.fsync(f)");
+            shell(&interceptor, &format!("exec python3 -c \"import os, sys; {program}\" {}", file.path().display()))
+        };
+        let ((mut first, first_home), (mut second, second_home)) = (write("abcd", 1)?, write("de", 4)?);
+        let fault = interceptor.inject(&[first.pid()], SyncFault::LostWrites);
+        go(&first_home)?;
+        assert!(!first.wait(LIMIT)?.success() && first.log().contains("Input/output error"), "{}", first.log());
+        go(&second_home)?;
+        assert!(second.wait(LIMIT)?.success(), "{}", second.log());
+        assert_eq!(fs::read_to_string(&file)?, ".abcde");
+        fault.drop_page_cache()?;
+        assert_eq!(fs::read_to_string(&file)?, "....de");
         Ok(())
     }
 

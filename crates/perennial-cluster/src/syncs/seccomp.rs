@@ -1,15 +1,33 @@
-//! A seccomp filter that suspends each `fsync` and `fdatasync` until this process responds.
+//! A seccomp filter that suspends each `fsync` and `fdatasync`, and optionally each `pwrite`, until this process responds.
 #![expect(unsafe_code, reason = "rustix has no seccomp, and the crates that do link a C library")]
 
 use std::io;
 use std::mem::offset_of;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::path::PathBuf;
 
 /// A suspended system call. A signal invalidates it, and the thread then repeats the call under a new id.
 #[derive(Clone, Copy)]
 pub(super) struct Call {
     id: u64,
     pub(super) thread: u32,
+    number: libc::c_long,
+    arguments: [u64; 6],
+}
+
+impl Call {
+    /// A path that leads to the call's file while the call is suspended.
+    pub(super) fn file(&self) -> PathBuf {
+        let [descriptor, ..] = self.arguments;
+        format!("/proc/{}/fd/{}", self.thread, descriptor as RawFd).into()
+    }
+
+    /// The bytes that it writes; `None` for a sync.
+    pub(super) fn written(&self) -> Option<Range<u64>> {
+        let [_, _, count, offset, ..] = self.arguments;
+        (self.number == libc::SYS_pwrite64).then(|| offset..offset.saturating_add(count))
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -23,16 +41,19 @@ pub(super) struct Listener(OwnedFd);
 
 impl Listener {
     /// Filters the calling thread, and every process that it starts from now on. The filter cannot be removed.
-    pub(super) fn install() -> io::Result<Self> {
+    pub(super) fn install(with_writes: bool) -> io::Result<Self> {
         let instruction = |code: u32, k: u32, jt: u8| libc::sock_filter { code: code as u16, jt, jf: 0, k };
         let skip_if = |call: libc::c_long, jt| instruction(libc::BPF_JMP | libc::BPF_JEQ, call as u32, jt);
-        let mut filter = [
+        let mut filter = vec![
             instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, offset_of!(libc::seccomp_data, nr) as u32, 0),
             skip_if(libc::SYS_fsync, 2),
             skip_if(libc::SYS_fdatasync, 1),
             instruction(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0),
             instruction(libc::BPF_RET, libc::SECCOMP_RET_USER_NOTIF, 0),
         ];
+        if with_writes {
+            filter.insert(1, skip_if(libc::SYS_pwrite64, 3));
+        }
         let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
         // TSYNC_ESRCH has no effect here, but kernels before 5.7 reject it. Those before 5.5 could not resume a call.
         // SPEC_ALLOW keeps kernels before 5.16 from slowing the processes with speculation mitigations.
@@ -61,7 +82,12 @@ impl Listener {
         let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
         // SAFETY: this request writes one `seccomp_notif`.
         let result = unsafe { libc::ioctl(ready.fd, libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut call) };
-        (result == 0).then_some(Call { id: call.id, thread: call.pid })
+        (result == 0).then_some(Call {
+            id: call.id,
+            thread: call.pid,
+            number: call.data.nr.into(),
+            arguments: call.data.args,
+        })
     }
 
     /// Returns `false` if a signal has interrupted the call.
