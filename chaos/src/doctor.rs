@@ -3,12 +3,12 @@
 use std::net::{Ipv4Addr, TcpListener};
 
 use anyhow::{Context, Result, bail, ensure};
-use perennial_cluster::{Disk, Socket};
+use perennial_cluster::{Disk, Socket, SyncInterceptor};
 use perennial_commands::args::{ChaosBackend, ChaosRun};
 use perennial_commands::output;
 
 use crate::backend::{Compose, Script};
-use crate::scenario::{DiskFault, Fault, Scenario, Setup, Step, Target};
+use crate::scenario::{DiskFault, Fault, Link, Scenario, Setup, Step, Target};
 use crate::shell::has;
 
 /// A table of faults and backends.
@@ -20,7 +20,8 @@ pub(crate) fn table() -> String {
         ("shell scripts", program("bash")),
         ("power cuts, full disks", disks()),
         ("slow and failing disks", strace()),
-        ("clock jumps", program("cc")),
+        ("lost writes", seccomp()),
+        ("clock jumps, slow name lookups", program("cc")),
         ("building a job from a Rust crate", program("cargo")),
         ("--backend compose", Compose::check(None)),
         ("--backend kubernetes", backend(ChaosBackend::Kubernetes)),
@@ -72,7 +73,7 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
     }
     for fault in scenario.faults() {
         match fault {
-            Fault::Skew(..) => program("cc")?,
+            Fault::Skew(..) | Fault::Dns(..) => program("cc")?,
             Fault::Network { .. } if !Compose::is_chosen(options) => network()?,
             Fault::PowerOff(_) => {
                 ensure!(file.cluster.disks, "`power-off` needs `disks: true` in the scenario's cluster")
@@ -80,6 +81,7 @@ pub(crate) fn admit(scenario: &Scenario, options: &ChaosRun) -> Result<()> {
             Fault::Disk(_, DiskFault::Full) => {
                 ensure!(file.cluster.disks, "`fill-disk` needs `disks: true` in the scenario's cluster")
             }
+            Fault::Disk(_, DiskFault::LosingWrites) => seccomp()?,
             Fault::Disk(..) => strace()?,
             _ => {}
         }
@@ -126,7 +128,10 @@ fn needs_processes(scenario: &Scenario) -> bool {
                     | Fault::Throttle(_)
                     | Fault::Disk(..)
                     | Fault::Damage(_)
-                    | Fault::Readdress(_),
+                    | Fault::Readdress(_)
+                    | Fault::Dns(..)
+                    | Fault::Foreign(_)
+                    | Fault::Network { link: Link::Limited(_), .. },
                 _
             ) | Step::Use { .. }
         )
@@ -157,6 +162,10 @@ pub(crate) fn program(name: &str) -> Result<()> {
 
 pub(crate) fn strace() -> Result<()> {
     program("strace").and_then(|()| root())
+}
+
+pub(crate) fn seccomp() -> Result<()> {
+    SyncInterceptor::with_writes().map(drop)
 }
 
 fn root() -> Result<()> {
@@ -196,6 +205,23 @@ mod tests {
             count += usize::from(fits);
         }
         assert!(count >= 40, "{count}");
+    }
+
+    #[test]
+    fn compose_refuses_the_faults_of_local_processes() {
+        for step in [
+            "limit 5mbit between leader and all",
+            "slow-dns leader by 1s",
+            "mute-dns all",
+            "try lose-writes leader",
+            "foreign-member follower",
+        ] {
+            let scenario = Scenario::parse("x", &format!("about: x\nsteps: [{step}]")).unwrap();
+            assert!(
+                fits_compose(&scenario, false, false).unwrap_err().to_string().contains("--backend proc"),
+                "{step}"
+            );
+        }
     }
 
     #[test]

@@ -69,7 +69,8 @@ fn space(options: &ChaosExplore) -> Space {
         has_network: works("network faults", doctor::network()),
         has_disks: works("full disks and power cuts", doctor::disks()),
         has_strace: works("slow and failing disks", doctor::strace()),
-        has_clocks: works("clock jumps", doctor::program("cc")),
+        has_seccomp: works("lost writes", doctor::seccomp()),
+        has_cc: works("clock jumps and slow name lookups", doctor::program("cc")),
         max_memory: options.max_memory,
         max_disk: options.max_disk,
     }

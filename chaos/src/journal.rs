@@ -69,6 +69,8 @@ pub(crate) struct View {
     pub(crate) cluster: String,
     pub(crate) epoch: u64,
     pub(crate) leader: Option<String>,
+    /// Index of the last entry of the Raft log that it has applied.
+    pub(crate) applied: u64,
     /// When it was asked.
     pub(crate) asked: Instant,
 }

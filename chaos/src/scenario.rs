@@ -18,7 +18,7 @@ pub(crate) use self::lint::CHECKPOINT_POINTS;
 pub(crate) use self::overrides::describe_options;
 use self::step::Written;
 pub(crate) use self::step::{Change, Condition, DiskFault, Fault, Link, Step, Target};
-pub(crate) use self::values::{Count, Size, Span};
+pub(crate) use self::values::{Bitrate, Count, Size, Span};
 
 use crate::parts::KEYS;
 
@@ -314,6 +314,11 @@ mod tests {
             ("about: x\nsteps: [sleep 2s..1s]", "ends before it begins"),
             ("about: x\nsteps: [deploy brokn]", "`deploy broken`"),
             ("about: x\nsteps: [drop 100% between leader and all]", "from 1% to 99%"),
+            ("about: x\nsteps: [limit 5mb between leader and all]", "`5mb` is not a bandwidth"),
+            ("about: x\nsteps: [limit 9kbit between leader and all]", "at least `10kbit`"),
+            ("about: x\nsteps: [limit 99999999999999999mbit between leader and all]", "is not a bandwidth"),
+            ("about: x\nsteps: [limit leader to 5mbit]", "such as `limit 5mbit between"),
+            ("about: x\nsteps: [slow-dns leader]", "such as `slow-dns jobmanagers by"),
             ("about: x\nsteps: [readdress leader]", "needs a TaskManager"),
             ("about: x\nsteps: [try heal]", "only a fault"),
             ("about: x\nsteps: [heal]\nload: {graph: [lsit]}", "`lsit`"),
@@ -346,6 +351,14 @@ mod tests {
             let [from, to] = ["tm-1", "tm-2"].map(|name| Target::Named(name.to_owned()));
             let fault = Fault::Network { from, to, link: Link::SilentAbove(1400), is_mutual };
             assert_eq!(scenario.steps, [Step::Fault(fault, Some(Duration::from_secs(1).into()))]);
+        }
+    }
+
+    #[test]
+    fn bandwidths_have_decimal_prefixes() {
+        for (text, bits) in [("10kbit", 10_000), ("1500kbit", 1_500_000), ("5mbit", 5_000_000)] {
+            let rate: Bitrate = text.parse().unwrap();
+            assert_eq!((rate.bits_per_second.get(), rate.to_string()), (bits, text.to_owned()));
         }
     }
 

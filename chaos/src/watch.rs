@@ -70,7 +70,7 @@ pub(crate) async fn group(member: Member, journal: Journal, poll: Duration) {
 fn view(status: &ClusterStatus, asked: Instant) -> Option<View> {
     let name = |id| status.members.iter().find(|member| member.id == id).map(|member| member.name.clone());
     let (cluster, leader) = (status.cluster?.to_string(), status.leader.and_then(name));
-    Some(View { member: name(status.from)?, cluster, epoch: status.epoch.0, leader, asked })
+    Some(View { member: name(status.from)?, cluster, epoch: status.epoch.0, leader, applied: status.applied, asked })
 }
 
 /// Notes what the leader says of the job. Any member passes the questions on.

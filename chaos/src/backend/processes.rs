@@ -1,6 +1,7 @@
 //! A cluster of processes on this machine. It has every kind of fault.
 
 mod disk_faults;
+mod foreign;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,11 +10,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use perennial_cluster::{
-    Clocks, Cluster, ClusterBuilder, Disk, Flow, Held, Process, SyncInterceptor, send_signal, stand_still, usage_of,
-    wait_for,
+    Clocks, Cluster, ClusterBuilder, Disk, Dns, Flow, Held, Process, SyncInterceptor, send_signal, stand_still,
+    usage_of, wait_for,
 };
 use rustix::process::Signal;
 
+use self::disk_faults::Injected;
+use self::foreign::ForeignMember;
 use super::{Act, Kind, Node};
 use crate::Random;
 use crate::evidence::{Stop, What};
@@ -37,7 +40,9 @@ const THROTTLE_RUNS_MS: u128 = 50;
 
 pub(crate) struct Processes {
     /// By machine. Declared before the cluster: a traced process cannot be reaped.
-    disk_faults: BTreeMap<String, disk_faults::Injected>,
+    disk_faults: BTreeMap<String, Injected>,
+    /// By the name of the JobManager that each has replaced.
+    foreign_members: BTreeMap<String, ForeignMember>,
     pub(crate) cluster: Cluster,
     /// Declared after the cluster: its processes are gone before the disks are unmounted.
     disks: Vec<(String, Disk)>,
@@ -64,7 +69,15 @@ impl Processes {
         if scenario.faults().any(|fault| matches!(fault, Fault::Skew(..))) {
             builder = builder.clocks(Clocks::compile(directory)?);
         }
-        if scenario.faults().any(|fault| matches!(fault, Fault::Disk(_, DiskFault::Slow(_) | DiskFault::Failing))) {
+        if scenario.faults().any(|fault| matches!(fault, Fault::Dns(..))) {
+            builder = builder.dns(Dns::compile(directory)?);
+        }
+        if scenario.faults().any(|fault| matches!(fault, Fault::Disk(_, DiskFault::LosingWrites))) {
+            builder = builder.sync_interceptor(SyncInterceptor::with_writes()?);
+        } else if scenario
+            .faults()
+            .any(|fault| matches!(fault, Fault::Disk(_, DiskFault::Slow(_) | DiskFault::Failing)))
+        {
             match SyncInterceptor::new() {
                 Ok(interceptor) => builder = builder.sync_interceptor(interceptor),
                 Err(error) => eprintln!("warning: {error:#}; strace injects disk faults, and slows every system call"),
@@ -75,9 +88,14 @@ impl Processes {
         }
         let machines = machines(setup.jobmanagers.into(), setup.taskmanagers.into()).filter(|_| setup.disks);
         let disks = machines.map(|name| Disk::create(directory, &name, DISK_MB).map(|disk| (name, disk)));
+        let (disks, cluster) = (disks.collect::<Result<_>>()?, builder.prepare()?);
+        if scenario.faults().any(|fault| matches!(fault, Fault::Foreign(_))) {
+            cluster.create_foreign_data()?;
+        }
         Ok(Self {
-            disks: disks.collect::<Result<_>>()?,
-            cluster: builder.prepare()?,
+            disks,
+            cluster,
+            foreign_members: BTreeMap::new(),
             wrapper: setup.wrapper.clone(),
             latency: setup.latency.map(|time| Duration::from_millis(time.most_ms)),
             disk_faults: BTreeMap::new(),
@@ -214,8 +232,26 @@ impl Processes {
         Ok(())
     }
 
-    pub(crate) fn repair_disk(&mut self, node: &Node) {
-        self.disk_faults.remove(&node.name);
+    /// A machine that may have lost writes is rebooted.
+    pub(crate) fn repair_disk(&mut self, node: &Node) -> Result<(), Stop> {
+        let Some(Injected::LostWrites(fault)) = self.disk_faults.remove(&node.name) else { return Ok(()) };
+        // This kills the process, unless it has just exited.
+        drop(self.take(node)?);
+        fault.drop_page_cache()?;
+        self.may_exit.retain(|other| other.name != node.name);
+        self.act(Act::Start, node)
+    }
+
+    /// Kills a JobManager, and starts one of another cluster at its address.
+    pub(crate) fn start_foreign_member(&mut self, node: &Node) -> Result<(), Stop> {
+        self.act(Act::Kill, node)?;
+        self.foreign_members.insert(node.name.clone(), ForeignMember::start(&self.cluster, index_of(node)?)?);
+        Ok(())
+    }
+
+    pub(crate) fn end_foreign_member(&mut self, node: &Node) -> Result<(), Stop> {
+        self.foreign_members.remove(&node.name);
+        self.act(Act::Start, node)
     }
 
     /// Returns the number of damaged files.
@@ -228,7 +264,7 @@ impl Processes {
         self.may_exit.clear();
     }
 
-    /// Pauses and resumes throttled processes, and restarts those whose disk is repaired.
+    /// Pauses and resumes throttled processes, and restarts foreign members and the processes whose disk works again.
     pub(crate) fn tick(&mut self) -> Result<(), Stop> {
         for (node, since) in self.throttled.clone() {
             let runs = since.elapsed().as_millis() % THROTTLE_PERIOD_MS < THROTTLE_RUNS_MS;
@@ -236,12 +272,17 @@ impl Processes {
         }
         for node in self.may_exit.clone() {
             let has_exited = self.cluster.ended().iter().any(|(name, _)| *name == node.name);
-            if has_exited && !self.disk_faults.contains_key(&node.name) {
+            let disk_works = matches!(self.disk_faults.get(&node.name), None | Some(Injected::LostWrites(_)));
+            if has_exited && disk_works {
                 self.take(&node)?;
                 self.act(Act::Start, &node)?;
+                // The new process has no fault, so it has no reason to exit.
+                if self.disk_faults.contains_key(&node.name) {
+                    self.may_exit.retain(|other| other.name != node.name);
+                }
             }
         }
-        Ok(())
+        Ok(self.foreign_members.values_mut().try_for_each(|member| member.restart_if_exited(&self.cluster))?)
     }
 
     /// Fails with the end of the log of a process that has exited without a reason.

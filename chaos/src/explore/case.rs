@@ -37,6 +37,16 @@ pub(super) enum Section {
     Expect,
 }
 
+impl Part {
+    /// Whether one of its lines contains `text`.
+    pub(super) fn mentions(&self, text: &str) -> bool {
+        match self {
+            Self::Setting(_, line) | Self::Graph(line) => line.contains(text),
+            Self::Steps(_, steps) => steps.iter().any(|step| step.contains(text)),
+        }
+    }
+}
+
 impl Case {
     /// The case with only these of its parts.
     pub(super) fn with(&self, kept: &BTreeSet<usize>) -> Self {

@@ -15,6 +15,11 @@ const LOSE_ARTIFACT: &str = "do # lose the artifact of the neighbour job\ntest -
 const RESTORE: &str = "do # restore the backup\nfor data in jm-*/jobmanager-*; do\n  rm -r \"$data\"\n  \
                        perennial backup restore restored --data-dir \"$DIR/$data\" --name \"${data%%/*}\" --peers \"$PEERS\"\ndone";
 
+/// Adds 600 kB to the Raft log, and nothing to its snapshots.
+const GROW_LOG: &str = "sh for _ in 1 2 3; do\n  view=cluster.default_database.large\n  \
+                        echo \"CREATE VIEW $view AS SELECT '$(head -c 150000 /dev/urandom | base64 -w 0)'; DROP VIEW $view;\"\n\
+                        done | perennial sql -f -";
+
 /// A drain is refused if the other TaskManagers have too few slots.
 const DRAIN: [&str; 3] = ["background perennial tm drain $machine", "sleep 2s", "stop $machine"];
 
@@ -56,8 +61,13 @@ enum Kind {
     Crash,
     Hang,
     Link,
+    Bandwidth,
+    Dns,
     Disk,
     SlowDisk,
+    LostWrites,
+    /// A JobManager of another cluster runs at a member's address.
+    Foreign,
     Address,
     /// A JobManager and a TaskManager fail together, as on a shared machine.
     Host,
@@ -85,6 +95,8 @@ struct Generator<'a> {
     commands_may_fail: bool,
     /// Output stays exact only with external checkpoints, and a restore forgets the jobs that clients have submitted since the backup.
     may_restore: bool,
+    /// The only target for foreign members. A JobManager that starts is right to exit if they are a majority.
+    foreign_target: &'static str,
 }
 
 pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster, has_clients: bool) -> Vec<Part> {
@@ -94,10 +106,14 @@ pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster, ha
         (Kind::Link, 4 * usize::from(space.has_network)),
         (Kind::Disk, 2 * usize::from(space.has_disks || space.has_strace)),
         (Kind::SlowDisk, 2 * usize::from(space.has_strace)),
+        (Kind::Bandwidth, 2 * usize::from(space.has_network)),
+        (Kind::Dns, 2 * usize::from(space.has_cc)),
+        (Kind::LostWrites, 2 * usize::from(space.has_seccomp)),
+        (Kind::Foreign, 2 * usize::from(cluster.jobmanagers > 1)),
         (Kind::Address, 2),
         (Kind::Host, 3),
         (Kind::Damage, 3),
-        (Kind::Clock, usize::from(space.has_clocks)),
+        (Kind::Clock, usize::from(space.has_cc)),
         (Kind::Command, 2),
         (Kind::Procedure, 2),
         (Kind::Capacity, 3),
@@ -107,6 +123,7 @@ pub(super) fn episodes(random: &mut Random, space: &Space, cluster: &Cluster, ha
     let enabled = Vec::from_iter((0..3).filter_map(|_| random.pick(&all).copied()));
     let count = random.within(1..4);
     let mut generator = Generator {
+        foreign_target: random.one_of(&["$leader", "$follower"]),
         random,
         space,
         cluster,
@@ -135,6 +152,11 @@ impl Generator<'_> {
             return vec![self.capacity()];
         } else if kinds.first() == Some(&Kind::Host) && self.random.percent(50) && self.take_loss() {
             return vec![self.replace_host()];
+        } else if let Some(kind @ (Kind::Bandwidth | Kind::Dns)) = kinds.first()
+            && self.is_group()
+            && self.random.percent(50)
+        {
+            return vec![self.rejoin(*kind)];
         }
         let mut groups = Vec::<Vec<String>>::new();
         // It comes first, because only a leader with a quorum accepts it.
@@ -148,6 +170,10 @@ impl Generator<'_> {
             let fault = self.fault(*kind);
             let pause = self.random.one_of(&[0, 0, 50, 300, 1500]);
             groups.push([fault].into_iter().chain((pause > 0).then(|| format!("sleep {pause}ms"))).collect());
+        }
+        // A member greets the others when it starts, and so meets the foreign one.
+        if kinds.contains(&Kind::Foreign) && self.random.percent(50) {
+            groups.push(vec!["try kill jobmanagers for 2s".to_owned()]);
         }
         // Damage does not stall a job, and the next checkpoints would replace most of the damaged files.
         if self.random.percent(if kinds.contains(&Kind::Damage) { 40 } else { 80 }) {
@@ -173,6 +199,11 @@ impl Generator<'_> {
             }
             Kind::Hang => format!("{} {}", self.random.one_of(&["pause", "pause", "throttle"]), self.process()),
             Kind::Link => self.link(),
+            Kind::Bandwidth => return self.bandwidth(),
+            Kind::Dns => return self.dns(),
+            // The JobManager needs time to fail, restart and write again.
+            Kind::LostWrites => return format!("try lose-writes {} for 2s..6s", self.jobmanager()),
+            Kind::Foreign => format!("foreign-member {}", self.foreign_target),
             Kind::Disk => self.disk(),
             Kind::SlowDisk => format!("slow-disk {} by {}", self.machine(), self.random.one_of(&["200ms", "1s"])),
             Kind::Address => format!("readdress {}", self.random.one_of(&["$machine", "$machine", "machines"])),
@@ -206,6 +237,19 @@ impl Generator<'_> {
             format!("wipe {member}"),
             format!("do perennial member replace {member}"),
         ]
+    }
+
+    /// A follower has to catch up while its link or the name lookups stay slow. No other fault overlaps.
+    fn rejoin(&mut self, kind: Kind) -> Vec<String> {
+        let steps = if kind == Kind::Bandwidth {
+            let limit = format!("limit {}mbit between $follower and jobmanagers", self.random.one_of(&[3, 5, 20]));
+            ["kill $follower".to_owned(), GROW_LOG.to_owned(), limit, "start $follower".to_owned()]
+        } else {
+            // `start` would end the slow lookups too.
+            let slow = format!("slow-dns jobmanagers by {}", self.lookup_time());
+            [slow, "kill $follower for 1s".to_owned(), "sleep 1s".to_owned(), "wait 1 checkpoint".to_owned()]
+        };
+        steps.into_iter().chain(["wait replicated".to_owned()]).collect()
     }
 
     fn capacity(&mut self) -> Vec<String> {
@@ -242,13 +286,38 @@ impl Generator<'_> {
         self.random.one_of(&["executor", "executor", "taskmanager", "taskmanager", "jobmanagers", "machines", "all"])
     }
 
-    fn link(&mut self) -> String {
+    fn link_ends(&mut self) -> [&'static str; 2] {
         // Each protocol gets the same share: control, Raft and data.
-        let mut protocols: Vec<&[[&str; 2]]> = vec![&CONTROL_LINKS];
+        let mut protocols: Vec<&[[&'static str; 2]]> = vec![&CONTROL_LINKS];
         protocols.extend(self.is_group().then_some(GROUP_LINKS.as_slice()));
         protocols.extend((self.taskmanagers_left > 1).then_some(DATA_LINKS.as_slice()));
         let links = self.random.one_of(&protocols);
-        let [one, other] = self.random.one_of(links);
+        self.random.one_of(links)
+    }
+
+    /// It ends by itself, because no time is promised for moving state and artifacts over such a link.
+    fn bandwidth(&mut self) -> String {
+        let [one, other] = self.link_ends();
+        let rate = self.random.one_of(&["256kbit", "2mbit", "20mbit"]);
+        format!("try limit {rate} between {one} and {other} for 2s..8s")
+    }
+
+    /// Unanswered lookups end by themselves, because most new connections need an answer.
+    fn dns(&mut self) -> String {
+        let who = self.random.one_of(&["$leader", "jobmanagers", "machines", "all"]);
+        if self.random.percent(50) {
+            return format!("try mute-dns {who} for 2s..12s");
+        }
+        format!("try slow-dns {who} by {}", self.lookup_time())
+    }
+
+    /// Well below the 10 s that a lookup may take, because a recovery needs several in a row.
+    fn lookup_time(&mut self) -> &'static str {
+        self.random.one_of(&["300ms", "1200ms", "2s"])
+    }
+
+    fn link(&mut self) -> String {
+        let [one, other] = self.link_ends();
         match self.random.within(0..8) {
             0 | 1 => format!("cut {one} from {other}"),
             2 => format!("mute {one} to {other}"),

@@ -43,7 +43,8 @@ pub(super) struct Space {
     pub(super) has_network: bool,
     pub(super) has_disks: bool,
     pub(super) has_strace: bool,
-    pub(super) has_clocks: bool,
+    pub(super) has_seccomp: bool,
+    pub(super) has_cc: bool,
     pub(super) max_memory: ByteSize,
     pub(super) max_disk: ByteSize,
 }
@@ -91,6 +92,14 @@ pub(super) fn case(seed: u64, space: &Space) -> Case {
         parts.push(Part::Steps(0, vec![neighbour(random)]));
     }
     parts.extend(faults::episodes(random, space, &cluster, has_clients));
+    // With TLS, connections are made by other code, which looks up names too.
+    if parts.iter().any(|part| part.mentions("-dns ")) && random.percent(70) {
+        fixed.extend([
+            setting(Section::Cluster, "before", "perennial tls init --dir tls --hosts localhost"),
+            setting(Section::ClusterOptions, "security.ssl.dir", "$DIR/tls"),
+            setting(Section::ClusterOptions, "security.ssl.rest.enabled", false),
+        ]);
+    }
     // A user's job may set its own checkpoint interval, and have any amount of state.
     if !space.has_user_job {
         fixed.push(setting(Section::Expect, "commit-pause", format!("{}s", pause::limit_s(&parts))));
@@ -176,7 +185,8 @@ mod tests {
             has_network: has_tools,
             has_disks: has_tools,
             has_strace: has_tools,
-            has_clocks: has_tools,
+            has_seccomp: has_tools,
+            has_cc: has_tools,
             max_memory: ByteSize(1 << 27),
             max_disk: ByteSize(1 << 28),
         }
@@ -201,8 +211,12 @@ mod tests {
 
     #[test]
     fn faults_that_the_machine_cannot_inject_are_left_out() {
-        let needs_tool =
-            |it: &Fault| matches!(it, Fault::Disk(..) | Fault::PowerOff(_) | Fault::Skew(..) | Fault::Network { .. });
+        let needs_tool = |it: &Fault| {
+            matches!(
+                it,
+                Fault::Disk(..) | Fault::PowerOff(_) | Fault::Skew(..) | Fault::Dns(..) | Fault::Network { .. }
+            )
+        };
         let has_one = |space| (0..200).any(|seed| parsed(&case(seed, &space)).faults().any(needs_tool));
         assert!(has_one(space(true)) && !has_one(space(false)));
     }
@@ -244,6 +258,34 @@ mod tests {
             ["$leader,$machine", "$follower,$machine", "readdress ", "slow-disk $follower", "% between", "upserts"]
         {
             assert!(texts.contains(part), "{part}");
+        }
+    }
+
+    #[test]
+    fn cases_include_slow_links_slow_lookups_lost_writes_and_foreign_members() {
+        let texts = String::from_iter((0..300).map(|seed| case(seed, &space(true)).to_string()));
+        for part in [
+            "try limit ",
+            "- limit ",
+            "try slow-dns ",
+            "- slow-dns ",
+            "mute-dns ",
+            "tls init",
+            "lose-writes ",
+            "foreign-member ",
+        ] {
+            assert!(texts.contains(part), "{part}");
+        }
+    }
+
+    #[test]
+    fn faults_beyond_the_promises_end_by_themselves_and_one_member_at_most_is_foreign() {
+        for seed in seeds(1000) {
+            let text = case(seed, &space(true)).to_string();
+            let mut beyond = text.lines().filter(|line| line.contains("try limit ") || line.contains("mute-dns "));
+            assert!(beyond.all(|line| line.contains(" for ")), "{text}");
+            let foreign = text.lines().filter_map(|line| line.split_once("foreign-member ")?.1.split(' ').next());
+            assert!(BTreeSet::from_iter(foreign).len() <= 1, "{text}");
         }
     }
 

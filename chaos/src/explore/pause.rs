@@ -10,7 +10,23 @@ const BASE_S: u64 = 8;
 /// Seconds that a case gets on top if a step, a setting or a word of its graph contains one of these texts.
 const ALLOWANCES: [(&[&str], u64); 5] = [
     // Some losses are noticed only after `heartbeat.timeout`, and connections are retried with a back-off.
-    (&["kill ", "stop ", "power-off ", "cut ", "mute ", "reset ", "drop ", "readdress "], 5),
+    (
+        &[
+            "kill ",
+            "stop ",
+            "power-off ",
+            "cut ",
+            "mute ",
+            "reset ",
+            "drop ",
+            "readdress ",
+            "limit ",
+            "-dns ",
+            "lose-writes ",
+            "foreign-member ",
+        ],
+        5,
+    ),
     // Recovery may take several attempts, or a rollback.
     (&["deploy ", "damage ", "-disk ", "backup restore "], 8),
     // Transfers of the artifact and of the state take longer.
@@ -22,12 +38,7 @@ const ALLOWANCES: [(&[&str], u64); 5] = [
 
 /// In seconds. The limit of a case also suffices for its subsets.
 pub(super) fn limit_s(parts: &[Part]) -> u64 {
-    let mentions = |text: &str| {
-        parts.iter().any(|part| match part {
-            Part::Setting(_, line) | Part::Graph(line) => line.contains(text),
-            Part::Steps(_, steps) => steps.iter().any(|step| step.contains(text)),
-        })
-    };
+    let mentions = |text: &str| parts.iter().any(|part| part.mentions(text));
     let granted = ALLOWANCES.into_iter().filter(|(texts, _)| texts.iter().copied().any(mentions));
     BASE_S + granted.map(|(_, seconds)| seconds).sum::<u64>()
 }

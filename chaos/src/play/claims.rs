@@ -173,8 +173,10 @@ mod tests {
             claims.add(*act, node.clone(), Before::of(now), now);
             // An unharmed cluster answers and commits.
             let asked = Instant::now() + Duration::from_secs(3);
-            now.views
-                .insert("a".into(), View { member: "it".into(), cluster: "c".into(), epoch: 1, leader: None, asked });
+            now.views.insert(
+                "a".into(),
+                View { member: "it".into(), cluster: "c".into(), epoch: 1, leader: None, applied: 0, asked },
+            );
             now.transactions.push((1, true));
             effect(now);
             claims.observe(now);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use perennial_base::unix_ms;
-use perennial_cluster::{Flow, Held};
+use perennial_cluster::{DnsFault, Flow, Held};
 
 use super::Play;
 use super::claims::Before;
@@ -31,6 +31,9 @@ pub(super) enum Cure {
     Clock(Node),
     Throttle(Node),
     Disk(Node),
+    Dns(Node),
+    /// Brings a JobManager back in place of the foreign one.
+    Foreign(Node),
     /// Ends the background script with this number.
     Script(usize),
     /// Opens the way from the first to the second.
@@ -39,7 +42,16 @@ pub(super) enum Cure {
 
 impl Cure {
     pub(super) fn is_of(&self, nodes: &[Node]) -> bool {
-        matches!(self, Self::Act(_, node) | Self::Clock(node) | Self::Throttle(node) | Self::Disk(node) if nodes.iter().any(|one| one.name == node.name))
+        let node = if let Self::Clock(node) | Self::Dns(node) = self { Some(node) } else { self.absent_node() };
+        node.is_some_and(|node| nodes.iter().any(|one| one.name == node.name))
+    }
+
+    /// The node that cannot work normally until this cure.
+    fn absent_node(&self) -> Option<&Node> {
+        match self {
+            Self::Act(_, node) | Self::Throttle(node) | Self::Disk(node) | Self::Foreign(node) => Some(node),
+            Self::Clock(_) | Self::Dns(_) | Self::Script(_) | Self::Way(..) => None,
+        }
     }
 }
 
@@ -47,13 +59,17 @@ impl Play<'_> {
     /// Whether a node is dead, paused or throttled, or has a faulty disk.
     pub(super) fn is_away(&self, node: &Node) -> bool {
         let mut cures = self.active.iter().flat_map(|fault| &fault.cures);
-        cures.any(|cure| matches!(cure, Cure::Act(_, away) | Cure::Throttle(away) | Cure::Disk(away) if away.name == node.name))
+        cures.any(|cure| cure.absent_node().is_some_and(|away| away.name == node.name))
     }
 
     pub(super) fn may_lack_quorum(&self) -> bool {
         let is_away = |name: &&String| self.is_away(&Node { kind: Kind::JobManager, name: (*name).clone() });
         2 * self.jobmanagers.iter().filter(is_away).count() >= self.jobmanagers.len()
-            || self.active.iter().flat_map(|fault| &fault.cures).any(|cure| matches!(cure, Cure::Way(..)))
+            || self
+                .active
+                .iter()
+                .flat_map(|fault| &fault.cures)
+                .any(|cure| matches!(cure, Cure::Way(..) | Cure::Dns(_)))
     }
 
     /// Gives `false` if the fault finds nobody to hit.
@@ -66,6 +82,8 @@ impl Play<'_> {
             Fault::Readdress(target) => self.readdress(target),
             Fault::Throttle(target) => self.throttle(target),
             Fault::Disk(target, fault) => self.break_disk(target, *fault),
+            Fault::Dns(target, fault) => self.break_dns(target, *fault),
+            Fault::Foreign(target) => self.start_foreign_members(target),
             Fault::Damage(target) => self.damage(target),
             Fault::Background(script) => {
                 self.begin(name_of(script).to_owned(), true);
@@ -186,7 +204,8 @@ impl Play<'_> {
     }
 
     fn break_disk(&mut self, target: &Target, fault: DiskFault) -> Result<bool, Stop> {
-        let nodes = self.present_machines(target)?;
+        let mut nodes = self.present_machines(target)?;
+        nodes.retain(|node| fault != DiskFault::LosingWrites || node.kind == Kind::JobManager);
         if nodes.is_empty() {
             return Ok(false);
         }
@@ -194,14 +213,39 @@ impl Play<'_> {
             DiskFault::Full => format!("fill the disk of {}", names(&nodes)),
             DiskFault::Slow(time) => format!("delay each sync of {} by {time:?}", names(&nodes)),
             DiskFault::Failing => format!("fail each sync of {}", names(&nodes)),
+            DiskFault::LosingWrites => format!("lose the writes of a failed sync of {}", names(&nodes)),
         };
-        // A checkpoint whose files cannot be stored is a failure of its job.
-        self.begin(text, true);
+        // A checkpoint whose files cannot be stored is a failure of its job. Lost writes hit only the metadata.
+        self.begin(text, fault != DiskFault::LosingWrites);
         for node in nodes {
             self.backend.processes()?.break_disk(&node, fault)?;
             self.will_cure(Cure::Disk(node));
         }
         Ok(true)
+    }
+
+    fn break_dns(&mut self, target: &Target, fault: DnsFault) -> Result<bool, Stop> {
+        let nodes = self.resolve(target)?;
+        let is_hit = match fault {
+            DnsFault::Delay(time) => self.begin_on("delay each name lookup of", &nodes, &format!(" by {time:?}")),
+            DnsFault::Timeout => self.begin_on("answer no name lookup of", &nodes, ""),
+        };
+        for node in nodes {
+            self.backend.processes()?.cluster.set_dns(&node.name, Some(fault))?;
+            self.will_cure(Cure::Dns(node));
+        }
+        Ok(is_hit)
+    }
+
+    fn start_foreign_members(&mut self, target: &Target) -> Result<bool, Stop> {
+        let mut nodes = self.present(target)?;
+        nodes.retain(|node| node.kind == Kind::JobManager);
+        let is_hit = self.begin_on("replace", &nodes, " with a member of another cluster");
+        for node in nodes {
+            self.backend.processes()?.start_foreign_member(&node)?;
+            self.will_cure(Cure::Foreign(node));
+        }
+        Ok(is_hit)
     }
 
     fn damage(&mut self, target: &Target) -> Result<bool, Stop> {
@@ -257,14 +301,13 @@ impl Play<'_> {
         }
         let (verb, toward) = if is_mutual { ("cut", "from") } else { ("mute", "to") };
         let silent = format!("{verb} {} {toward} {}", names(&from), names(&to));
-        let (flow, text) = match link {
-            Link::Silent => (Flow::Hold, silent),
-            Link::SilentAbove(bytes) => (Flow::HoldAbove(bytes), format!("{silent} above {bytes} bytes")),
-            Link::Lossy(percent) => {
-                (Flow::Lossy(percent), format!("drop {percent}% between {} and {}", names(&from), names(&to)))
-            }
-            Link::Reset => (Flow::Cut, format!("reset {} from {}", names(&from), names(&to))),
-            Link::Slow(time) => (Flow::Delay(time), format!("delay {} to {} by {time:?}", names(&from), names(&to))),
+        let text = match link {
+            Link::Silent => silent,
+            Link::SilentAbove(bytes) => format!("{silent} above {bytes} bytes"),
+            Link::Lossy(percent) => format!("drop {percent}% between {} and {}", names(&from), names(&to)),
+            Link::Reset => format!("reset {} from {}", names(&from), names(&to)),
+            Link::Slow(time) => format!("delay {} to {} by {time:?}", names(&from), names(&to)),
+            Link::Limited(rate) => format!("limit {rate} between {} and {}", names(&from), names(&to)),
         };
         self.begin(text.clone(), from.iter().chain(&to).any(|node| node.kind != Kind::JobManager));
         ways.iter().for_each(|(from, to)| self.will_cure(Cure::Way(from.clone(), to.clone())));
@@ -273,8 +316,16 @@ impl Play<'_> {
             self.claims.add_links(text, ways, &mut self.journal.now());
             return Ok(true);
         }
-        for (from, to) in ways {
-            self.backend.processes()?.cluster.proxy()?.set(&from, &to, flow);
+        let proxy = self.backend.processes()?.cluster.proxy()?;
+        for (from, to) in &ways {
+            match link {
+                Link::Silent => proxy.set(from, to, Flow::Hold),
+                Link::SilentAbove(bytes) => proxy.set(from, to, Flow::HoldAbove(bytes)),
+                Link::Lossy(percent) => proxy.set(from, to, Flow::Lossy(percent)),
+                Link::Reset => proxy.set(from, to, Flow::Cut),
+                Link::Slow(time) => proxy.set(from, to, Flow::Delay(time)),
+                Link::Limited(rate) => proxy.limit(from, to, rate.bits_per_second),
+            }
         }
         Ok(true)
     }
@@ -342,7 +393,9 @@ impl Play<'_> {
             }
             Cure::Clock(node) => self.backend.processes()?.cluster.set_clock(&node.name, 0)?,
             Cure::Throttle(node) => self.backend.processes()?.end_throttle(node)?,
-            Cure::Disk(node) => self.backend.processes()?.repair_disk(node),
+            Cure::Disk(node) => self.backend.processes()?.repair_disk(node)?,
+            Cure::Dns(node) => self.backend.processes()?.cluster.set_dns(&node.name, None)?,
+            Cure::Foreign(node) => self.backend.processes()?.end_foreign_member(node)?,
             Cure::Script(number) => _ = self.background.get_mut(*number).map(Option::take),
             Cure::Way(from, to) => match &mut self.backend {
                 Backend::Compose(compose) => {

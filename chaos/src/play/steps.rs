@@ -9,7 +9,7 @@ use super::Play;
 use super::faults::{Cure, ways};
 use crate::backend::{Act, Kind, Node};
 use crate::evidence::Stop;
-use crate::scenario::{Condition, Fault, Step, Target};
+use crate::scenario::{Condition, DiskFault, Fault, Step, Target};
 
 /// Time between two tries of `until`.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
@@ -112,6 +112,7 @@ impl Play<'_> {
             }
             Condition::Progress => self.wait_progress(),
             Condition::CaughtUp => self.wait_caught_up(),
+            Condition::Replicated => self.wait_replicated(),
             Condition::Healthy => self.wait_healthy(),
             Condition::Restart => self.wait("the job to restart", |play, now| {
                 ensure!(play.running(now)?.restarts > play.restarts, "the job has not restarted");
@@ -145,7 +146,13 @@ impl Play<'_> {
 }
 
 fn hits_one_member(fault: &Fault) -> bool {
-    let (Fault::Kill(target) | Fault::Stop(target) | Fault::Pause(target) | Fault::PowerOff(target)) = fault else {
+    let (Fault::Kill(target)
+    | Fault::Stop(target)
+    | Fault::Pause(target)
+    | Fault::PowerOff(target)
+    | Fault::Foreign(target)
+    | Fault::Disk(target, DiskFault::LosingWrites)) = fault
+    else {
         return false;
     };
     matches!(target, Target::Leader | Target::Follower | Target::JobManager)

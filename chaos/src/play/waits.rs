@@ -10,7 +10,7 @@ use perennial_types::config::options;
 use perennial_types::{JobStatus, parse_duration};
 
 use super::Play;
-use crate::backend::{Backend, Node};
+use crate::backend::{Backend, Kind, Node};
 use crate::evidence::{Stop, What};
 use crate::journal::{Now, Seen};
 use crate::wording::counted;
@@ -161,6 +161,24 @@ impl Play<'_> {
             self.tick()?;
         }
         Ok(())
+    }
+
+    /// Waits until every JobManager that is not down has applied the entries that the leader has applied by now.
+    pub(super) fn wait_replicated(&mut self) -> Result<(), Stop> {
+        let start = Instant::now();
+        let applied = |now: &Now, name: &str| {
+            let view = now.views.values().find(|view| view.member == name && view.asked > start);
+            view.map(|view| view.applied).with_context(|| format!("{name} does not answer"))
+        };
+        let wanted = self.wait("a leader", |play, now| applied(now, &play.leader(now, &[])?))?;
+        self.wait("every JobManager to catch up with the Raft log", |play, now| {
+            let is_up = |name: &&String| !play.is_away(&Node { kind: Kind::JobManager, name: (*name).clone() });
+            play.jobmanagers.iter().filter(is_up).try_for_each(|name| {
+                let index = applied(now, name)?;
+                ensure!(index >= wanted, "{name} has applied {index} of {wanted} entries");
+                Ok(())
+            })
+        })
     }
 
     /// The job as it was seen after the last change.

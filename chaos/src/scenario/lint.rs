@@ -65,6 +65,15 @@ impl Scenario {
             Step::Wipe(who) if who.may_be_taskmanager(&BTreeSet::new()) => {
                 "the step `wipe` needs a JobManager as its target".to_owned()
             }
+            Step::Fault(Fault::Disk(who, DiskFault::LosingWrites), _) if who.may_be_taskmanager(&BTreeSet::new()) => {
+                "the step `lose-writes` needs a JobManager as its target".to_owned()
+            }
+            Step::Fault(Fault::Foreign(who), _) if who.may_be_taskmanager(&BTreeSet::new()) => {
+                "the step `foreign-member` needs a JobManager as its target".to_owned()
+            }
+            Step::Fault(Fault::Foreign(_), _) if cluster.jobmanagers < 3 => {
+                "the step `foreign-member` needs at least 3 JobManagers, so that the others are a majority".to_owned()
+            }
             Step::Fault(Fault::PowerOff(_), _) if !cluster.disks => {
                 "the step `power-off` needs `cluster.disks` set to true".to_owned()
             }
@@ -114,11 +123,11 @@ fn crash_points() -> impl Iterator<Item = String> {
 }
 
 fn targets(step: &Step) -> Vec<&Target> {
-    use Fault::{Damage, Disk, Kill, Network, Pause, PowerOff, Readdress, Skew, Stop, Throttle};
+    use Fault::{Damage, Disk, Dns, Foreign, Kill, Network, Pause, PowerOff, Readdress, Skew, Stop, Throttle};
     match step {
         Step::Fault(Network { from, to, .. }, _) | Step::Release(from, to) => vec![from, to],
         Step::Fault(Kill(who) | Stop(who) | Pause(who) | PowerOff(who) | Skew(who, _), _)
-        | Step::Fault(Throttle(who) | Disk(who, _) | Damage(who) | Readdress(who), _)
+        | Step::Fault(Throttle(who) | Disk(who, _) | Damage(who) | Readdress(who) | Dns(who, _) | Foreign(who), _)
         | Step::Start(who)
         | Step::Forget(who)
         | Step::Refused(who)
@@ -144,6 +153,11 @@ mod tests {
             ("[{any: ['cut leader from jm-1,tm-3']}]", "no `tm-3`"),
             ("[kill follower]\ncluster: {jobmanagers: 1}", "no follower"),
             ("[wipe tm-1]", "needs a JobManager"),
+            ("[lose-writes machine]", "needs a JobManager"),
+            ("[foreign-member tm-1]", "needs a JobManager"),
+            ("[foreign-member leader]\ncluster: {jobmanagers: 2}", "at least 3 JobManagers"),
+            ("[mute-dns jm-4]", "the last one is `jm-3`"),
+            ("[slow-dns leader by 5]", "without a unit"),
             ("[power-off leader]", "cluster.disks"),
             ("[try fill-disk leader]", "cluster.disks"),
             ("[resubmit with parallelism 5]", "on 4 slots"),

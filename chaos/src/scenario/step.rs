@@ -6,11 +6,12 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use perennial_cluster::DnsFault;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::Span;
+use super::{Bitrate, Span};
 
 /// What a run does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +64,9 @@ pub(crate) enum Fault {
     Disk(Target, DiskFault),
     /// Corrupts the files with job state.
     Damage(Target),
+    Dns(Target, DnsFault),
+    /// Kills JobManagers, and runs those of another cluster at their addresses.
+    Foreign(Target),
     /// Sets clocks so many seconds ahead.
     Skew(Target, i64),
     Network {
@@ -108,6 +112,8 @@ pub(crate) enum DiskFault {
     Slow(Duration),
     /// Each sync fails.
     Failing,
+    /// A sync fails. Its writes stay readable until the machine reboots, which ends the fault.
+    LosingWrites,
 }
 
 /// What becomes of bytes.
@@ -120,6 +126,8 @@ pub(crate) enum Link {
     Lossy(u8),
     Reset,
     Slow(Duration),
+    /// Each direction has this bandwidth.
+    Limited(Bitrate),
 }
 
 /// What a step waits for.
@@ -137,6 +145,8 @@ pub(crate) enum Condition {
     Healthy,
     /// The sources have no backlog.
     CaughtUp,
+    /// Every JobManager that is not down has applied what the leader has applied by now.
+    Replicated,
 }
 
 /// Whom a step is about.
@@ -317,6 +327,7 @@ impl Compiler {
             ["wait", "restart"] => Step::Wait(Condition::Restart),
             ["wait", "progress"] => Step::Wait(Condition::Progress),
             ["wait", "caught-up"] => Step::Wait(Condition::CaughtUp),
+            ["wait", "replicated"] => Step::Wait(Condition::Replicated),
             ["wait", "healthy"] => Step::Wait(Condition::Healthy),
             ["arm", point] => Step::Arm(point.to_owned(), 1),
             ["arm", point, nth] => Step::Arm(point.to_owned(), nth.parse()?),
@@ -360,6 +371,14 @@ impl Compiler {
                 let time = Duration::from_millis(time.parse::<Span>()?.most_ms);
                 Ok(Fault::Disk(self.target(who)?, DiskFault::Slow(time)))
             }
+            ["lose-writes", who] => Ok(Fault::Disk(self.target(who)?, DiskFault::LosingWrites)),
+            ["slow-dns", who, "by", time] => {
+                let time = Duration::from_millis(time.parse::<Span>()?.most_ms);
+                Ok(Fault::Dns(self.target(who)?, DnsFault::Delay(time)))
+            }
+            ["slow-dns", ..] => bail!("expected a step such as `slow-dns jobmanagers by 2s`"),
+            ["mute-dns", who] => Ok(Fault::Dns(self.target(who)?, DnsFault::Timeout)),
+            ["foreign-member", who] => self.target(who).map(Fault::Foreign),
             ["skew", who, "by", time] => {
                 let (sign, time) = time.strip_prefix('-').map_or((1, time), |time| (-1, time));
                 Ok(Fault::Skew(self.target(who)?, sign * (time.parse::<Span>()?.most_ms / 1000) as i64))
@@ -375,6 +394,8 @@ impl Compiler {
                 network(from, to, Link::Lossy(percent), true)
             }
             ["drop", ..] => bail!("expected a step such as `drop 5% between leader and followers`"),
+            ["limit", rate, "between", from, "and", to] => network(from, to, Link::Limited(rate.parse()?), true),
+            ["limit", ..] => bail!("expected a step such as `limit 5mbit between leader and followers`"),
             ["reset", from, "from", to] => network(from, to, Link::Reset, true),
             ["delay", from, "to", to, "by", time] => {
                 network(from, to, Link::Slow(Duration::from_millis(time.parse::<Span>()?.most_ms)), true)

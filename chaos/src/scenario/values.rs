@@ -1,12 +1,13 @@
-//! Times and counts in scenarios. Both may be ranges.
+//! Times, counts, sizes and bandwidths in scenarios. Times and counts may be ranges.
 
 use std::fmt;
+use std::num::NonZeroU64;
 use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, ensure};
 use perennial_types::{ByteSize, parse_duration};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::Random;
 
@@ -67,6 +68,36 @@ impl TryFrom<String> for Size {
 
     fn try_from(text: String) -> Result<Self> {
         Ok(Self(text.parse()?))
+    }
+}
+
+/// `500kbit` or `5mbit`, per second and with decimal prefixes, as in tc(8).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Bitrate {
+    pub(crate) bits_per_second: NonZeroU64,
+}
+
+impl FromStr for Bitrate {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        /// A packet that is under way outlasts the fault, at this rate by up to 1.2 s.
+        const LOWEST: u64 = 10_000;
+        let in_unit = |unit: &str, factor: u64| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(factor);
+        let bits = in_unit("kbit", 1000).or_else(|| in_unit("mbit", 1_000_000)).filter(|bits| *bits >= LOWEST);
+        let bits_per_second = bits.and_then(NonZeroU64::new).with_context(|| {
+            format!("`{text}` is not a bandwidth such as `500kbit` or `5mbit`; it must be a whole number, and at least `10kbit`")
+        })?;
+        Ok(Self { bits_per_second })
+    }
+}
+
+impl fmt::Display for Bitrate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.bits_per_second.get() / 1000 {
+            kbit if kbit.is_multiple_of(1000) => write!(f, "{}mbit", kbit / 1000),
+            kbit => write!(f, "{kbit}kbit"),
+        }
     }
 }
 

@@ -123,7 +123,8 @@ impl Relay {
     fn handle(&mut self, packet: Vec<u8>) {
         let Some(to) = packet::destination(&packet) else { return };
         match self.rules.get(&to) {
-            None => return self.forward(&packet, to),
+            // A scenario that limits bandwidth is refused before it starts.
+            None | Some(Link::Limited(_)) => return self.forward(&packet, to),
             Some(Link::SilentAbove(bytes)) if packet.len() <= *bytes => return self.forward(&packet, to),
             Some(Link::Lossy(percent)) if !self.random.percent((*percent).into()) => return self.forward(&packet, to),
             Some(Link::Slow(delay)) if self.delayed.len() < QUEUE_MAX => {

@@ -1,4 +1,4 @@
-//! Full, slow, failing and damaged disks of local processes.
+//! Full, slow, failing and damaged disks of local processes, and lost writes.
 
 use std::fs::{self, File};
 use std::io;
@@ -28,6 +28,7 @@ pub(super) enum Injected {
     Interceptor {
         _fault: SyncFaultGuard,
     },
+    LostWrites(SyncFaultGuard),
     Tracer {
         _strace: Program,
     },
@@ -44,6 +45,10 @@ pub(super) fn inject(
         DiskFault::Full => return Ok(Injected::Filler { _file: fill(home)? }),
         DiskFault::Slow(time) => (SyncFault::Delay(time), format!("delay_enter={}", time.as_micros())),
         DiskFault::Failing => (SyncFault::Error, "error=EIO".to_owned()),
+        DiskFault::LosingWrites => {
+            let interceptor = interceptor.context("`lose-writes` needs a seccomp filter")?;
+            return Ok(Injected::LostWrites(interceptor.inject(pids, SyncFault::LostWrites)));
+        }
     };
     let first = *pids.first().context("the disk fault has no target process")?;
     Ok(match interceptor {
