@@ -19,7 +19,7 @@ enum Quality {
     Good,
     /// 2 Mbit/s for each connection.
     Slow,
-    /// A connection hangs for good at its first large packet.
+    /// A connection hangs for good, in both directions, at its first large packet.
     LosesLarge,
     /// Every connection hangs for good in both directions, and neither end learns that the other has closed it.
     Cut,
@@ -62,23 +62,25 @@ async fn forward(near: TcpStream, back: String, quality: watch::Receiver<Quality
     tokio::select! {
         biased;
         true = cut => std::future::pending().await,
-        () = pass(&mut near_in, &mut far_out, || *quality.borrow()) => {}
-        () = pass(&mut far_in, &mut near_out, || Quality::Good) => {}
+        hangs = pass(&mut near_in, &mut far_out, || *quality.borrow()) => if hangs { std::future::pending().await },
+        _ = pass(&mut far_in, &mut near_out, || Quality::Good) => {}
     }
 }
 
-async fn pass(from: &mut OwnedReadHalf, to: &mut OwnedWriteHalf, quality: impl Fn() -> Quality) {
+/// Forwards bytes until the connection ends or hangs. Returns whether it hangs.
+async fn pass(from: &mut OwnedReadHalf, to: &mut OwnedWriteHalf, quality: impl Fn() -> Quality) -> bool {
     let mut bytes = vec![0; 5000];
     while let Ok(count @ 1..) = from.read(&mut bytes).await {
         match quality() {
             Quality::Slow => tokio::time::sleep(Duration::from_millis(count as u64 / 250)).await,
-            Quality::LosesLarge if count > 3000 => std::future::pending().await,
+            Quality::LosesLarge if count > 3000 => return true,
             Quality::Good | Quality::LosesLarge | Quality::Cut => {}
         }
         if to.write_all(&bytes[..count]).await.is_err() {
-            return;
+            break;
         }
     }
+    false
 }
 
 fn large(number: u64, bytes: usize) -> Command {
@@ -105,7 +107,7 @@ async fn a_follower_catches_up_over_a_slow_link_and_hears_heartbeats_meanwhile()
     .await;
 }
 
-/// Heartbeats are small, and would keep a leader that can commit nothing.
+/// Heartbeats are small, and would keep a leader that can commit nothing until the pings of its transfers time out after 30 s.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "depends on real time"]
 async fn a_leader_whose_large_packets_are_lost_is_replaced() {
@@ -114,11 +116,15 @@ async fn a_leader_whose_large_packets_are_lost_is_replaced() {
     for (_, link) in links.iter().filter(|((from, _), _)| *from == leader) {
         link.quality.send_replace(Quality::LosesLarge);
     }
-    group.store(leader).write(large(2, 100_000)).await.unwrap_err();
-    eventually("another member serves", async || {
+    let replaced = eventually("another member serves", async || {
         group.running().find(|n| *n != leader && group.store(*n).leadership().borrow().serving.is_some())
-    })
-    .await;
+    });
+    let (written, replaced) = tokio::join!(
+        group.store(leader).write(large(2, 100_000)),
+        tokio::time::timeout(Duration::from_secs(15), replaced)
+    );
+    written.unwrap_err();
+    replaced.unwrap();
 }
 
 /// The pings of the connection for transfers would notice the partition only after 30 s.

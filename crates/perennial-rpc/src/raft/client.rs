@@ -7,6 +7,7 @@ use bytes::Bytes;
 use perennial_base::BoxFuture;
 use perennial_types::{Incarnation, JobManagerId};
 use tokio_stream::{Stream, StreamExt};
+use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
@@ -20,6 +21,10 @@ use crate::wire::{id, pb};
 /// Time for the answer to a ping on the transfer connection. Flow control lets at most 1 MiB go before the ping, so a transfer fails
 /// only if it makes less progress than that in this time.
 const TRANSFER_PING_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time for a test with large packets, and the pause after it. The pause limits the tests to 64 kbit/s.
+const PACKET_TEST_DEADLINE: Duration = Duration::from_secs(1);
+const PACKET_TEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// How a peer is reached.
 #[derive(Debug, Clone)]
@@ -42,6 +47,7 @@ pub struct RaftClient {
     stub: Stub,
     transfer: Stub,
     connections: Arc<Connections>,
+    _packet_tests: Arc<AbortOnDropHandle<()>>,
 }
 
 impl RaftClient {
@@ -62,26 +68,18 @@ impl RaftClient {
         let transfer = connections.transfer(&endpoint.keep_alive_timeout(TRANSFER_PING_TIMEOUT), dialer);
         let [stub, transfer] =
             [control, transfer].map(|channel| Stub(Caller::new(channel).message_bytes_max(MESSAGE_BYTES_MAX)));
-        Ok(Self { peer, stub, transfer, connections })
+        let packet_tests = perennial_base::spawn(test_large_packets(Arc::clone(&connections), stub.clone()));
+        Ok(Self { peer, stub, transfer, connections, _packet_tests: Arc::new(AbortOnDropHandle::new(packet_tests)) })
     }
 
     /// Makes the transfer connection if there is none, so that a new leader need not wait for it. Call it regularly while the peer answers.
-    ///
-    /// After that connection has failed alone, a padded call goes over the control connection. If the link loses large packets, the call
-    /// blocks the heartbeats too, and a leader that cannot replicate is replaced.
     pub fn prepare_transfers(&self, identity: RaftIdentity, deadline: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let request = || pb::RaftMessage { identity: Some(identity.into()), payload: Bytes::new() };
-            // The answers do not matter: a failure shows in the calls that follow.
-            let calls = async {
-                if self.connections.take_transfer_failure() {
-                    _ = Stub(self.stub.0.clone().padded()).watch(request()).await;
-                }
-                if !self.connections.has_transfer() {
-                    _ = self.transfer.watch(request()).await;
-                }
-            };
-            _ = tokio::time::timeout(deadline, calls).await;
+            if !self.connections.has_transfer() {
+                let request = pb::RaftMessage { identity: Some(identity.into()), payload: Bytes::new() };
+                // The answer does not matter: a failure shows in the calls that follow.
+                _ = tokio::time::timeout(deadline, self.transfer.watch(request)).await;
+            }
         })
     }
 
@@ -186,6 +184,20 @@ impl RaftClient {
             Ok(Err(status)) => Err(refusal(self.peer, &status)),
             Err(_) => Err(RaftRpcError::Timeout { peer: self.peer }),
         }
+    }
+}
+
+/// Sends a padded call over the control connection whenever a transfer may have lost a large packet.
+///
+/// A slow link passes the call. A link that loses large packets blocks it, and with it the heartbeats, so the followers replace a leader
+/// that cannot replicate.
+async fn test_large_packets(connections: Arc<Connections>, control: Stub) {
+    let padded = Stub(control.0.padded());
+    loop {
+        connections.suspect_packet_loss().await;
+        // Only the packets matter. The peer refuses a call without an identity at once.
+        _ = tokio::time::timeout(PACKET_TEST_DEADLINE, padded.watch(pb::RaftMessage::default())).await;
+        tokio::time::sleep(PACKET_TEST_PAUSE).await;
     }
 }
 

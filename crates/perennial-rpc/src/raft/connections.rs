@@ -4,12 +4,16 @@
 //!
 //! The pings of the transfer connection wait there too, so they need a long timeout. To notice a lost peer as quickly as the control
 //! connection does, the transfer connection ends with it.
+//!
+//! A transfer that gets no answer may be on a slow link, or on one that loses large packets. Its connection cannot tell which, so it
+//! asks for a test of the link: [`Connections::suspect_packet_loss`].
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -20,13 +24,22 @@ use tower::BoxError;
 
 use crate::transport::{Connection, Dialer};
 
+/// Bytes from which a write may need a packet above the MTU. Tunnels leave at least 1280 bytes, headers included.
+const LARGE_WRITE_BYTES: usize = 1000;
+
+/// Silence after a large write from which its loss is suspected.
+const SUSPECT_AFTER: Duration = Duration::from_millis(100);
+
 /// What the two connections know of each other.
 #[derive(Debug, Default)]
 pub(super) struct Connections {
     /// Notified when a control connection ends, or cannot be made.
     control_ended: Arc<Notify>,
     has_transfer: AtomicBool,
-    has_transfer_failed: AtomicBool,
+    /// Notified when the transfer connection has made a large write, or has ended without the control connection.
+    may_have_lost: Notify,
+    /// Whether the transfer connection has received something since this was cleared.
+    has_read: AtomicBool,
 }
 
 impl Connections {
@@ -46,9 +59,16 @@ impl Connections {
         self.has_transfer.load(Ordering::Relaxed)
     }
 
-    /// Whether a transfer connection has ended without the control connection since the last call.
-    pub(super) fn take_transfer_failure(&self) -> bool {
-        self.has_transfer_failed.swap(false, Ordering::Relaxed)
+    /// Resolves when the transfer connection has gone silent after a large write, or has failed alone.
+    pub(super) async fn suspect_packet_loss(&self) {
+        self.may_have_lost.notified().await;
+        loop {
+            self.has_read.store(false, Ordering::Relaxed);
+            tokio::time::sleep(SUSPECT_AFTER).await;
+            if !self.has_read.load(Ordering::Relaxed) {
+                return;
+            }
+        }
     }
 
     fn channel(
@@ -104,28 +124,41 @@ impl Paired {
             _ => Ok(Pin::new(&mut self.socket)),
         }
     }
+
+    fn note_write(&self, bytes: usize) -> usize {
+        if bytes >= LARGE_WRITE_BYTES && matches!(self.role, Role::Transfer(_)) {
+            self.connections.may_have_lost.notify_one();
+        }
+        bytes
+    }
 }
 
 impl Drop for Paired {
     fn drop(&mut self) {
-        let Connections { control_ended, has_transfer, has_transfer_failed } = &*self.connections;
+        let Connections { control_ended, has_transfer, may_have_lost, .. } = &*self.connections;
         if matches!(self.role, Role::Control) {
             return control_ended.notify_waiters();
         }
         has_transfer.store(false, Ordering::Relaxed);
-        has_transfer_failed.fetch_or(matches!(self.role, Role::Transfer(_)), Ordering::Relaxed);
+        if matches!(self.role, Role::Transfer(_)) {
+            may_have_lost.notify_one();
+        }
     }
 }
 
 impl AsyncRead for Paired {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.socket(cx)?.poll_read(cx, buffer)
+        let read = self.socket(cx)?.poll_read(cx, buffer);
+        if read.is_ready() && matches!(self.role, Role::Transfer(_)) {
+            self.connections.has_read.store(true, Ordering::Relaxed);
+        }
+        read
     }
 }
 
 impl AsyncWrite for Paired {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.socket(cx)?.poll_write(cx, bytes)
+        self.socket(cx)?.poll_write(cx, bytes).map_ok(|written| self.note_write(written))
     }
 
     fn poll_write_vectored(
@@ -133,7 +166,7 @@ impl AsyncWrite for Paired {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.socket(cx)?.poll_write_vectored(cx, slices)
+        self.socket(cx)?.poll_write_vectored(cx, slices).map_ok(|written| self.note_write(written))
     }
 
     fn is_write_vectored(&self) -> bool {
