@@ -185,13 +185,15 @@ pub(crate) struct Network {
     to: JobManagerId,
     /// Whether appends go in a pipeline. Heartbeats come one by one and are not worth a stream each.
     pipelined: bool,
+    /// Whether a pipeline could not be opened at some time, so that the link may be slow.
+    has_failed_to_open: bool,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Networks {
     type Network = Network;
 
     async fn new_client(&mut self, target: u64, _: &BasicNode) -> Network {
-        Network { peers: self.0.clone(), to: JobManagerId(target), pipelined: true }
+        Network { peers: self.0.clone(), to: JobManagerId(target), pipelined: true, has_failed_to_open: false }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &BasicNode) -> Network {
@@ -215,7 +217,7 @@ impl Network {
     }
 
     async fn open_pipeline<S>(
-        &self,
+        &mut self,
         mut input: S,
     ) -> Result<BoxStream<'static, Result<AppendResult, RPCError<TypeConfig>>>, RPCError<TypeConfig>>
     where
@@ -229,14 +231,20 @@ impl Network {
         let (opening, deferred) = split_opening(first);
         let (has_deferred, peers) = (deferred.is_some(), self.peers.clone());
         let rest = stream::iter(deferred).chain(input).take_while(move |_| std::future::ready(!peers.is_silent()));
-        // The rest waits until the pipeline is open. Otherwise each failed attempt would leave bytes on the link that delay the next one.
+        // After a failure the rest waits until the pipeline is open, or each attempt would leave bytes on the link that delay the next one.
+        // Before, it does not wait: a new leader opens a pipeline for each step of its search in a follower's log.
         let (release, released) = oneshot::channel();
+        let mut release = Some(release);
+        if let Some(release) = release.take_if(|_| !self.has_failed_to_open) {
+            _ = release.send(());
+        }
         let rest = stream::once(async move { stream::iter(released.await.ok().map(|()| rest)).flatten() }).flatten();
         let requests = stream::iter([opening]).chain(rest);
         let requests = requests.map(|request| Bytes::from(wire::encode(&format::AppendRequest::from(request))));
         let client = self.peers.client(self.to).map_err(rpc_error)?;
         let deadline = self.peers.round_trips.to(self.to).extend(STREAM_DEADLINE, 1);
         let opened = client.append_stream(self.peers.identity.toward(self.to), Box::pin(requests), deadline).await;
+        self.has_failed_to_open |= opened.is_err();
         let answers = self.peers.note(self.to, opened).map_err(rpc_error)?;
         let read = |bytes: Bytes| wire::read::<format::AppendResponse, _>(&bytes);
         let mut answers = answers.map(move |answer| answer.and_then(read).map_err(rpc_error));
@@ -247,8 +255,10 @@ impl Network {
                 refusal => return Ok(Box::pin(stream::iter(refusal))),
             }
         }
-        // If the call has ended, its answers say so.
-        _ = release.send(());
+        if let Some(release) = release {
+            // If the call has ended, its answers say so.
+            _ = release.send(());
+        }
         Ok(Box::pin(answers))
     }
 }

@@ -174,6 +174,37 @@ fn a_follower_catches_up_over_a_slow_link_and_completes_the_quorum() {
     world.end_without_violations();
 }
 
+/// The new leader bisects the log of a follower that lacks the last entry. Each step has a large append, and must cost one round trip.
+#[test]
+fn a_failover_finds_the_end_of_a_lagging_log_with_one_round_trip_for_each_step() {
+    const ROUND_TRIP_MS: u64 = 100;
+    let (mut world, leader) = World::elected(THREE, ROUND_TRIP_MS, false);
+    world.pass(500, |_| false);
+    let store = world.store(leader);
+    let written = world.begin(leader, async move {
+        let (digest, holders) = (ArtifactDigest::from_bytes([1; 32]), Vec::new());
+        let command = Command::AddArtifact { digest, name: "x".repeat(1000), size: 1, holders };
+        futures_util::future::try_join_all((0..100).map(|_| store.write(command.clone()))).await.map(drop)
+    });
+    assert_eq!(world.finish(leader, &written), Ok(()));
+    let lagging = (leader + 1) % world.members.len();
+    world.pass(500, |_| false);
+    world.net.cut(leader, lagging, true);
+    let store = world.store(leader);
+    let written = world.begin(leader, async move { store.write(no_op()).await.map(drop) });
+    assert_eq!(world.finish(leader, &written), Ok(()));
+    world.members[leader].crash(&world.net);
+    world.net.heal();
+    assert!(world.pass(HEAL_MS, |world| world.members.iter().any(|it| it.leads().is_some())), "{}", world.standing());
+    let (elected, lines) = (world.now, world.trace.len());
+    assert!(world.pass(HEAL_MS, |world| world.leader().is_some()), "{}", world.standing());
+    let opening = format!("to {lagging} for Appends");
+    let pipelines = world.trace[lines..].iter().filter(|line| line.ends_with(&opening)).count() as u64;
+    let round_trips = (world.now - elected) / ROUND_TRIP_MS;
+    assert!(pipelines >= 4 && round_trips <= pipelines + 1, "{round_trips} round trips for {pipelines} pipelines");
+    world.end_without_violations();
+}
+
 /// A heartbeat acknowledges no entries, so its response must not wait for them.
 #[test]
 fn a_leader_serves_while_its_followers_wait_for_their_disks() {
