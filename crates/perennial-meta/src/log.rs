@@ -73,7 +73,7 @@ struct State {
     waiting: Vec<Waiter>,
     /// Whether a flush is in flight; its completion starts the next one.
     flushing: bool,
-    /// The last entry the newest flush has made durable. It may have been truncated since.
+    /// The last entry the newest flush has made durable. Nothing is committed between a truncation and its flush.
     flushed: Option<StoredLogId>,
     /// Why the log takes nothing any more.
     failed: Option<String>,
@@ -81,9 +81,9 @@ struct State {
 
 enum Waiter {
     Entries(IOFlushed<TypeConfig>),
-    /// A vote, or [`LogStore::sync`].
+    /// A vote, a truncation, or [`LogStore::sync`].
     Caller(oneshot::Sender<io::Result<()>>),
-    /// Truncation or purge: nobody waits, but it has to reach the disk.
+    /// A purge: nobody waits, but it has to reach the disk.
     Nobody,
 }
 
@@ -120,6 +120,25 @@ impl LogStore {
     /// Whether entries at its beginning have been purged, so that a snapshot is needed to rebuild the state.
     pub(crate) fn is_purged(&self) -> bool {
         self.inner.lock().wal().is_ok_and(|wal| wal.positions().purged.is_some())
+    }
+
+    /// Whether the log contradicts a committed entry: it has another one at that index, or one of a later term before it.
+    pub(crate) fn conflicts_with(&self, committed: LogId) -> io::Result<bool> {
+        let Some(last) = self.last()? else { return Ok(false) };
+        if last.index < committed.index {
+            return Ok(last > committed);
+        }
+        Ok(self.read(committed.index, committed.index + 1, 0)?.first().is_some_and(|entry| entry.log_id != committed))
+    }
+
+    /// Removes the entries that are not known to be committed. Only for a log that was just opened; the next flush makes it durable.
+    pub(crate) fn discard_uncommitted(&self) -> io::Result<()> {
+        let mut state = self.inner.lock();
+        let wal = state.wal_mut()?;
+        let positions = wal.positions();
+        wal.truncate(positions.committed.max(positions.purged).map_or(0, |id| id.index + 1))?;
+        state.flushed = wal.positions().last;
+        Ok(())
     }
 
     /// Index up to which entries are known to be committed and durable here; 0 when that cannot be said now.
@@ -241,7 +260,7 @@ impl State {
     }
 
     /// Index of the newest committed entry if that is durable, else 0. A log that ends at or after a committed id, in order
-    /// of term and index, has that entry.
+    /// of term and index, has that entry once its conflicting entries are removed.
     fn floor(&self) -> u64 {
         let committed = self.wal.as_ref().and_then(|wal| wal.positions().committed);
         committed.filter(|id| Some(*id) <= self.flushed).map_or(0, |id| id.index)
@@ -399,15 +418,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.inner.submit(&mut state, Waiter::Entries(callback))
     }
 
+    /// Waits for the disk. A snapshot or a state that replaces the removed entries must not become durable before their removal.
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
-        let mut state = self.inner.lock();
-        let wal = state.wal_mut()?;
         let first_removed = last_log_id.map_or(0, |id| id.index + 1);
-        if wal.positions().last.is_none_or(|last| last.index < first_removed) {
+        if self.last()?.is_none_or(|last| last.index < first_removed) {
             return Ok(());
         }
-        wal.truncate(first_removed).map_err(|error| self.inner.named(&error))?;
-        self.inner.submit(&mut state, Waiter::Nobody)
+        let truncated = self.inner.lock().wal_mut()?.truncate(first_removed);
+        truncated.map_err(|error| self.inner.named(&error))?;
+        self.sync().await
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {

@@ -23,7 +23,9 @@ use crate::log::LogStore;
 use crate::machine::Machine;
 use crate::marker::{Floor, MarkerFile};
 use crate::members::Members;
-use crate::raft::{AppendRequest, SnapshotMeta, TransferRequest, TypeConfig, VoteRequest};
+use crate::raft::{
+    AppendRequest, LogId, SnapshotMeta, TransferRequest, TypeConfig, Vote, VoteRequest, log_id, term_of,
+};
 use crate::snapshot::{SnapshotDir, SnapshotFile};
 use crate::wire;
 
@@ -273,6 +275,9 @@ impl Service {
         if snapshot.meta != meta {
             return Err(RaftRpcError::Malformed("the received Raft snapshot does not match its header".to_owned()));
         }
+        if let Some(end) = meta.last_log_id {
+            self.truncate_later_terms(vote, end).await?;
+        }
         let snapshot = openraft::Snapshot { meta, snapshot };
         let raft = self.raft.clone();
         // A task of its own: if the call is cancelled, openraft still installs the file, which must exist until then.
@@ -283,6 +288,27 @@ impl Service {
         let answer = installed.await.map_err(stopped)?.map_err(stopped)?;
         self.contact.heard(from.from.0);
         Ok(encoded(&format::SnapshotResponse::from(answer)))
+    }
+
+    /// Removes the entries of a later term than a snapshot's from a log that ends before the snapshot does. They were never committed.
+    ///
+    /// openraft 0.10.2 looks for a conflict only at the snapshot's last index, and would leave a log whose last id is above the snapshot's.
+    /// It does truncate at an append whose previous entry conflicts, so it gets one, with the vote of the leader that sent the snapshot.
+    async fn truncate_later_terms(&self, vote: Vote, snapshot_end: LogId) -> Result<(), RaftRpcError> {
+        let term = term_of(&snapshot_end);
+        let first_later = self.raft.with_raft_state(move |state| {
+            let ids = &state.log_ids;
+            let last = ids.last().filter(|last| last.index < snapshot_end.index)?;
+            let is_later = |index: &u64| ids.get(*index).is_some_and(|id| term_of(&id) > term);
+            (0..=last.index).rev().take_while(is_later).last()
+        });
+        if let Some(index) = first_later.await.map_err(stopped)? {
+            let prev_log_id = Some(log_id(term, index));
+            let request = AppendRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
+            // It is refused for the conflict, or for a higher vote, which refuses the snapshot too.
+            _ = self.raft.append_entries(request).await.map_err(stopped)?;
+        }
+        Ok(())
     }
 }
 

@@ -30,6 +30,7 @@ use crate::identity::group_hash;
 use crate::kv::{self, read};
 use crate::log::LogStore;
 use crate::marker::{Floor, Marker, MarkerFile};
+use crate::raft::LogId;
 use crate::snapshot::SnapshotDir;
 use crate::state::StateDb;
 
@@ -96,7 +97,7 @@ impl Storage {
             );
             return Err(OpenError::Behind { path: dir, what });
         }
-        let state = open_state(&dir.join("state"), &marker, now)?;
+        let state = open_state(&dir.join("state"), &marker, &log, now)?;
         if let Some(damage) = damage
             && let Err(error) = snapshots.current_or_rewritten(&state)
         {
@@ -216,7 +217,12 @@ fn open_marker(dir: &Path, config: &MetaConfig, place: Option<&Place>) -> Result
 fn open_snapshots(dir: &Path, log: &LogStore) -> Result<(SnapshotDir, Option<OpenError>), OpenError> {
     let snapshots = SnapshotDir::open(dir)?;
     let error = match snapshots.current() {
-        Ok(_) => return Ok((snapshots, None)),
+        Ok(current) => {
+            if let Some(end) = current.and_then(|current| current.meta.last_log_id) {
+                reconcile(log, end).map_err(|source| OpenError::io("reconcile the Raft log with", dir, source))?;
+            }
+            return Ok((snapshots, None));
+        }
         Err(error) => error,
     };
     let path = snapshots.newest().ok().flatten().unwrap_or_else(|| PathBuf::from(dir));
@@ -232,22 +238,36 @@ fn open_snapshots(dir: &Path, log: &LogStore) -> Result<(SnapshotDir, Option<Ope
     Ok((snapshots, None))
 }
 
-/// A state of another cluster, or ahead of log and snapshot, is not theirs.
+/// Removes the tail of a log that contradicts the snapshot which ends at `snapshot_end`. Releases up to 0.1.5 can leave one in a crash.
+///
+/// No committed entry is lost: those before the conflict are in the snapshot, and none follows a conflict.
+fn reconcile(log: &LogStore, snapshot_end: LogId) -> io::Result<()> {
+    if log.conflicts_with(snapshot_end)? {
+        tracing::warn!(%snapshot_end, "removing uncommitted Raft log entries that conflict with the snapshot");
+        log.discard_uncommitted()?;
+    }
+    Ok(())
+}
+
+/// A state of another cluster, ahead of log and snapshot, or with other entries than the log, is not theirs.
 ///
 /// In a group that may be so after a power cut: what the others have made durable is committed and applied, though it was
 /// not yet durable here. A member that is alone commits nothing before its own disk has it, so there its log has lost entries.
-fn open_state(dir: &Path, marker: &MarkerFile, now: Floor) -> Result<StateDb, OpenError> {
+fn open_state(dir: &Path, marker: &MarkerFile, log: &LogStore, now: Floor) -> Result<StateDb, OpenError> {
     let state = StateDb::open(dir)?;
     let damaged = |error: kv::StateError| OpenError::Damaged { path: dir.to_owned(), what: error.to_string() };
     let cluster = read::<kv::cluster::Cluster>(&state, &()).map_err(damaged)?;
-    let applied = state.applied().map_err(damaged)?.map_or(0, |id| id.index);
+    let applied = state.applied().map_err(damaged)?;
+    let conflicts = applied.map_or(Ok(false), |applied| log.conflicts_with(applied));
+    let conflicts = conflicts.map_err(|source| OpenError::io("read", &dir.with_file_name("log"), source))?;
+    let applied = applied.map_or(0, |id| id.index);
     let alone = state.membership().map_err(damaged)?.membership().voter_ids().count() <= 1;
     let foreign = cluster.is_some() && marker.cluster().is_some() && cluster != marker.cluster();
     if alone && !foreign && applied > now.index {
         let what = format!("the Raft log ends at index {}, but entry {applied} was committed and applied", now.index);
         return Err(OpenError::Behind { path: dir.with_file_name("log"), what });
     }
-    if foreign || applied > now.index {
+    if foreign || conflicts || applied > now.index {
         tracing::warn!(dir = %dir.display(), applied, "the metadata state does not match the Raft log; it is rebuilt");
         return state.reset();
     }

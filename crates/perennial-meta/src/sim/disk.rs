@@ -118,6 +118,12 @@ impl Disk {
         self.lock().broken = true;
     }
 
+    /// Lets the crash that follows at once take all records that are not synced.
+    pub(super) fn lose_unsynced(&self) {
+        let log = &mut self.lock().log;
+        log.journal.truncate(log.synced);
+    }
+
     /// The process is gone: forgets a part of what was not synced.
     pub(super) fn crash(&self) -> Lost {
         let mut state = self.lock();

@@ -1,5 +1,6 @@
 //! The simulation's loop: each millisecond, what is due happens, then every process runs for as long.
 
+mod tails;
 mod timing;
 
 use std::collections::{BTreeMap, VecDeque};

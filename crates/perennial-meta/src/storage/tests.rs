@@ -204,3 +204,57 @@ fn a_member_that_was_just_added_may_call_one_that_lags() {
         assert_eq!(identity.check(&caller).is_ok(), welcome, "{caller:?}");
     }
 }
+
+/// A directory whose log has entries of these terms, of which the first two are committed.
+async fn with_terms(config: &MetaConfig, terms: &[u64]) -> Storage {
+    let mut storage = Storage::open(config, None).unwrap();
+    storage.log.save_vote(&Vote::new(4, 2)).await.unwrap();
+    let entries = (0..).zip(terms).map(|(index, term)| Entry { log_id: log_id(*term, index), payload: Payload::Blank });
+    storage.log.append(entries.collect::<Vec<_>>(), IOFlushed::noop()).await.unwrap();
+    storage.log.save_committed(Some(log_id(1, 1))).await.unwrap();
+    storage
+}
+
+#[tokio::test]
+async fn a_tail_that_conflicts_with_the_snapshot_is_removed_at_the_start() {
+    let end = log_id(2, 4);
+    for (terms, is_purged, last) in [
+        (&[1, 1, 1, 1, 1, 1][..], false, log_id(1, 1)),
+        (&[1, 1, 3, 3, 3, 3], false, log_id(1, 1)),
+        (&[1, 1, 3], false, log_id(1, 1)),
+        (&[1, 1, 3], true, end),
+        (&[1, 1, 1], false, log_id(1, 2)),
+        (&[1, 1, 2, 2, 2, 3], false, log_id(3, 5)),
+        (&[1, 1, 2, 2, 2, 3], true, log_id(3, 5)),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let config = config(dir.path(), 3);
+        let mut storage = with_terms(&config, terms).await;
+        let meta = crate::raft::SnapshotMeta { last_log_id: Some(end), ..Default::default() };
+        storage.snapshots.finish(&storage.snapshots.write_pairs(meta, |_| Ok(())).unwrap()).unwrap();
+        if is_purged {
+            storage.log.purge(end).await.unwrap();
+        }
+        for _ in 0..2 {
+            storage.log.close().unwrap();
+            drop(storage);
+            storage = Storage::open(&config, None).unwrap();
+            assert_eq!(storage.log.last().unwrap(), Some(last), "{terms:?} {is_purged}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_state_with_other_entries_than_the_log_is_rebuilt() {
+    for (applied, kept) in [(log_id(2, 3), None), (log_id(1, 3), Some(log_id(1, 3)))] {
+        let dir = tempfile::tempdir().unwrap();
+        let config = config(dir.path(), 3);
+        let storage = with_terms(&config, &[1; 5]).await;
+        storage.state.pending().write(&applied).unwrap();
+        storage.state.flush().unwrap();
+        storage.log.close().unwrap();
+        drop(storage);
+        let storage = Storage::open(&config, None).unwrap();
+        assert_eq!((storage.state.applied().unwrap(), storage.log.last().unwrap()), (kept, Some(log_id(1, 4))));
+    }
+}

@@ -13,20 +13,20 @@ use crate::sim::member::SNAPSHOT_ENTRIES;
 use crate::store::MetaStore;
 
 /// Seeds of a group of three and of one of five.
-const THREE: u64 = 0;
+pub(super) const THREE: u64 = 0;
 const FIVE: u64 = 4;
 
 /// Time of a sync on a slow disk: several leases.
 const SLOW_SYNC_MS: u64 = 2000;
 
 /// A write that changes nothing.
-fn no_op() -> Command {
+pub(super) fn no_op() -> Command {
     Command::ForgetJobs { jobs: Vec::new() }
 }
 
 impl World {
     /// A group without faults whose members are so far apart, after its first election; clients write if it is loaded.
-    fn elected(seed: u64, round_trip_ms: u64, loaded: bool) -> (Self, Node) {
+    pub(super) fn elected(seed: u64, round_trip_ms: u64, loaded: bool) -> (Self, Node) {
         let mut world = Self::new(seed, None);
         world.agenda.retain(|_, plan| matches!(plan, Plan::Start(_)) || (loaded && matches!(plan, Plan::Wish(_))));
         world.net.set_distance(round_trip_ms / 2);
@@ -35,12 +35,12 @@ impl World {
         (world, leader)
     }
 
-    fn store(&self, node: Node) -> MetaStore {
+    pub(super) fn store(&self, node: Node) -> MetaStore {
         self.members[node].store().unwrap().clone()
     }
 
     /// Runs a task in a member's process; its result appears in what is returned.
-    fn begin<T: Send + 'static>(
+    pub(super) fn begin<T: Send + 'static>(
         &self,
         node: Node,
         task: impl Future<Output = T> + Send + 'static,
@@ -56,7 +56,7 @@ impl World {
 
     /// Lets time pass until a result is there. The leader has to serve in the same epoch throughout.
     #[track_caller]
-    fn finish<T>(&mut self, leader: Node, result: &Mutex<Option<T>>) -> T {
+    pub(super) fn finish<T>(&mut self, leader: Node, result: &Mutex<Option<T>>) -> T {
         let epoch = self.members[leader].serving();
         self.pass(HEAL_MS, |world| lock(result).is_some() || world.members[leader].serving() != epoch);
         assert_eq!(
@@ -71,7 +71,7 @@ impl World {
     }
 
     #[track_caller]
-    fn end_without_violations(self) {
+    pub(super) fn end_without_violations(self) {
         assert_eq!(self.end().violations, Vec::<String>::new());
     }
 }
