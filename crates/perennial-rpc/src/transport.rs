@@ -26,7 +26,10 @@ pub use channel::Channel;
 pub(crate) use channel::{Progress, Streamed};
 pub use dial::{Bearer, Identity, certificate_end, identify, members, token};
 pub(crate) use dial::{Dialer, Whom, connect, connect_lazy, show_token};
-pub use resolver::{Fallback, LookupError, Resolved, resolve};
+#[cfg(test)]
+pub(crate) use resolver::hang_lookup;
+pub(crate) use resolver::lookup_problem;
+pub use resolver::{Fallback, LookupError, Resolved, open_tcp, resolve};
 pub use rest::{GetError, get};
 pub use serve::{Port, serve};
 pub(crate) use stream::Connection;

@@ -8,10 +8,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use perennial_rpc::transport::{Fallback, open_tcp};
 use perennial_types::{ByteSize, Incarnation, with_port};
 use rustix::fs::StatVfsMountFlags;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -91,7 +92,8 @@ async fn reach(settings: &Settings) -> Result<(), String> {
     // What no other process says.
     let word = *Incarnation::random().as_bytes();
     let send = async {
-        let mut stream = TcpStream::connect(with_port(&settings.host.get(), settings.port_told(port))).await?;
+        let address = with_port(&settings.host.get(), settings.port_told(port));
+        let mut stream = open_tcp(&address, Fallback::None, REACH_TIMEOUT).await?;
         stream.write_all(&word).await?;
         stream.shutdown().await?;
         // Until the other side has closed, too.

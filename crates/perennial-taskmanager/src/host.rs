@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use perennial_rpc::transport::{self, Fallback};
 use perennial_types::{lock, with_port};
 use tracing::info;
 
@@ -92,8 +93,8 @@ fn is_routable(ip: IpAddr) -> bool {
 
 /// The addresses of `host:port`; none if the name server does not know them in time.
 async fn resolve(address: &str) -> Vec<SocketAddr> {
-    let lookup = tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(address)).await;
-    lookup.into_iter().flatten().flatten().collect()
+    let lookup = tokio::time::timeout(RESOLVE_TIMEOUT, transport::resolve(address, Fallback::None)).await;
+    lookup.into_iter().flatten().flat_map(|resolved| resolved.addresses).collect()
 }
 
 /// The local addresses from which the system would send to `host:port`. Connecting a UDP socket sends nothing.

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use perennial_base::{TaskGroup, boxed, next_output};
 use perennial_rpc::taskmanager::{FromTaskManager, LinkProbe, LinkProbeResult, ProbePort};
+use perennial_rpc::transport::{Fallback, resolve};
 use perennial_types::{Incarnation, with_port};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -84,9 +85,9 @@ async fn run_rounds(mut requested: mpsc::Receiver<Round>) {
 
 /// Tries every address of the target, as executors do. `None` if the name server or the target's process is too slow to tell.
 async fn probe(LinkProbe { taskmanager, address, incarnation }: LinkProbe) -> Option<LinkProbeResult> {
-    let resolved = timeout(TIMEOUT, lookup_host(address.clone())).await.ok()?;
+    let resolved = timeout(TIMEOUT, resolve(&address, Fallback::None)).await.ok()?;
     let mut error = resolved.as_ref().err().map(ToString::to_string);
-    for candidate in resolved.map(Vec::from_iter).unwrap_or_default() {
+    for candidate in resolved.map(|resolved| resolved.addresses).unwrap_or_default() {
         error = connect(candidate, incarnation).await?.err();
         if error.is_none() {
             break;

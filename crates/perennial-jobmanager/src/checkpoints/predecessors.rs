@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 
 use perennial_base::boxed;
 use perennial_meta::Predecessor;
+use perennial_rpc::transport::{Fallback, open_tcp};
 use perennial_state::Places;
 use perennial_types::ClusterId;
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::sign;
@@ -24,6 +24,9 @@ use crate::failure_detector::member_status;
 
 /// Time a member of the other cluster has to answer.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
+
+/// Time to look up such a member and connect. The names of a lost cluster may never resolve, and a takeover waits for this.
+const CONNECT_DEADLINE: Duration = Duration::from_secs(3);
 
 /// Silence after which a cluster is gone whose members are not there either: two signs are missing.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -177,7 +180,7 @@ async fn ask(known: &Predecessor) -> Vec<Answer> {
     for address in known.members.clone() {
         let cluster = known.cluster;
         asked.spawn(boxed(async move {
-            match tokio::time::timeout(ANSWER_DEADLINE, TcpStream::connect(&address)).await {
+            match tokio::time::timeout(CONNECT_DEADLINE, open_tcp(&address, Fallback::None, ANSWER_DEADLINE)).await {
                 Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => return Answer::Gone,
                 Ok(Ok(_)) => {}
                 _ => return Answer::Unknown,

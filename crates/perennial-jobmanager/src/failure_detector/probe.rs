@@ -8,11 +8,12 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use perennial_coordination::job::Liveness;
+use perennial_rpc::transport::{Fallback, open_tcp};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-/// The longest wait for one connection: many round trips of a healthy network.
+/// The longest wait for one connection, after the lookup of its host: many round trips of a healthy network.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How long the port is watched. A killed process closes its sockets only after it has freed its memory, which takes about half a
@@ -28,13 +29,13 @@ pub(crate) async fn liveness(address: &str) -> Liveness {
     let watch = async {
         let mut pause = FIRST_PAUSE;
         loop {
-            match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-                Ok(Ok(connection)) => {
+            match open_tcp(address, Fallback::None, CONNECT_TIMEOUT).await {
+                Ok(connection) => {
                     last = Liveness::Alive;
                     wait_until_closed(connection).await;
                 }
-                Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return Liveness::Gone,
-                Ok(Err(_)) | Err(_) => last = Liveness::Unknown,
+                Err(error) if error.kind() == ErrorKind::ConnectionRefused => return Liveness::Gone,
+                Err(_) => last = Liveness::Unknown,
             }
             sleep(pause).await;
             pause *= 2;

@@ -14,7 +14,7 @@ use tonic::{Code, Response, Status};
 use super::connections::Connections;
 use super::{MESSAGE_BYTES_MAX, PayloadStream, Payloads, RaftCall, RaftIdentity, RaftRpcError};
 use crate::grpc::client::Caller;
-use crate::transport::{Dialer, Fallback, Whom};
+use crate::transport::{Dialer, Fallback, Whom, lookup_problem};
 use crate::wire::pb::raft_client::RaftClient as Stub;
 use crate::wire::{id, pb};
 
@@ -44,6 +44,7 @@ pub struct RaftClientConfig {
 #[derive(Debug, Clone)]
 pub struct RaftClient {
     peer: JobManagerId,
+    address: Arc<str>,
     stub: Stub,
     transfer: Stub,
     connections: Arc<Connections>,
@@ -69,7 +70,14 @@ impl RaftClient {
         let [stub, transfer] =
             [control, transfer].map(|channel| Stub(Caller::new(channel).message_bytes_max(MESSAGE_BYTES_MAX)));
         let packet_tests = perennial_base::spawn(test_large_packets(Arc::clone(&connections), stub.clone()));
-        Ok(Self { peer, stub, transfer, connections, _packet_tests: Arc::new(AbortOnDropHandle::new(packet_tests)) })
+        Ok(Self {
+            peer,
+            address: config.address.as_str().into(),
+            stub,
+            transfer,
+            connections,
+            _packet_tests: Arc::new(AbortOnDropHandle::new(packet_tests)),
+        })
     }
 
     /// Makes the transfer connection if there is none, so that a new leader need not wait for it. Call it regularly while the peer answers.
@@ -121,7 +129,7 @@ impl RaftClient {
             let stub = &self.transfer;
             let messages = identified(identity, requests);
             let opened = tokio::time::timeout(deadline, async move { stub.append_stream(messages).await });
-            let answers = opened.await.map_err(|_| RaftRpcError::Timeout { peer: self.peer })?;
+            let answers = opened.await.map_err(|_| self.timed_out(self.connections.has_transfer()))?;
             let peer = self.peer;
             let answers = answers.map_err(|status| refusal(peer, &status))?.into_inner();
             let answers: PayloadStream = Box::pin(answers.map(move |answer| match answer {
@@ -162,7 +170,8 @@ impl RaftClient {
                     .unwrap_or_else(|| Err(Status::unavailable("the JobManager has just stopped")))?;
                 Ok((first, words))
             };
-            let opened = tokio::time::timeout(deadline, opened).await.map_err(|_| RaftRpcError::Timeout { peer })?;
+            let opened = tokio::time::timeout(deadline, opened).await;
+            let opened = opened.map_err(|_| self.timed_out(self.connections.has_control()))?;
             let (first, words) = opened.map_err(|status| refusal(peer, &status))?;
             let incarnation = id(&first.payload, "incarnation");
             let incarnation = incarnation.map_err(|error| RaftRpcError::Malformed(error.to_string()))?;
@@ -182,7 +191,17 @@ impl RaftClient {
         match tokio::time::timeout(deadline, answer).await {
             Ok(Ok(answer)) => Ok(answer.into_inner().payload),
             Ok(Err(status)) => Err(refusal(self.peer, &status)),
-            Err(_) => Err(RaftRpcError::Timeout { peer: self.peer }),
+            Err(_) => Err(self.timed_out(self.connections.has_control())),
+        }
+    }
+
+    /// The error of a call whose deadline has passed. It names the lookup of the host name if the call had no connection because of it.
+    fn timed_out(&self, is_connected: bool) -> RaftRpcError {
+        match lookup_problem(&self.address).filter(|_| !is_connected) {
+            Some(problem) => {
+                RaftRpcError::Unreachable { peer: self.peer, reason: format!("{}: {problem}", self.address) }
+            }
+            None => RaftRpcError::Timeout { peer: self.peer },
         }
     }
 }
@@ -216,5 +235,29 @@ fn refusal(peer: JobManagerId, status: &Status) -> RaftRpcError {
         Code::PermissionDenied => RaftRpcError::Removed(text),
         Code::InvalidArgument => RaftRpcError::Malformed(text),
         _ => RaftRpcError::Unreachable { peer, reason: crate::grpc::causes(status) },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_call_that_times_out_during_a_lookup_names_it() {
+        let (peer, address, deadline) = (JobManagerId(2), "slow.invalid:1", Duration::from_millis(20));
+        crate::transport::hang_lookup(address);
+        let config =
+            RaftClientConfig { peer, address: address.to_owned(), connect_timeout: deadline, keep_alive: deadline };
+        let client = RaftClient::new(&config).unwrap();
+        let (from, incarnation) = (JobManagerId(1), Incarnation::random());
+        let identity = RaftIdentity { cluster: None, group: 1, from, to: peer, incarnation, start: 1 };
+        for error in [
+            client.call(RaftCall::Vote, identity, Bytes::new(), deadline).await.err(),
+            client.watch(identity, deadline).await.err(),
+            client.append_stream(identity, Box::pin(tokio_stream::once(Bytes::new())), deadline).await.err(),
+        ] {
+            let error = error.unwrap().to_string();
+            assert!(error.contains("slow.invalid:1: the lookup of the host name has not finished"), "{error}");
+        }
     }
 }

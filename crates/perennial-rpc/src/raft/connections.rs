@@ -11,7 +11,7 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -35,7 +35,9 @@ const SUSPECT_AFTER: Duration = Duration::from_millis(100);
 pub(super) struct Connections {
     /// Notified when a control connection ends, or cannot be made.
     control_ended: Arc<Notify>,
-    has_transfer: AtomicBool,
+    /// Open sockets of each kind. One that has broken may outlive its successor's dial.
+    controls: AtomicUsize,
+    transfers: AtomicUsize,
     /// Notified when the transfer connection has made a large write, or has ended without the control connection.
     may_have_lost: Notify,
     /// Whether the transfer connection has received something since this was cleared.
@@ -54,9 +56,14 @@ impl Connections {
         self.channel(endpoint, dialer, move || Role::Transfer(Box::pin(Arc::clone(&control_ended).notified_owned())))
     }
 
+    /// Whether the control connection is established.
+    pub(super) fn has_control(&self) -> bool {
+        self.controls.load(Ordering::Relaxed) > 0
+    }
+
     /// Whether the transfer connection is established.
     pub(super) fn has_transfer(&self) -> bool {
-        self.has_transfer.load(Ordering::Relaxed)
+        self.transfers.load(Ordering::Relaxed) > 0
     }
 
     /// Resolves when the transfer connection has gone silent after a large write, or has failed alone.
@@ -85,7 +92,8 @@ impl Connections {
                 let (connections, role) = (Arc::clone(&shared.0), shared.1());
                 match (&role, &dialed) {
                     (Role::Control, Err(_)) => connections.control_ended.notify_waiters(),
-                    (Role::Transfer(_), Ok(_)) => connections.has_transfer.store(true, Ordering::Relaxed),
+                    (Role::Control, Ok(_)) => _ = connections.controls.fetch_add(1, Ordering::Relaxed),
+                    (_, Ok(_)) => _ = connections.transfers.fetch_add(1, Ordering::Relaxed),
                     _ => {}
                 }
                 Ok::<_, BoxError>(TokioIo::new(Paired { socket: dialed?, connections, role }))
@@ -135,11 +143,12 @@ impl Paired {
 
 impl Drop for Paired {
     fn drop(&mut self) {
-        let Connections { control_ended, has_transfer, may_have_lost, .. } = &*self.connections;
+        let Connections { control_ended, controls, transfers, may_have_lost, .. } = &*self.connections;
         if matches!(self.role, Role::Control) {
+            controls.fetch_sub(1, Ordering::Relaxed);
             return control_ended.notify_waiters();
         }
-        has_transfer.store(false, Ordering::Relaxed);
+        transfers.fetch_sub(1, Ordering::Relaxed);
         if matches!(self.role, Role::Transfer(_)) {
             may_have_lost.notify_one();
         }

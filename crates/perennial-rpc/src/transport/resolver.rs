@@ -1,4 +1,4 @@
-//! Looks up the host names of JobManagers.
+//! Looks up the host names of JobManagers and TaskManagers.
 //!
 //! A lookup blocks and cannot be cancelled. On a runtime's blocking threads, abandoned lookups would keep Raft from its disk. So each
 //! lookup has its own thread, and all callers that want the same address share one lookup.
@@ -10,6 +10,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use perennial_types::lock;
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -21,6 +22,9 @@ const FALLBACK_AFTER: Duration = Duration::from_millis(100);
 
 /// How long a result is reused. It is short, because a container that restarts may have a new address.
 const REUSED_FOR: Duration = Duration::from_millis(250);
+
+/// How long an address is remembered after its last lookup, unless a caller may fall back to it. The ports of executors come and go.
+const REMEMBERED_FOR: Duration = Duration::from_secs(60);
 
 /// Duration from which a lookup is logged as slow.
 const SLOW: Duration = Duration::from_secs(1);
@@ -64,11 +68,30 @@ pub async fn resolve(address: &str, fallback: Fallback) -> Result<Resolved, Look
     RESOLVER.resolve(address, fallback).await
 }
 
+/// Connects to `host:port` without TLS. `timeout` begins after the lookup, whose failure is a [`LookupError`] within the error.
+pub async fn open_tcp(address: &str, fallback: Fallback, timeout: Duration) -> io::Result<TcpStream> {
+    let resolved = resolve(address, fallback).await.map_err(io::Error::other)?;
+    tokio::time::timeout(timeout, TcpStream::connect(resolved.addresses.as_slice())).await?
+}
+
+/// Why there is no current address for `host:port`, if its lookup still runs or has failed.
+pub(crate) fn lookup_problem(address: &str) -> Option<LookupError> {
+    let name = lock(&RESOLVER.names).get(address)?.clone();
+    let name = name.borrow();
+    name.running_since.map(|_| LookupError::Slow).or_else(|| name.failure.clone())
+}
+
+/// Pretends that a lookup of `host:port` runs, and never ends.
+#[cfg(test)]
+pub(crate) fn hang_lookup(address: &str) {
+    RESOLVER.name(address, Fallback::None).send_modify(|name| name.running_since = Some(Instant::now()));
+}
+
 type Lookup = fn(&str) -> io::Result<Vec<SocketAddr>>;
 
 struct Resolver {
     lookup: Lookup,
-    /// By `host:port`. A process dials only JobManagers, so there are few.
+    /// By `host:port`.
     names: Mutex<BTreeMap<String, watch::Sender<Name>>>,
 }
 
@@ -80,6 +103,14 @@ struct Name {
     failure: Option<LookupError>,
     was_slow: bool,
     last_good: Vec<SocketAddr>,
+    /// Whether a caller has asked with [`Fallback::LastGood`]. Only the addresses of JobManagers are asked so, and they are few.
+    is_kept: bool,
+}
+
+impl Name {
+    fn has_expired(&self, now: Instant) -> bool {
+        !self.is_kept && self.running_since.is_none() && self.ended.is_some_and(|at| now - at >= REMEMBERED_FOR)
+    }
 }
 
 impl Resolver {
@@ -91,7 +122,7 @@ impl Resolver {
         if let Ok(numeric) = address.parse() {
             return Ok(Resolved { addresses: vec![numeric], stale: None });
         }
-        let name = lock(&self.names).entry(address.to_owned()).or_default().clone();
+        let name = self.name(address, fallback);
         let may_fall_back = fallback == Fallback::LastGood && !name.borrow().last_good.is_empty();
         let mut is_late = false;
         if let Some(began) = self.refresh(address, &name) {
@@ -105,6 +136,20 @@ impl Resolver {
             Some(error) if !may_fall_back => Err(error),
             stale => Ok(Resolved { addresses: name.last_good.clone(), stale }),
         }
+    }
+
+    /// What is known of an address. A new one displaces those that have expired.
+    fn name(&self, address: &str, fallback: Fallback) -> watch::Sender<Name> {
+        let mut names = lock(&self.names);
+        if !names.contains_key(address) {
+            let now = Instant::now();
+            names.retain(|_, name| !name.borrow().has_expired(now));
+        }
+        let name = names.entry(address.to_owned()).or_default();
+        if fallback == Fallback::LastGood {
+            name.send_if_modified(|name| !std::mem::replace(&mut name.is_kept, true));
+        }
+        name.clone()
     }
 
     /// Starts a lookup unless one runs or has just ended. Returns when the running lookup began.
@@ -158,6 +203,17 @@ mod tests {
 
     fn at(host: u8) -> Vec<SocketAddr> {
         vec![SocketAddr::from(([127, 0, 0, host], 1))]
+    }
+
+    #[tokio::test]
+    async fn only_addresses_without_a_fallback_expire() {
+        let resolver = Resolver::new(|_| Ok(at(1)));
+        for (fallback, expires) in [(Fallback::None, true), (Fallback::LastGood, false), (Fallback::None, false)] {
+            resolver.resolve("host:1", fallback).await.unwrap();
+            let name = resolver.name("host:1", Fallback::None);
+            name.subscribe().wait_for(|name| name.running_since.is_none()).await.unwrap();
+            assert_eq!(name.borrow().has_expired(Instant::now() + REMEMBERED_FOR), expires);
+        }
     }
 
     /// The test answers each lookup itself, so a second lookup beside a running one would take an answer away.
