@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use rand::RngExt;
 use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
-use super::network::Node;
+use super::network::{NameServer, Node};
 
 /// Milliseconds between the beginnings of faults, and how long one lasts: several overlap.
 pub(super) const PAUSE_MS: Range<u64> = 100..900;
@@ -66,4 +66,14 @@ pub(super) fn draw(rng: &mut SmallRng, members: usize, nodes: usize, leader: Opt
         _ => Fault::BreakDisk(member),
     };
     (fault, lasts)
+}
+
+/// Draws how and when the name server fails, in a quarter of the seeds. It matters only if a process starts meanwhile, so it comes on top
+/// of the other faults, and begins within `phase_ms`.
+pub(super) fn draw_name_server(seed: u64, phase_ms: u64) -> Option<(NameServer, Range<u64>)> {
+    let mut rng = SmallRng::seed_from_u64(!seed);
+    let server = if rng.random_ratio(1, 2) { NameServer::Slow } else { NameServer::Silent };
+    let begins = rng.random_range(0..phase_ms);
+    let during = begins..begins + rng.random_range(LASTS_MS);
+    rng.random_ratio(1, 4).then_some((server, during))
 }

@@ -6,6 +6,7 @@
 //! off for a while arrives late.
 
 mod client;
+mod names;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -21,6 +22,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::lock;
 pub(crate) use client::RaftClient;
+pub(super) use names::NameServer;
+use names::Names;
 
 /// A process in the network: members first, from 0, then TaskManagers.
 pub(crate) type Node = usize;
@@ -60,6 +63,7 @@ struct State {
     frozen: Vec<bool>,
     /// Whose process takes connections.
     listening: Vec<bool>,
+    names: Names,
     /// What nobody hears.
     lost: Option<RaftCall>,
     queue: BTreeMap<(u64, u64), Event>,
@@ -183,6 +187,7 @@ impl Net {
             distance_ms: 0,
             frozen: vec![false; nodes],
             listening: vec![false; nodes],
+            names: Names::default(),
             lost: None,
             queue: BTreeMap::new(),
             calls: BTreeMap::new(),
@@ -230,9 +235,10 @@ impl Net {
 
     /// Connects, for as long as it takes to see whether somebody listens.
     pub(super) async fn connect(&self, from: Node, to: Node) -> std::io::Result<()> {
+        self.look_up(from, to).await.map_err(std::io::Error::other)?;
         let delay = {
             let mut state = self.lock();
-            state.delay(from, to) + state.distance_ms
+            state.delay(from, to) + state.distance_ms + state.names.fallback_ms()
         };
         tokio::time::sleep(std::time::Duration::from_millis(delay)).await;
         let (cut, listens) = {
@@ -250,7 +256,8 @@ impl Net {
     /// Everything passes again.
     pub(super) fn heal(&self) {
         let mut state = self.lock();
-        let State { cut, slow, bandwidth, .. } = &mut *state;
+        let State { cut, slow, bandwidth, names, .. } = &mut *state;
+        names.server = NameServer::Quick;
         cut.iter_mut().flatten().for_each(|cut| *cut = false);
         slow.iter_mut().flatten().for_each(|slow| *slow = 0);
         bandwidth.iter_mut().flatten().for_each(|limit| *limit = None);
@@ -265,7 +272,8 @@ impl Net {
     /// A process is gone: its connections are, too, and those at their other ends will notice.
     pub(super) fn crashed(&self, node: Node) {
         let mut state = self.lock();
-        let State { conns, cut, .. } = &mut *state;
+        let State { conns, cut, names, .. } = &mut *state;
+        names.forget(node);
         let mut broken = Vec::new();
         for (id, conn) in conns.iter_mut().filter(|(_, conn)| conn.ends.0 == node || conn.ends.1 == node) {
             conn.dead = true;

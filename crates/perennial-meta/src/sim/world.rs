@@ -19,7 +19,7 @@ use super::clients::{ATTEMPTS_MAX, Client, PATIENCE_MS, Wish};
 use super::disk::Disk;
 use super::faults::{self, Fault};
 use super::member::{Member, Standing};
-use super::network::{ConnId, Delivery, Frame, Net, Node, Request, Transfer, Way};
+use super::network::{ConnId, Delivery, Frame, NameServer, Net, Node, Request, Transfer, Way};
 use super::taskmanager::{Conversations, TaskManager};
 use super::{Bug, Coverage, Report, lock};
 use crate::command::{Command, Outcome};
@@ -55,6 +55,7 @@ enum Plan {
     Start(Node),
     Fault,
     Undo(Fault),
+    NameServer(NameServer),
     Attach(Node, Node),
     Heartbeat(Node),
     Wish(u64),
@@ -173,6 +174,10 @@ impl World {
 
     pub(super) fn run(mut self) -> Report {
         self.foreign = (self.seed % 3 == 2).then_some(self.members.len() - 1);
+        if let Some((server, during)) = faults::draw_name_server(self.seed, SAFETY_MS) {
+            self.plan(during.start, Plan::NameServer(server));
+            self.plan(during.end, Plan::NameServer(NameServer::Quick));
+        }
         self.pass(SAFETY_MS, |_| false);
         self.heal();
         if !self.pass(HEAL_MS, Self::has_converged) {
@@ -359,6 +364,10 @@ impl World {
                 self.plan(pause, Plan::Fault);
             }
             Plan::Undo(fault) => self.undo(&fault),
+            Plan::NameServer(server) => {
+                self.note(format!("the name server is {server:?}"));
+                self.net.set_name_server(server);
+            }
             Plan::Attach(taskmanager, to) => {
                 let taskmanager = &mut self.taskmanagers[taskmanager];
                 let conn = self.net.attach(taskmanager.node, to);

@@ -5,8 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use perennial_rpc::raft::{PayloadStream, RaftCall, RaftClientConfig, RaftIdentity, RaftRpcError};
+use perennial_rpc::transport::LookupError;
 use perennial_types::{Incarnation, JobManagerId};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::super::ground::Here;
@@ -36,8 +38,9 @@ impl RaftClient {
         payload: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, RaftRpcError> {
+        let deadline = self.look_up(deadline).await?;
         let answer = self.net.ask(self.from, self.node(), call, identity, payload);
-        match tokio::time::timeout(deadline, answer).await {
+        match timeout_at(deadline, answer).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(self.gone()),
             Err(_) => Err(RaftRpcError::Timeout { peer: self.peer }),
@@ -50,8 +53,9 @@ impl RaftClient {
         requests: impl Stream<Item = Bytes> + Send + 'static,
         deadline: Duration,
     ) -> Result<PayloadStream, RaftRpcError> {
+        let deadline = self.look_up(deadline).await?;
         let mut answers = self.open(identity, Transfer::Appends, requests);
-        match tokio::time::timeout(deadline, answers.frames.recv()).await {
+        match timeout_at(deadline, answers.frames.recv()).await {
             Ok(Some(Frame::Accepted)) => {}
             Ok(Some(Frame::Answer(Err(error)))) => return Err(error),
             Ok(_) => return Err(self.gone()),
@@ -65,6 +69,7 @@ impl RaftClient {
         identity: RaftIdentity,
         payloads: impl Stream<Item = Bytes> + Send + 'static,
     ) -> Result<Bytes, RaftRpcError> {
+        self.net.look_up(self.from, self.node()).await.map_err(|error| self.unresolved(&error))?;
         let mut answers = self.open(identity, Transfer::Snapshot, payloads);
         match answers.frames.recv().await {
             Some(Frame::Answer(answer)) => answer,
@@ -80,8 +85,9 @@ impl RaftClient {
         identity: RaftIdentity,
         deadline: Duration,
     ) -> Result<(Incarnation, PayloadStream), RaftRpcError> {
+        let deadline = self.look_up(deadline).await?;
         let mut answers = self.open(identity, Transfer::Watch, stream::empty());
-        let first = match tokio::time::timeout(deadline, answers.frames.recv()).await {
+        let first = match timeout_at(deadline, answers.frames.recv()).await {
             Ok(Some(Frame::Answer(answer))) => answer?,
             Ok(_) => return Err(self.gone()),
             Err(_) => return Err(RaftRpcError::Timeout { peer: self.peer }),
@@ -121,6 +127,17 @@ impl RaftClient {
             net.push(conn, Way::Up, Frame::End);
         });
         Answers { frames, conn, net: self.net.clone() }
+    }
+
+    /// Waits for the peer's address, within the time of a call. Returns when that time ends.
+    async fn look_up(&self, time: Duration) -> Result<Instant, RaftRpcError> {
+        let deadline = Instant::now() + time;
+        let found = timeout_at(deadline, self.net.look_up(self.from, self.node())).await;
+        found.unwrap_or(Err(LookupError::Slow)).map(|()| deadline).map_err(|error| self.unresolved(&error))
+    }
+
+    fn unresolved(&self, error: &LookupError) -> RaftRpcError {
+        RaftRpcError::Unreachable { peer: self.peer, reason: error.to_string() }
     }
 
     fn node(&self) -> Node {

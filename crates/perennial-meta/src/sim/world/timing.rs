@@ -205,6 +205,27 @@ fn a_failover_finds_the_end_of_a_lagging_log_with_one_round_trip_for_each_step()
     world.end_without_violations();
 }
 
+/// A lookup takes longer than any call may.
+#[test]
+fn a_member_returns_although_lookups_are_slow_and_when_a_silent_name_server_answers_again() {
+    for server in [NameServer::Slow, NameServer::Silent] {
+        let (mut world, leader) = World::elected(THREE, 0, false);
+        world.pass(500, |_| false);
+        let follower = (leader + 1) % world.members.len();
+        world.net.set_name_server(server);
+        world.members[follower].crash(&world.net);
+        world.start(follower);
+        let has_returned =
+            |world: &World| world.members[follower].store().is_some_and(|it| it.last_contact().is_some());
+        assert!(!world.pass(1000, has_returned), "{server:?}");
+        assert_eq!(world.pass(1500, has_returned), server == NameServer::Slow, "{}", world.standing());
+        world.net.heal();
+        assert!(world.pass(HEAL_MS, has_returned), "{server:?}: {}", world.standing());
+        assert_eq!(lock(&world.checker).leaderships(), 1, "{server:?}");
+        world.end_without_violations();
+    }
+}
+
 /// A heartbeat acknowledges no entries, so its response must not wait for them.
 #[test]
 fn a_leader_serves_while_its_followers_wait_for_their_disks() {
