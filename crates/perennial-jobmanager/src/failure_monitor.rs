@@ -110,9 +110,12 @@ impl FailureMonitor {
     fn poll_voters(&self, deadline: Duration, kind: fn(&Attendant) -> Duration) -> JoinSet<(JobManagerId, Silences)> {
         let mut poll = JoinSet::new();
         for member in self.meta.members().into_iter().filter(|member| member.voter && member.id != self.meta.this()) {
+            let cluster = self.meta.cluster();
             poll.spawn(boxed(async move {
                 let status = member_status(&member.address, deadline).await;
                 let status = status.inspect_err(|error| debug!(jobmanager = %member.id, error, "poll not answered"));
+                // TaskManagers also send heartbeats to a process of another cluster that has a voter's address.
+                let status = status.ok().filter(|status| status.cluster.is_none() || status.cluster == cluster);
                 let heard = status.iter().flat_map(|status| &status.attendants);
                 (member.id, heard.map(|heard| (heard.taskmanager.clone(), kind(heard))).collect())
             }));

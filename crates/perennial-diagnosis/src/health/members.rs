@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use perennial_rpc::dispatcher::query::{MemberHealth, Reason, ReasonKind};
 use perennial_rpc::dispatcher::{ClusterStatus, MemberSummary};
+use perennial_types::ClusterId;
 
 use super::Facts;
 use crate::span;
@@ -26,11 +27,17 @@ const LAST_CONTACT_MAX_MS: u64 = 2000;
 /// The member's own status. The error says why it is unreachable.
 fn status<'a>(member: &MemberSummary, facts: &Facts<'a>) -> Result<&'a ClusterStatus, &'a str> {
     match facts.replies.get(&member.id) {
-        Some(Ok(status)) if status.from == member.id => Ok(status),
+        Some(Ok(status)) if status.from == member.id && other_cluster(member, facts).is_none() => Ok(status),
         Some(Ok(_)) => Err("another JobManager answers at its address"),
         Some(Err(reason)) => Err(reason),
         None => Err("the JobManager has not answered yet"),
     }
+}
+
+/// The cluster of the process at a member's address, if that is another one.
+fn other_cluster(member: &MemberSummary, facts: &Facts<'_>) -> Option<ClusterId> {
+    let (ours, theirs) = (facts.cluster.cluster?, facts.replies.get(&member.id)?.as_ref().ok()?.cluster?);
+    (theirs != ours).then_some(theirs)
 }
 
 /// Members still name a leader for a moment after its quorum is gone, so the voters are counted too.
@@ -96,6 +103,14 @@ pub(super) fn judge(facts: &Facts<'_>) -> (Vec<MemberHealth>, Vec<Reason>) {
 
 fn fault(member: &MemberSummary, facts: &Facts<'_>) -> Option<Reason> {
     let name = &member.name;
+    if let Some(cluster) = other_cluster(member, facts) {
+        let next = format!(
+            "Stop that process, and correct its `jobmanager.data-dir` or address. If its directory is from an earlier \
+             cluster, remove the directory and start {name} again."
+        );
+        let detail = format!("the JobManager at {} belongs to another cluster, {cluster}", member.address);
+        return Some(Reason::new(ReasonKind::MemberUnreachable, name, "is unreachable").detail(detail).next_step(next));
+    }
     Some(match status(member, facts) {
         Err(error) => {
             let next = format!(

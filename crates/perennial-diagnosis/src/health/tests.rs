@@ -189,6 +189,24 @@ fn check(rows: &[Row]) {
 }
 
 #[test]
+fn a_process_of_another_cluster_is_named_and_completes_no_quorum() {
+    let [ours, theirs] = [1, 2].map(|byte| perennial_types::ClusterId::from_bytes([byte; 16]));
+    let mut cluster = Cluster::new();
+    (cluster.view.cluster, cluster.view.members[2].address) = (Some(ours), "host:6123".to_owned());
+    cluster.member(3).cluster = Some(ours);
+    assert_eq!(cluster.health().verdict(), Verdict::Healthy);
+    cluster.member(3).cluster = Some(theirs);
+    let health = cluster.health();
+    let reasons: Vec<_> = health.reasons.iter().map(|reason| format!("{reason}: {}", reason.detail)).collect();
+    assert_eq!(
+        reasons,
+        [format!("jm-2 is unreachable: the JobManager at host:6123 belongs to another cluster, {theirs}")]
+    );
+    cluster.kill(2);
+    assert_eq!(cluster.health().verdict(), Verdict::Unavailable);
+}
+
+#[test]
 fn members_that_are_dead_or_behind_degrade_the_cluster() {
     check(&[
         (|_| {}, "healthy"),
