@@ -23,7 +23,7 @@ use perennial_types::{Configuration, JobManagerId, with_port};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
-use tonic::service::RoutesBuilder;
+use tonic::service::{InterceptorLayer, Routes, RoutesBuilder};
 use tracing::{error, info, warn};
 
 use crate::artifacts::{self, ArtifactHandle, ArtifactStore};
@@ -199,17 +199,18 @@ impl JobManager {
                 blobs.clone(),
                 leases.clone(),
             );
-            let mut routes = RoutesBuilder::default();
+            let mut stores = RoutesBuilder::default();
+            ArtifactServer::new(artifacts.without_forwarding()).add_to(&mut stores);
+            BlobServer::new(blobs.for_cluster()).add_to(&mut stores);
+            UploadServer::new(artifacts.without_forwarding()).add_to(&mut stores);
+            let mut routes = RoutesBuilder::from(unless_blocked(stores.routes(), meta.clone()));
             routes.add_service(meta.raft_service());
             TaskManagerServer::new(attachments).add_to(&mut routes);
             let dispatcher = DispatcherHandle::new(local.clone(), watched.clone());
             DispatcherServer::new(dispatcher.without_forwarding())
                 .on(request_threads.handle().clone())
                 .add_to(&mut routes);
-            ArtifactServer::new(artifacts.without_forwarding()).add_to(&mut routes);
-            BlobServer::new(blobs.for_cluster()).add_to(&mut routes);
             GroupServer::new(group.without_forwarding()).add_to(&mut routes);
-            UploadServer::new(artifacts.without_forwarding()).add_to(&mut routes);
             AttendanceServer::new(StatusService { detector: detector.clone(), meta: meta.clone() }).add_to(&mut routes);
             let server = transport::serve(listener, Port::Members, routes.routes(), tasks.token().clone());
             tasks.spawn("rpc-server", OnError::StopProcess, server);
@@ -267,6 +268,17 @@ impl JobManager {
             })
         })
     }
+}
+
+/// Refuses the calls of these routes while [`MetaStore::blocked`] says so. They do not name their cluster.
+fn unless_blocked(routes: Routes, meta: MetaStore) -> Routes {
+    let check = move |request: tonic::Request<()>| match meta.blocked() {
+        Some(reason) => {
+            Err(tonic::Status::unavailable(format!("the JobManager has not joined its Raft group: {reason}")))
+        }
+        None => Ok(request),
+    };
+    routes.into_axum_router().route_layer(InterceptorLayer::new(check)).into()
 }
 
 /// Runs before the port is bound, or members that start together would wait for each other's answers.

@@ -7,8 +7,10 @@
 //!
 //! - A peer that remembers another directory refuses. One that remembers a later position says so, and a member that finds
 //!   itself behind it refuses itself. Either is final: a person has to act.
+//! - A new directory that belongs to no cluster yet may be meant for a new one, and the peer that refuses it may be left over from the old
+//!   one. It takes no part until that peer gives another answer, and ends only if a majority of the others refuse it.
 //! - A process of another cluster at a peer's address, or any other that is not that peer, knows nothing about this directory. It counts as
-//!   unreached. Only if a quorum of the addresses lead to such processes is this member the stranger, and ends.
+//!   unreached.
 //! - A *returning* directory is admitted when so many peers have agreed that they form a quorum with this member; with
 //!   fewer it could not do anything anyway.
 //! - A *new* directory might be an emptied one, and only a peer that has met the old one can tell. It is admitted when a
@@ -84,6 +86,8 @@ pub(crate) enum Greeted {
     },
     /// It does not, for good.
     Refused(String),
+    /// It remembers another directory, while this member belongs to no cluster yet.
+    Disputed(String),
     /// The process at its address belongs to another cluster or group, or is another member.
     Foreign(String),
     /// It could not be asked.
@@ -106,6 +110,8 @@ pub(crate) enum Decision {
     Admit,
     /// Ask again; who is missing and why.
     Wait(String),
+    /// Ask again, but a person may have to act: a peer disputes the directory, or is foreign.
+    Blocked(String),
     /// End the process.
     Refuse(String),
 }
@@ -119,6 +125,22 @@ pub(crate) fn decide(directory: Directory, answers: &[Greeted]) -> Decision {
         return Decision::Refuse(reason.clone());
     }
     let others = answers.len();
+    let disputes = answers.iter().filter_map(|answer| match answer {
+        Greeted::Disputed(reason) => Some(reason.as_str()),
+        _ => None,
+    });
+    let disputes: Vec<&str> = disputes.collect();
+    if let Some(reason) = disputes.get(others / 2) {
+        return Decision::Refuse((*reason).to_owned());
+    }
+    if !disputes.is_empty() {
+        return Decision::Blocked(format!(
+            "{}. If this JobManager has lost its data directory, start the other JobManagers and replace it. If the \
+             cluster is being set up again, stop each JobManager of the earlier one, remove its data directory, and \
+             start it again",
+            disputes.join("; ")
+        ));
+    }
     let quorum = others.div_ceil(2) + 1;
     let welcomed = answers.iter().filter(|answer| matches!(answer, Greeted::Welcome { .. })).count();
     let empty = answers.iter().filter(|answer| matches!(answer, Greeted::Welcome { empty: true })).count();
@@ -129,13 +151,6 @@ pub(crate) fn decide(directory: Directory, answers: &[Greeted]) -> Decision {
     if admitted {
         return Decision::Admit;
     }
-    let mut foreign = answers.iter().filter_map(|answer| match answer {
-        Greeted::Foreign(reason) => Some(reason),
-        _ => None,
-    });
-    if let Some(reason) = foreign.nth(quorum - 1) {
-        return Decision::Refuse(reason.clone());
-    }
     let missing: Vec<&str> = answers
         .iter()
         .filter_map(|answer| match answer {
@@ -143,7 +158,10 @@ pub(crate) fn decide(directory: Directory, answers: &[Greeted]) -> Decision {
             _ => None,
         })
         .collect();
-    Decision::Wait(missing.join("; "))
+    match answers.iter().any(|answer| matches!(answer, Greeted::Foreign(_))) {
+        true => Decision::Blocked(missing.join("; ")),
+        false => Decision::Wait(missing.join("; ")),
+    }
 }
 
 /// Judges the directory a greeting names against what is remembered of its sender. Returns what to remember.
@@ -197,13 +215,21 @@ pub(crate) async fn greet_all(
         let unheard = answers.iter_mut().filter(|(_, answer)| !matches!(answer, Greeted::Welcome { .. }));
         let asked = unheard.map(|(peer, answer)| {
             let greeted = greet(&identity, &peers, &marker, *peer, greeting, &now);
-            async move { *answer = greeted.await }
+            async move {
+                match (&*answer, greeted.await) {
+                    // A peer that has stopped may still have the only copy of the cluster's data.
+                    (Greeted::Disputed(_), Greeted::Unreached(_)) => {}
+                    (_, greeted) => *answer = greeted,
+                }
+            }
         });
         futures_util::future::join_all(asked).await;
         let members = identity.members();
         let votes = |id: &JobManagerId| members.nodes.get(&id.0).is_some_and(|node| node.voter);
         // A refusal counts whoever it is from; only those that vote make a majority.
-        let heard = answers.iter().filter(|(id, answer)| votes(id) || matches!(answer, Greeted::Refused(_)));
+        let heard = answers
+            .iter()
+            .filter(|(id, answer)| votes(id) || matches!(answer, Greeted::Refused(_) | Greeted::Disputed(_)));
         let newest: Vec<Greeted> = heard.map(|(_, answer)| answer.clone()).collect();
         let decision = match members.nodes.is_empty() {
             true => Decision::Wait("no member of the JobManager Raft group is known yet".to_owned()),
@@ -240,7 +266,9 @@ async fn greet(
         // A greeting is refused for the caller's identity or for its directory, with the same error. A watch checks only the identity.
         // The process at the address may change between calls, so a refusal is final only between two watches of the same process.
         match peers.watch(peer, GREETING_DEADLINE).await {
-            Ok((incarnation, _)) if process == Some(incarnation) => return Greeted::Refused(reason),
+            Ok((incarnation, _)) if process == Some(incarnation) => {
+                return if marker.get().is_unbound() { Greeted::Disputed(reason) } else { Greeted::Refused(reason) };
+            }
             Ok((incarnation, _)) => process = Some(incarnation),
             Err(RaftRpcError::Refused(_)) => return Greeted::Foreign(reason),
             Err(_) => return Greeted::Unreached(reason),
@@ -312,22 +340,39 @@ mod tests {
     }
 
     #[test]
-    fn foreign_processes_count_as_unreached_unless_they_are_a_quorum() {
+    fn foreign_processes_count_as_unreached() {
         let foreign = || Greeted::Foreign("foreign".to_owned());
-        let wait = |missing: &str| Decision::Wait(missing.to_owned());
-        let refuse = || Decision::Refuse("foreign".to_owned());
+        let blocked = |missing: &str| Decision::Blocked(missing.to_owned());
         for directory in [Directory::New, Directory::Returning] {
             for (answers, decision) in [
-                (vec![foreign()], wait("foreign")),
+                (vec![foreign()], blocked("foreign")),
                 (vec![foreign(), welcome(true)], Decision::Admit),
-                (vec![foreign(), away()], wait("foreign; away")),
-                (vec![foreign(), foreign()], refuse()),
+                (vec![foreign(), away()], blocked("foreign; away")),
+                (vec![foreign(), foreign()], blocked("foreign; foreign")),
                 (vec![foreign(), foreign(), welcome(true), welcome(true)], Decision::Admit),
-                (vec![foreign(), foreign(), welcome(true), away()], wait("foreign; foreign; away")),
-                (vec![foreign(), foreign(), foreign(), welcome(true)], refuse()),
+                (vec![foreign(), foreign(), welcome(true), away()], blocked("foreign; foreign; away")),
+                (vec![foreign(), foreign(), foreign(), welcome(true)], blocked("foreign; foreign; foreign")),
             ] {
                 assert_eq!(decide(directory, &answers), decision, "{directory:?} {answers:?}");
             }
+        }
+    }
+
+    #[test]
+    fn one_dispute_blocks_a_new_directory_and_a_majority_ends_it() {
+        let disputed = || Greeted::Disputed("no".to_owned());
+        for answers in [
+            vec![disputed(), away()],
+            vec![disputed(), welcome(true)],
+            vec![disputed(), disputed(), welcome(true), welcome(true)],
+            vec![disputed(), welcome(false), welcome(false), welcome(false)],
+        ] {
+            assert!(matches!(decide(Directory::New, &answers), Decision::Blocked(_)), "{answers:?}");
+        }
+        for answers in
+            [vec![disputed()], vec![disputed(), disputed()], vec![disputed(), disputed(), disputed(), away()]]
+        {
+            assert_eq!(decide(Directory::New, &answers), Decision::Refuse("no".to_owned()), "{answers:?}");
         }
     }
 

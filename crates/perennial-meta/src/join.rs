@@ -12,6 +12,8 @@ use tokio::time::Instant;
 
 use crate::config::{MetaConfig, Peer, peer_list};
 use crate::ground;
+use crate::identity::group_hash;
+use crate::members::Members;
 
 /// Pause between two rounds of asking.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -35,8 +37,8 @@ pub(crate) async fn find_place(config: &MetaConfig) -> Place {
     let (name, address) = (&config.name, &config.address);
     let mut told = String::new();
     loop {
-        let waiting = match ask_all(config).await {
-            Round::Found(place) => return place,
+        let waiting = match combine(ask_all(config).await) {
+            Round::Found(place) => return found(config, place),
             Round::NotAdded => {
                 format!(
                     "the JobManager Raft group has no member {name} yet; add it: perennial member add {name}={address}"
@@ -56,18 +58,39 @@ pub(crate) async fn find_place(config: &MetaConfig) -> Place {
 }
 
 /// The same for a process that may found the group: `None` when nobody knows one.
+///
+/// A minority that knows a group may be left over from an earlier cluster, whose id must not get into this directory. If their group is the one
+/// of the peer list, this process starts as a founder, and [`crate::admission`] decides.
 pub(crate) async fn look_for_place(config: &MetaConfig) -> Option<Place> {
-    match ask_all(config).await {
-        Round::Found(place) => Some(place),
+    let answers = ask_all(config).await;
+    let is_majority = answers.iter().filter(|answer| matches!(answer, Round::Found(_))).count() > answers.len() / 2;
+    match combine(answers) {
+        Round::Found(place) if !is_majority && is_as_configured(&place, config) => None,
+        Round::Found(place) => Some(found(config, place)),
         Round::NotAdded => Some(find_place(config).await),
         Round::NoGroup(_) => None,
     }
 }
 
-async fn ask_all(config: &MetaConfig) -> Round {
+/// Whether the group has the members that the peer list would found it with.
+fn is_as_configured(place: &Place, config: &MetaConfig) -> bool {
+    place.group == group_hash(&config.peers)
+        && Members::from(place.clone()).nodes == Members::founding(&config.peers).nodes
+}
+
+fn found(config: &MetaConfig, place: Place) -> Place {
+    tracing::info!(name = config.name, id = place.id.0, cluster = %place.cluster, "found the place in the group");
+    place
+}
+
+async fn ask_all(config: &MetaConfig) -> Vec<Round> {
     let others = config.peers.iter().filter(|peer| peer.name != config.name);
+    join_all(others.map(|peer| ask(peer, &config.name))).await
+}
+
+fn combine(answers: Vec<Round>) -> Round {
     let mut round = Round::NoGroup(String::new());
-    for answer in join_all(others.map(|peer| ask(peer, &config.name))).await {
+    for answer in answers {
         round = match (round, answer) {
             // A follower may not have applied the newest change of the membership yet.
             (Round::Found(first), Round::Found(second)) if second.index > first.index => Round::Found(second),
@@ -76,9 +99,6 @@ async fn ask_all(config: &MetaConfig) -> Round {
             (Round::NoGroup(reasons), Round::NoGroup(reason)) => Round::NoGroup(format!("{reasons}; {reason}")),
             _ => Round::NotAdded,
         };
-    }
-    if let Round::Found(place) = &round {
-        tracing::info!(name = config.name, id = place.id.0, cluster = %place.cluster, "found the place in the group");
     }
     round
 }

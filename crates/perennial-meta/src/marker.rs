@@ -83,6 +83,11 @@ impl Marker {
         !self.admitted && self.floor == Floor::default()
     }
 
+    /// Whether the directory is blank, and does not belong to a cluster either.
+    pub(crate) fn is_unbound(&self) -> bool {
+        self.is_blank() && self.cluster.is_none()
+    }
+
     fn encode(&self) -> Vec<u8> {
         let mut bytes = postcard::to_extend(self, [MAGIC.as_slice(), &[VERSION]].concat())
             .expect("a Vec grows, and no field of a marker refuses to serialize");

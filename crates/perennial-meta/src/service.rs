@@ -188,6 +188,10 @@ impl Service {
     /// Answers a greeting: remembers the caller's directory, or refuses one that has forgotten something.
     async fn welcome(&self, from: RaftIdentity, payload: &[u8]) -> Result<Bytes, RaftRpcError> {
         self.identity.check(&from)?;
+        // The caller may be left over from an earlier cluster. Its directory, once remembered, would keep its successor out of the new one.
+        if from.cluster.is_some() && self.marker.get().is_unbound() {
+            return Err(RaftRpcError::NotReady("the JobManager has not joined a cluster yet".to_owned()));
+        }
         let greeting: Greeting = wire::decode(payload)?;
         let known = self.marker.get().members.get(&from.from.0).copied();
         let remember = judge(known, &greeting).map_err(|reason| {

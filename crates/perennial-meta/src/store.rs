@@ -160,6 +160,7 @@ pub(crate) struct Inner {
     gone: watch::Receiver<Option<Gone>>,
     applied: watch::Receiver<u64>,
     ended_jobs: watch::Receiver<()>,
+    blocked: watch::Receiver<Option<String>>,
     fatal: watch::Receiver<Option<String>>,
     stop: CancellationToken,
     /// Threads of its own for Raft: work that blocks elsewhere must not look like a dead leader. Taken at the end.
@@ -440,6 +441,12 @@ impl MetaStore {
         identity.members().nodes.iter().map(member).collect()
     }
 
+    /// Why this member is not admitted, once a peer has refused it as a member of another cluster or for its directory. It waits, and must not
+    /// store files meanwhile: whoever sends them may count them as replicas of another cluster.
+    pub fn blocked(&self) -> Option<String> {
+        self.inner.blocked.borrow().clone()
+    }
+
     /// Resolves when this member can no longer take part, with the reason and what to do. The process has to exit.
     pub async fn fatal(&self) -> String {
         let mut fatal = self.inner.fatal.clone();
@@ -619,6 +626,7 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
     spawn(boxed(settle(state.clone(), fatal_sender.clone(), stop.clone())));
     spawn(boxed(note(log.clone(), fatal_sender.clone(), stop.clone())));
     spawn(boxed(trim::run(raft.clone(), log.clone(), snapshots.clone(), stop.clone())));
+    let (blocked_sender, blocked) = watch::channel(None);
     let joining = Joining {
         raft: raft.clone(),
         config: config.clone(),
@@ -626,6 +634,7 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
         peers: peers.clone(),
         marker: marker.clone(),
         gate: gate_sender,
+        blocked: blocked_sender,
         stop: stop.clone(),
         fatal: fatal_sender.clone(),
     };
@@ -675,6 +684,7 @@ async fn start(config: MetaConfig, storage: Storage, known: Option<Members>) -> 
         gone,
         applied,
         ended_jobs,
+        blocked,
         fatal,
         stop,
         runtime,
@@ -763,6 +773,7 @@ struct Joining {
     peers: Arc<Peers>,
     marker: Arc<MarkerFile>,
     gate: watch::Sender<Gate>,
+    blocked: watch::Sender<Option<String>>,
     fatal: watch::Sender<Option<String>>,
     stop: CancellationToken,
 }
@@ -770,7 +781,7 @@ struct Joining {
 impl Joining {
     async fn decided(&self, decision: Decision) {
         match decision {
-            Decision::Admit if *self.gate.borrow() == Gate::Open => {}
+            Decision::Admit | Decision::Blocked(_) if *self.gate.borrow() == Gate::Open => {}
             Decision::Admit => {
                 // A shutdown right after the start interrupts the join, which is no failure.
                 if let Err(reason) = self.join().await
@@ -780,6 +791,11 @@ impl Joining {
                 }
             }
             Decision::Wait(missing) => tracing::debug!(missing, "waiting for peers to agree"),
+            Decision::Blocked(reason) => {
+                if self.blocked.send_replace(Some(reason.clone())).as_ref() != Some(&reason) {
+                    tracing::warn!("this JobManager waits, and does not join the Raft group: {reason}");
+                }
+            }
             Decision::Refuse(reason) => {
                 self.gate.send_replace(Gate::Closed);
                 self.raft.runtime_config().elect(false);
@@ -804,6 +820,7 @@ impl Joining {
         let noted = ground::spawn_blocking(move || marker.update(|marker| marker.admitted = true));
         let noted = noted.await.map_err(|error| error.to_string())?;
         noted.map_err(|error| format!("could not write the data directory's marker file: {error}"))?;
+        self.blocked.send_replace(None);
         self.gate.send_replace(Gate::Open);
         self.raft.runtime_config().elect(true);
         let founded = self.raft.is_initialized().await.map_err(|error| error.to_string())?;

@@ -4,13 +4,14 @@ use std::net::TcpListener;
 
 use perennial_jobmanager::JobManagerHandle;
 use perennial_rpc::artifact::ArtifactGateway;
+use perennial_rpc::blob::{BlobClient, BlobGateway};
 use perennial_rpc::dispatcher::{Ask, DispatcherGateway, query};
 use perennial_types::{JobManagerId, JobStatus};
 use tempfile::{TempDir, tempdir};
 use tokio_stream::StreamExt;
 
 use crate::fake_taskmanager::FakeTaskManager;
-use crate::support::{artifact_bytes, job, reach, single, until, upload};
+use crate::support::{artifact_bytes, job, reach, single, stop, until, upload};
 
 struct Group {
     members: Vec<(TempDir, JobManagerHandle)>,
@@ -133,6 +134,33 @@ async fn the_next_leader_adopts_the_jobs_of_the_last() {
     for (_, member) in &group.members {
         member.shutdown().await;
     }
+}
+
+/// The cluster at the other address would count them as its replicas.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
+async fn a_member_that_waits_beside_another_cluster_serves_no_files() {
+    let group = Group::start().await;
+    group.leader().await;
+    let addresses: Vec<String> =
+        group.members.iter().map(|(_, member)| member.advertised_address().to_owned()).collect();
+    let port = |n: usize| ("jobmanager.rpc.port", addresses[n].rsplit_once(':').unwrap().1);
+    let blobs = BlobClient::new(&addresses[0]).unwrap();
+    assert_eq!(blobs.list().await, Ok(Vec::new()));
+    let mut dirs = Vec::new();
+    for (dir, member) in group.members {
+        stop(member).await;
+        dirs.push(dir);
+    }
+    let waiting = single(&dirs[0], &[port(0), ("jobmanager.raft.peers", &addresses.join(","))]).await;
+    let foreign_dir = tempdir().unwrap();
+    let foreign = single(&foreign_dir, &[port(1)]).await;
+    until("its files are refused", async || {
+        blobs.list().await.is_err_and(|error| error.to_string().contains("has not joined its Raft group"))
+    })
+    .await;
+    stop(waiting).await;
+    stop(foreign).await;
 }
 
 /// FLINK-6174: a leader that loses its quorum answers no more, and tells no TaskManager anything.

@@ -15,6 +15,16 @@ async fn fatal(group: &Group, n: usize) -> String {
     tokio::time::timeout(Duration::from_secs(60), fatal).await.expect("the member finds out that it must not take part")
 }
 
+/// Waits until a member says that it is blocked for this reason. It must not end instead.
+async fn blocked(group: &Group, n: usize, expected: &str) {
+    let store = group.store(n);
+    tokio::select! {
+        biased;
+        reason = store.fatal() => panic!("{reason}"),
+        _ = eventually("the member is blocked", async || store.blocked().filter(|reason| reason.contains(expected))) => {}
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_whose_directory_was_emptied_is_refused() {
     let mut group = Group::new(3).await;
@@ -62,10 +72,12 @@ async fn an_emptied_member_does_not_make_a_quorum_with_one_that_lags() {
     group.replace_disk(victim);
     group.start(lagging).await;
     group.start(victim).await;
-    let reason = fatal(&group, victim).await;
-    assert!(reason.contains("registered with a different data directory"), "{reason}");
+    blocked(&group, victim, "registered with a different data directory").await;
     assert!(group.store(lagging).leadership().borrow().serving.is_none());
     group.start(leader).await;
+    let reason = fatal(&group, victim).await;
+    assert!(reason.contains("registered with a different data directory"), "{reason}");
+    assert_eq!(group.store(victim).state().applied(), 0, "it took nothing in");
     group.leader().await;
     group.await_artifact(lagging, 2).await;
 }
@@ -109,8 +121,7 @@ async fn a_member_of_another_cluster_is_refused() {
     ours.replace_disk(victim);
     copy_dir(&theirs.dir(victim), &ours.dir(victim));
     ours.start(victim).await;
-    let reason = fatal(&ours, victim).await;
-    assert!(reason.contains("to cluster"), "{reason}");
+    blocked(&ours, victim, "to cluster").await;
     ours.write(2).await;
 }
 
@@ -130,8 +141,7 @@ async fn a_member_of_an_earlier_cluster_ends_no_member_of_the_new_one() {
         group.await_artifact(n, 2).await;
     }
     group.start(2).await;
-    let reason = fatal(&group, 2).await;
-    assert!(reason.contains("to cluster"), "{reason}");
+    blocked(&group, 2, "to cluster").await;
     // The old member still answers, and a member greets all others when it starts.
     group.stop(0).await;
     group.start(0).await;
@@ -140,6 +150,42 @@ async fn a_member_of_an_earlier_cluster_ends_no_member_of_the_new_one() {
         reason = group.store(0).fatal() => panic!("{reason}"),
         reason = group.store(1).fatal() => panic!("{reason}"),
         _ = group.write(3) => {}
+    }
+}
+
+/// Two members have lost their disks, or the cluster is set up again. Only a person knows which.
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_members_wait_until_the_member_of_an_earlier_cluster_is_emptied_too() {
+    let mut group = Group::started(3).await;
+    group.write(1).await;
+    group.await_artifact(2, 1).await;
+    let earlier = group.store(2).cluster();
+    // A member is admitted only by peers whose directories it remembers, so this one meets each of the others alone.
+    for away in [0, 1] {
+        group.stop_all().await;
+        for n in [1 - away, 2] {
+            group.start(n).await;
+        }
+        group.leader().await;
+    }
+    group.stop(0).await;
+    for n in [0, 1] {
+        group.replace_disk(n);
+        group.start(n).await;
+        blocked(&group, n, "registered with a different data directory").await;
+    }
+    group.stop(2).await;
+    // Longer than the pause between two rounds of greetings.
+    tokio::time::sleep(Duration::from_millis(1500)).await;
+    for n in [0, 1] {
+        assert!(group.store(n).blocked().is_some() && group.store(n).cluster().is_none());
+    }
+    group.replace_disk(2);
+    group.start(2).await;
+    group.write(2).await;
+    for n in 0..3 {
+        group.await_artifact(n, 2).await;
+        assert!(group.store(n).blocked().is_none() && group.store(n).cluster() != earlier);
     }
 }
 
