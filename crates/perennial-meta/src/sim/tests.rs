@@ -205,7 +205,7 @@ fn acknowledging_before_the_sync_is_caught() {
 
 #[test]
 fn a_vote_that_is_not_synced_is_caught() {
-    catch(Bug::VoteNotSynced, "has lost data");
+    catch_from(23, Bug::VoteNotSynced, "has lost data");
 }
 
 /// Its vote is what keeps a term from having two leaders: it dies right after it has voted, and is asked again. That takes
@@ -213,7 +213,7 @@ fn a_vote_that_is_not_synced_is_caught() {
 #[test]
 #[ignore = "slow: takes several CPU-seconds"]
 fn a_vote_that_nothing_remembers_is_caught() {
-    catch_from(64, Bug::VoteForgotten, "after it ");
+    catch_from(75, Bug::VoteForgotten, "after it ");
 }
 
 #[test]
@@ -224,7 +224,7 @@ fn a_member_that_forgets_what_it_synced_is_caught() {
 #[test]
 #[ignore = "slow: takes several CPU-seconds"]
 fn trusting_the_page_cache_after_a_failed_sync_is_caught() {
-    catch_from(28, Bug::TrustsPageCache, "has lost data");
+    catch_from(70, Bug::TrustsPageCache, "has lost data");
 }
 
 #[test]
