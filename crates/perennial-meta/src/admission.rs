@@ -8,7 +8,7 @@
 //! - A peer that remembers another directory refuses. One that remembers a later position says so, and a member that finds
 //!   itself behind it refuses itself. Either is final: a person has to act.
 //! - A new directory that belongs to no cluster yet may be meant for a new one, and the peer that refuses it may be left over from the old
-//!   one. It takes no part until that peer gives another answer, and ends only if a majority of the others refuse it.
+//!   one. It takes no part until that peer welcomes it, also after a restart, and ends only if a majority of the others refuse it.
 //! - A process of another cluster at a peer's address, or any other that is not that peer, knows nothing about this directory. It counts as
 //!   unreached.
 //! - A *returning* directory is admitted when so many peers have agreed that they form a quorum with this member; with
@@ -208,9 +208,13 @@ pub(crate) async fn greet_all(
         let members = identity.members();
         answers.retain(|id, _| members.nodes.contains_key(&id.0));
         for (id, node) in members.others(identity.this()) {
-            answers
-                .entry(id)
-                .or_insert_with(|| Greeted::Unreached(format!("{} has not been contacted yet", node.name)));
+            let name = &node.name;
+            answers.entry(id).or_insert_with(|| match marker.get().is_unbound() && marker.is_disputed_by(id.0) {
+                true => Greeted::Disputed(format!(
+                    "{name} has refused this JobManager, because it was registered with a different data directory"
+                )),
+                false => Greeted::Unreached(format!("{name} has not been contacted yet")),
+            });
         }
         let unheard = answers.iter_mut().filter(|(_, answer)| !matches!(answer, Greeted::Welcome { .. }));
         let asked = unheard.map(|(peer, answer)| {
@@ -218,7 +222,7 @@ pub(crate) async fn greet_all(
             async move {
                 match (&*answer, greeted.await) {
                     // A peer that has stopped may still have the only copy of the cluster's data.
-                    (Greeted::Disputed(_), Greeted::Unreached(_)) => {}
+                    (Greeted::Disputed(_), Greeted::Unreached(_) | Greeted::Foreign(_)) => {}
                     (_, greeted) => *answer = greeted,
                 }
             }
@@ -267,7 +271,11 @@ async fn greet(
         // The process at the address may change between calls, so a refusal is final only between two watches of the same process.
         match peers.watch(peer, GREETING_DEADLINE).await {
             Ok((incarnation, _)) if process == Some(incarnation) => {
-                return if marker.get().is_unbound() { Greeted::Disputed(reason) } else { Greeted::Refused(reason) };
+                return if marker.get().is_unbound() {
+                    dispute(marker, peer, reason).await
+                } else {
+                    Greeted::Refused(reason)
+                };
             }
             Ok((incarnation, _)) => process = Some(incarnation),
             Err(RaftRpcError::Refused(_)) => return Greeted::Foreign(reason),
@@ -292,6 +300,15 @@ async fn greet(
             }
         }
         Err(error) => Greeted::Unreached(format!("{name}: {error}")),
+    }
+}
+
+/// Makes a dispute durable. Otherwise two wiped members that restart before the surviving one would found an empty cluster.
+async fn dispute(marker: &Arc<MarkerFile>, peer: JobManagerId, reason: String) -> Greeted {
+    let marker = marker.clone();
+    match ground::spawn_blocking(move || marker.record_dispute(peer.0)).await {
+        Ok(Ok(())) => Greeted::Disputed(reason),
+        _ => Greeted::Refused(reason),
     }
 }
 

@@ -186,6 +186,20 @@ impl MarkerFile {
         })
     }
 
+    /// Whether a peer has ever rejected this directory as wiped. Reads the disk.
+    pub(crate) fn is_disputed_by(&self, peer: u64) -> bool {
+        self.dispute_path(peer).try_exists().unwrap_or(true)
+    }
+
+    /// Records such a rejection as an empty file beside the marker, so that the marker keeps its version.
+    pub(crate) fn record_dispute(&self, peer: u64) -> io::Result<()> {
+        if self.dispute_path(peer).exists() { Ok(()) } else { files::replace(&self.dispute_path(peer), |_| Ok(())) }
+    }
+
+    fn dispute_path(&self, peer: u64) -> PathBuf {
+        self.path.with_file_name(format!("disputed-by-{peer}"))
+    }
+
     fn write(&self, marker: &Marker) -> io::Result<()> {
         let written = files::replace(&self.path, |out| out.write_all(&marker.encode()));
         let path = self.path.display();

@@ -180,6 +180,15 @@ async fn empty_members_wait_until_the_member_of_an_earlier_cluster_is_emptied_to
     for n in [0, 1] {
         assert!(group.store(n).blocked().is_some() && group.store(n).cluster().is_none());
     }
+    // The empty members restart before the one that has the data, as after a power cut.
+    group.stop_all().await;
+    for n in [0, 1] {
+        group.start(n).await;
+    }
+    for n in [0, 1] {
+        blocked(&group, n, "registered with a different data directory").await;
+        assert!(group.store(n).cluster().is_none());
+    }
     group.replace_disk(2);
     group.start(2).await;
     group.write(2).await;
