@@ -36,8 +36,16 @@ impl Dispatcher {
             && let Some(record) = state.job(job).map_err(unreadable)?
         {
             // A request that is refused leaves the earlier one in effect.
-            self.plan_rescale(&record, &wanted)?;
-            self.withdraw_rescale(job, &pending).await?;
+            let plan = self.plan_rescale(&record, &wanted)?;
+            let mut graph = record.graph.clone();
+            graph.set_parallelism(&plan);
+            // A job that has its new graph loses the way back with the rescale, so only a request that needs fewer slots is worth that.
+            if pending.step != RescaleStep::Reshaped
+                || plan == pending.before
+                || graph.slots_needed() < record.graph.slots_needed()
+            {
+                self.withdraw_rescale(job, &pending).await?;
+            }
         }
         self.rescale(job, request, wanted).await
     }

@@ -50,6 +50,8 @@ async fn a_job_that_lacks_slots_is_rescaled_until_it_fits() {
     let id = dispatcher.submit_job(job(upload(&jobmanager.artifacts()).await, 4)).await.unwrap();
     dispatcher.rescale_job(id, RequestId::random(), Parallelism::Job(3)).await.unwrap();
     follow(&dispatcher, id, |summary| summary.slots_needed == 3 && summary.wait_cause == Some(WaitCause::Slots)).await;
+    let no_smaller = dispatcher.rescale_job(id, RequestId::random(), Parallelism::Job(3)).await;
+    assert!(matches!(no_smaller, Err(RescaleJobError::Refused { .. })), "{no_smaller:?}");
     dispatcher.rescale_job(id, RequestId::random(), Parallelism::Job(2)).await.unwrap();
     assert_eq!(reach(&dispatcher, id, JobStatus::Running).await.slots_needed, 2);
     stop(jobmanager).await;
