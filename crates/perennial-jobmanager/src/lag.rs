@@ -32,11 +32,13 @@ struct Mark {
 }
 
 impl Mark {
-    /// A member that reaches its mark late lags until it reaches one in time, because the log has grown meanwhile.
+    /// A member that has missed its mark lags until it reaches one in time, because the log has grown meanwhile.
     fn advance(self, acknowledged: u64, last_log: u64, now: Instant) -> Self {
         let is_late = now.duration_since(self.set_at) >= LAG_MAX;
         match acknowledged >= self.index {
-            true => Self { index: last_log, set_at: now, is_lagging: is_late && acknowledged < last_log },
+            true => {
+                Self { index: last_log, set_at: now, is_lagging: self.is_lagging && is_late && acknowledged < last_log }
+            }
             false => Self { is_lagging: self.is_lagging || is_late, ..self },
         }
     }
@@ -67,7 +69,7 @@ impl LagMonitor {
                 let mut told = JoinSet::new();
                 let others = self.meta.members().into_iter().filter(|member| member.id != self.meta.this());
                 for client in others.filter_map(|member| client(&member.address)) {
-                    let request = request::Lagging(lagging.clone());
+                    let request = request::Lagging(self.meta.cluster(), lagging.clone());
                     told.spawn(boxed(async move {
                         _ = tokio::time::timeout(ANNOUNCE_TIMEOUT, client.request(request)).await;
                     }));
@@ -126,5 +128,12 @@ mod tests {
         assert_eq!(lags(&[(10, 10), (10, 10), (10, 10)]), "---", "an idle log");
         assert_eq!(lags(&[(7, 10), (8, 10), (9, 10), (10, 10)]), "-LL-", "steady progress through large entries");
         assert_eq!(lags(&[(1, 11), (5, 12), (10, 13), (12, 14), (14, 15), (15, 16)]), "-LLLL-", "a growing log");
+    }
+
+    #[test]
+    fn a_late_measurement_is_no_lag() {
+        let start = Instant::now();
+        let mark = Mark { index: 10, set_at: start, is_lagging: false };
+        assert!(!mark.advance(10, 11, start + 2 * LAG_MAX).is_lagging);
     }
 }

@@ -80,8 +80,11 @@ pub(super) async fn handle(
             AnyResponse::Health(health::assess(local, leader()?, local.peers.current().await).await?)
         }
         AnyRequest::Disks(_) => AnyResponse::Disks(health::disk_times(&local.meta)),
-        AnyRequest::Lagging(request::Lagging(members)) => {
-            local.peers.lag.lagging.set(&members);
+        AnyRequest::Lagging(request::Lagging(cluster, members)) => {
+            // The leader of an earlier cluster may still call this address.
+            if cluster == local.meta.cluster() {
+                local.peers.lag.lagging.set(&members);
+            }
             AnyResponse::Lagging(())
         }
         AnyRequest::ReplicatedBytes(request::ReplicatedBytes(digest)) => {

@@ -88,7 +88,7 @@ mod tests {
         ("PlannerVersion", r#"{"Deployment": APPLY}"#, Role::Submitter),
         ("DropSlots", "[\"orders\", []]", Role::Submitter),
         ("Disks", "null", Role::Viewer),
-        ("Lagging", "[3]", Role::Operator),
+        ("Lagging", "[null, [3]]", Role::Operator),
         ("ReplicatedBytes", "DIGEST", Role::Submitter),
         ("Outages", "null", Role::Viewer),
         ("LastContact", "3", Role::Viewer),

@@ -13,8 +13,8 @@ use perennial_security::Role;
 use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
 use perennial_types::layout::OlderPlan;
 use perennial_types::{
-    ArtifactDigest, JobId, JobManagerId, LeaderEpoch, Parallelism, ReplicationSlot, RequestId, TaskManagerId,
-    sql_catalog,
+    ArtifactDigest, ClusterId, JobId, JobManagerId, LeaderEpoch, Parallelism, ReplicationSlot, RequestId,
+    TaskManagerId, sql_catalog,
 };
 use serde::{Deserialize, Serialize};
 
@@ -234,8 +234,8 @@ requests! {
         }
         /// How fast the disks of the asked member are.
         Disks { name: "Disks", role: Viewer, responder: AnyMember, response: super::DiskTimes }
-        /// The leader tells a member which members lag in the log.
-        Lagging(Vec<JobManagerId>) { name: "Lagging", role: Operator, responder: AnyMember, response: () }
+        /// The leader tells a member which members of its cluster lag in the log.
+        Lagging(Option<ClusterId>, Vec<JobManagerId>) { name: "Lagging", role: Operator, responder: AnyMember, response: () }
         /// How many bytes of an artifact the leader has sent to other members, while it copies the artifact to a majority.
         ReplicatedBytes(ArtifactDigest) { name: "ReplicatedBytes", role: Submitter, responder: Leader, response: u64 }
         /// The record of outages, as the asked member has applied it.
