@@ -218,6 +218,8 @@ impl Decision<'_> {
             _ if self.is_interrupted() => {
                 store(self.failed("the job was stopped or cancelled, or finished, during the change"))
             }
+            // A failing job ends by itself, and a cancellation would record it as CANCELED.
+            (RolloutPhase::RollingBack, Some(job)) if job.status == JobStatus::Failing => Step::Wait,
             (RolloutPhase::Switching | RolloutPhase::RollingBack, Some(job)) => {
                 let has_successor = self.should_run() || phase == RolloutPhase::RollingBack;
                 Step::Cancel { job: job.id, successor: has_successor.then_some(self.rollout.next_job) }

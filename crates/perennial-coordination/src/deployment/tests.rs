@@ -356,6 +356,19 @@ fn a_rescale_fails_if_the_job_does_not_run_afterwards() {
 }
 
 #[test]
+fn a_rollback_lets_a_failing_job_end_as_failed() {
+    let mut world = running();
+    world.apply(&spec(2, 2, LastState));
+    world.play(&[Prepared, RequestCompletes, Ends, Runs]);
+    let job = world.job.as_mut().unwrap();
+    (job.status, job.failure) = (JobStatus::Failing, Some("bad input".to_owned()));
+    world.play(&[]);
+    assert_eq!(world.job.as_ref().unwrap().status, JobStatus::Failing);
+    world.play(&[FailsForGood]);
+    assert_eq!(result(&world), (RolledBack, "2 from chk-1, 1 from chk-1".to_owned()));
+}
+
+#[test]
 fn an_aborted_upgrade_leaves_the_previous_version_running() {
     let rows: [(&[Event], _, _); 4] = [
         (&[], Failed, ""),
