@@ -31,5 +31,10 @@ spec:
                         [[ $address != "$POD_IP" ]] && timeout 1 bash -c ": </dev/tcp/$address/6123" && echo "$address"
                       done | wc -l
                     }
-                    # If no other pod is ready, the quorum is lost already, or all pods are being deleted.
-                    while ready=$(count_ready) && ((ready > 0 && ready <= REPLICAS / 2)); do sleep 1; done
+                    # If no other pod is ready, the quorum is lost already, or all pods are being deleted. A failed lookup
+                    # counts none too, so that has to be seen several times in a row.
+                    empty=0
+                    while ready=$(count_ready) && ((ready <= REPLICAS / 2 && empty < 3)); do
+                      empty=$((ready == 0 ? empty + 1 : 0))
+                      sleep 1
+                    done
