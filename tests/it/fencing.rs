@@ -127,6 +127,10 @@ impl Run {
         thread::sleep(BEYOND_LEASE.saturating_sub(resumed.elapsed()));
 
         self.signal_machine(new, Signal::STOP)?;
+        // On busy cores, a source's thread can run on for long enough after the signal to open the file.
+        wait_for("the successors to be paused", LIMIT, || {
+            self.cluster.executors_on(new).into_iter().try_for_each(ensure_paused)
+        })?;
         let unseen = self.add_file(keys)?;
         thread::sleep(Duration::from_secs(1));
         fs::remove_file(unseen)?;
@@ -148,6 +152,14 @@ impl Run {
 enum Fault {
     Pause,
     Partition,
+}
+
+fn ensure_paused(pid: u32) -> Result<()> {
+    for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+        let status = fs::read_to_string(thread?.path().join("status"))?;
+        ensure!(status.contains("T (stopped)"), "a thread of process {pid} runs");
+    }
+    Ok(())
 }
 
 fn name(taskmanager: usize) -> String {
