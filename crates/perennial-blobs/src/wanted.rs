@@ -78,6 +78,8 @@ impl Reader {
             drop_outgrown(job, status, restored, &mut checkpoints);
             for completed in checkpoints {
                 self.add(&mut wanted, &mut read, job, completed, store).await;
+                // Heartbeats share this thread, and the number of retained checkpoints has no limit.
+                tokio::task::yield_now().await;
             }
             // Meanwhile, a job may have started from a savepoint that was disposed of before it was read here.
             if jobs.is_empty() {
