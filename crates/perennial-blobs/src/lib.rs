@@ -152,7 +152,7 @@ impl BlobHandle {
         peers: BlobPeers,
     ) -> Self {
         let packs = Some(Arc::new(PackIndex::new(log)));
-        let (write_peers, background_peers) = (Arc::new(BlobPeers::default()), Arc::new(BlobPeers::default()));
+        let (write_peers, background_peers) = (Arc::new(peers.separate()), Arc::new(peers.separate()));
         Self { packs, write_peers, background_peers, ..Self::among(roster, store, peers) }
     }
 

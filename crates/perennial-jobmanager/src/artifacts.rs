@@ -25,7 +25,6 @@ use perennial_rpc::artifact::{
 };
 use perennial_rpc::blob::BlobPeers;
 use perennial_rpc::dispatcher::Unavailable;
-use perennial_rpc::transport;
 use perennial_types::{ArtifactDigest, JobManagerId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -74,11 +73,6 @@ impl std::fmt::Debug for ArtifactHandle {
     }
 }
 
-fn client(address: &str) -> Result<ArtifactClient, Unavailable> {
-    let unreachable = |error: transport::AddressError| Unavailable::Unreachable { reason: error.to_string() };
-    Ok(ArtifactClient::new(transport::member(address).map_err(unreachable)?, address))
-}
-
 impl ArtifactHandle {
     /// Where this member stores its replica of an artifact. It may have none.
     #[doc(hidden)]
@@ -102,6 +96,10 @@ impl ArtifactHandle {
     /// The same for other members: what is not for this one is refused, so that nothing travels in circles.
     pub(crate) fn without_forwarding(&self) -> Self {
         Self { forwards: false, ..self.clone() }
+    }
+
+    fn client(&self, address: &str) -> Result<ArtifactClient, Unavailable> {
+        Ok(ArtifactClient::new(self.peers.channel(address)?, address))
     }
 
     /// Stores an artifact here and on a majority, then records it. This member leads.
@@ -198,7 +196,7 @@ impl ArtifactHandle {
             chunk.inspect(|chunk| _ = replication.sent_bytes.fetch_add(chunk.len() as u64, Ordering::Relaxed))
         }));
         let copy = PutArtifact { scope: PutScope::LocalOnly, ..artifact };
-        client(&member.address)
+        self.client(&member.address)
             .map_err(|error| error.to_string())?
             .put(copy, bytes)
             .await
@@ -241,7 +239,8 @@ impl ArtifactHandle {
         let mut asked = JoinSet::new();
         for holder in self.meta.members().into_iter().filter(|it| it.id != self.this && record.holders.contains(&it.id))
         {
-            asked.spawn(boxed(async move { Some(client(&holder.address).ok()?.get(digest).await.ok()?.size) }));
+            let client = self.client(&holder.address);
+            asked.spawn(boxed(async move { Some(client.ok()?.get(digest).await.ok()?.size) }));
         }
         while let Some(size) = next_output(&mut asked).await {
             if size == Some(record.size) {
@@ -261,7 +260,7 @@ impl ArtifactHandle {
             if record.holders.contains(&self.this) || !record.holders.contains(&member.id) {
                 continue;
             }
-            match client(&member.address)?.get(digest).await {
+            match self.client(&member.address)?.get(digest).await {
                 Ok(content) => return Ok(content),
                 Err(error) => {
                     if matches!(error, GetArtifactError::Unavailable(Unavailable::Unreachable { .. })) {
@@ -311,7 +310,7 @@ impl ArtifactGateway for ArtifactHandle {
                 self.meta.read_barrier().await.map_err(unwritten)?;
                 Ok(self.meta.state().artifact(digest).map_err(unreadable)?.is_some())
             }
-            Route::There(address) if self.forwards => client(&address)?.has(digest).await,
+            Route::There(address) if self.forwards => self.client(&address)?.has(digest).await,
             Route::There(_) => Ok(false),
         }
     }
@@ -324,14 +323,14 @@ impl ArtifactGateway for ArtifactHandle {
             }
             PutScope::Replicated => match route_for(&self.role, self.forwards).await? {
                 Route::Here(_) => self.put_replicated(artifact, bytes).await,
-                Route::There(address) => client(&address)?.put(artifact, bytes).await,
+                Route::There(address) => self.client(&address)?.put(artifact, bytes).await,
             },
         }
     }
 
     async fn put_piece(&self, artifact: PutArtifact, at: u64, piece: Bytes) -> Result<u64, PutArtifactError> {
         match route(&self.role).await? {
-            Route::There(address) if self.forwards => client(&address)?.put_piece(artifact, at, piece).await,
+            Route::There(address) if self.forwards => self.client(&address)?.put_piece(artifact, at, piece).await,
             _ => {
                 lead_here(&self.role).await?;
                 self.add_piece(artifact, at, piece).await

@@ -16,7 +16,7 @@ use perennial_rpc::dispatcher::DispatcherServer;
 use perennial_rpc::dispatcher::query::{OutageEvent, QuorumLoss};
 use perennial_rpc::group::GroupServer;
 use perennial_rpc::taskmanager::TaskManagerServer;
-use perennial_rpc::transport::{self, Port};
+use perennial_rpc::transport::{self, ClusterTag, Port};
 use perennial_rpc::upload::UploadServer;
 use perennial_types::config::options;
 use perennial_types::{Configuration, JobManagerId, with_port};
@@ -137,7 +137,11 @@ impl JobManager {
             let min_free = config.get(&options::JOBMANAGER_BLOBS_MIN_FREE_SPACE);
             let blobs = BlobStore::open(blob_dir.clone(), name.clone(), min_free, meta.gate())
                 .map_err(|source| StartError::Files { path: blob_dir.clone(), source })?;
-            let peers = BlobPeers::default();
+            let cluster = ClusterTag::new({
+                let meta = meta.clone();
+                move || meta.cluster()
+            });
+            let peers = BlobPeers::of_cluster(cluster.clone());
             let blobs =
                 BlobHandle::new(MetaLog(meta.clone()), blobs::roster(meta.clone()), Arc::new(blobs), peers.clone());
             let settings = Arc::new(Settings::new(config, &data_dir, meta.state(), blobs.clone(), provisioning));
@@ -203,7 +207,7 @@ impl JobManager {
             ArtifactServer::new(artifacts.without_forwarding()).add_to(&mut stores);
             BlobServer::new(blobs.for_cluster()).add_to(&mut stores);
             UploadServer::new(artifacts.without_forwarding()).add_to(&mut stores);
-            let mut routes = RoutesBuilder::from(unless_blocked(stores.routes(), meta.clone()));
+            let mut routes = RoutesBuilder::from(for_own_cluster(stores.routes(), meta.clone(), cluster));
             routes.add_service(meta.raft_service());
             TaskManagerServer::new(attachments).add_to(&mut routes);
             let dispatcher = DispatcherHandle::new(local.clone(), watched.clone());
@@ -270,13 +274,13 @@ impl JobManager {
     }
 }
 
-/// Refuses the calls of these routes while [`MetaStore::blocked`] says so. They do not name their cluster.
-fn unless_blocked(routes: Routes, meta: MetaStore) -> Routes {
+/// Refuses the calls of these routes that name another cluster, and all of them while [`MetaStore::blocked`] says so.
+fn for_own_cluster(routes: Routes, meta: MetaStore, cluster: ClusterTag) -> Routes {
     let check = move |request: tonic::Request<()>| match meta.blocked() {
         Some(reason) => {
             Err(tonic::Status::unavailable(format!("the JobManager has not joined its Raft group: {reason}")))
         }
-        None => Ok(request),
+        None => cluster.check(&request).map(|()| request),
     };
     routes.into_axum_router().route_layer(InterceptorLayer::new(check)).into()
 }

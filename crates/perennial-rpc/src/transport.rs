@@ -3,6 +3,7 @@
 mod backlog;
 mod channel;
 mod clients;
+mod cluster_tag;
 mod dial;
 mod greet;
 mod resolver;
@@ -24,6 +25,7 @@ use crate::grpc::endpoint;
 
 pub use channel::Channel;
 pub(crate) use channel::{Progress, Streamed};
+pub use cluster_tag::ClusterTag;
 pub use dial::{Bearer, Identity, certificate_end, identify, members, token};
 pub(crate) use dial::{Dialer, Whom, connect, connect_lazy, show_token};
 #[cfg(test)]

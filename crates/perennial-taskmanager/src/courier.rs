@@ -34,6 +34,7 @@ use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX, PutScope, file_byt
 use perennial_rpc::blob::{Blob, BlobGateway, BlobPeers, GetBlobError, PutBlobError, TransferPause, persist};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::taskmanager::{CheckpointReport, Deploy};
+use perennial_rpc::transport::ClusterTag;
 use perennial_types::{
     CLUSTER_MARK, CheckpointId, ClusterId, Declined, ExecutionAttemptId, FileDigest, Home, JobId, MISSING_STATE_HINT,
     SHARED_DIRECTORY, StateFile, TaskSnapshot, lock,
@@ -78,6 +79,8 @@ pub(crate) struct Courier {
     dir: PathBuf,
     jobs: Arc<Mutex<HashMap<JobId, Job>>>,
     peers: BlobPeers,
+    /// The cluster that the calls of `peers` name.
+    cluster: Arc<Mutex<Option<ClusterId>>>,
     under_way: Arc<Semaphore>,
     background_uploads: Arc<Semaphore>,
     damaged_count: Arc<AtomicU64>,
@@ -135,10 +138,13 @@ impl std::fmt::Debug for Courier {
 impl Courier {
     /// A courier that keeps its files below this directory.
     pub(crate) fn new(dir: PathBuf) -> Self {
+        let cluster = Arc::<Mutex<Option<ClusterId>>>::default();
+        let named = Arc::clone(&cluster);
         Self {
             dir,
             jobs: Arc::default(),
-            peers: BlobPeers::default(),
+            peers: BlobPeers::of_cluster(ClusterTag::new(move || *lock(&named))),
+            cluster,
             under_way: Arc::new(Semaphore::new(UNDER_WAY_MAX)),
             background_uploads: Arc::new(Semaphore::new(BACKGROUND_UPLOADS_MAX)),
             damaged_count: Arc::default(),
@@ -146,6 +152,11 @@ impl Courier {
             transfer_pause: TransferPause::default(),
             throttle: |_, chunks| chunks,
         }
+    }
+
+    /// From now on, only the JobManagers of this cluster accept the files.
+    pub(crate) fn set_cluster(&self, cluster: ClusterId) {
+        *lock(&self.cluster) = Some(cluster);
     }
 
     /// Where an executor writes what the cluster is to keep of a checkpoint. The directory is there when this returns, and tells from then on that

@@ -562,6 +562,7 @@ impl Owner {
             return self.give_up(stream);
         }
         info!(jobmanager, %cluster, epoch = %self.fence.epoch, "registered");
+        self.courier.set_cluster(cluster);
         if let Err(error) = self.dir.follow(cluster, self.fence.epoch) {
             warn!(%error, "cannot save the current cluster id and leader epoch (Raft term) in the TaskManager's \
                 working directory");

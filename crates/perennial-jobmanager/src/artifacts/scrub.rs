@@ -10,7 +10,7 @@ use perennial_meta::ArtifactRecord;
 use perennial_rpc::artifact::{ArtifactGateway, PutArtifact, PutScope};
 use tracing::{debug, info};
 
-use super::{ArtifactHandle, client};
+use super::ArtifactHandle;
 
 /// How often lengths are checked and repairs are tried.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ impl ArtifactHandle {
         for holder in self.peers.silent_last(holders, |member| &member.address) {
             let download = async {
                 self.room.check()?;
-                let content = client(&holder.address)?.get(digest).await?;
+                let content = self.client(&holder.address)?.get(digest).await?;
                 Ok::<(), Box<dyn std::error::Error + Send + Sync>>(self.store.write(&artifact, content.bytes).await?)
             };
             match download.await {

@@ -1,12 +1,14 @@
 //! Three JobManagers: any of them takes any request, and losing the leader is not noticed by tasks.
 
 use std::net::TcpListener;
+use std::time::Duration;
 
 use perennial_jobmanager::JobManagerHandle;
 use perennial_rpc::artifact::ArtifactGateway;
-use perennial_rpc::blob::{BlobClient, BlobGateway};
+use perennial_rpc::blob::{BlobClient, BlobGateway, BlobPeers};
 use perennial_rpc::dispatcher::{Ask, DispatcherGateway, query};
-use perennial_types::{JobManagerId, JobStatus};
+use perennial_rpc::transport::ClusterTag;
+use perennial_types::{ClusterId, JobManagerId, JobStatus};
 use tempfile::{TempDir, tempdir};
 use tokio_stream::StreamExt;
 
@@ -160,6 +162,31 @@ async fn a_member_that_waits_beside_another_cluster_serves_no_files() {
     })
     .await;
     stop(waiting).await;
+    stop(foreign).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
+async fn a_jobmanager_of_another_cluster_at_a_members_address_gets_no_replica() {
+    let mut group = Group::start().await;
+    let leader = group.leader().await;
+    let follower = group.members.iter().position(|(_, member)| member.id() != leader).unwrap();
+    let (_dir, replaced) = group.members.remove(follower);
+    let address = replaced.advertised_address().to_owned();
+    stop(replaced).await;
+    let foreign_dir = tempdir().unwrap();
+    let foreign = single(&foreign_dir, &[("jobmanager.rpc.port", address.rsplit_once(':').unwrap().1)]).await;
+    let stranger = BlobPeers::of_cluster(ClusterTag::new(|| Some(ClusterId::from_bytes([1; 16]))));
+    let stranger = stranger.client(&address).unwrap();
+    until("the call of another cluster is refused", async || {
+        stranger.list().await.is_err_and(|error| error.to_string().contains("belongs to cluster"))
+    })
+    .await;
+    let digest = upload(&group.members[0].1.artifacts()).await;
+    // Longer than the leader's pause between two attempts to complete the copies.
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    assert!(!foreign.artifacts().local_path(digest).exists());
+    assert_eq!(BlobClient::new(&address).unwrap().list().await, Ok(Vec::new()), "a call that names no cluster");
     stop(foreign).await;
 }
 

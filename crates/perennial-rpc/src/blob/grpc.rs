@@ -16,7 +16,7 @@ use tokio_stream::Stream;
 use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status};
 
-use super::{Blob, BlobContent, BlobGateway, GetBlobError, PutBlobError};
+use super::{Blob, BlobContent, BlobGateway, BlobPeers, GetBlobError, PutBlobError};
 use crate::WireError;
 use crate::artifact::{ArtifactBytes, PutScope, bytes_after, read_scope};
 use crate::dispatcher::Unavailable;
@@ -24,7 +24,7 @@ use crate::grpc::client::Caller;
 use crate::grpc::file::{CALL_DEADLINE, PART_BYTES_MAX, Peer, Upload, download, downloaded, uploaded};
 use crate::grpc::frames::Messages;
 use crate::grpc::server::Answers;
-use crate::transport::{Channel, Progress, malformed, member};
+use crate::transport::{Channel, Progress, malformed};
 use crate::wire::{id, pb};
 
 /// Files that a message names at most: with 48 bytes each they fit into one.
@@ -240,8 +240,11 @@ pub struct BlobClient {
 impl BlobClient {
     /// A client of the JobManager with this address, as one process of the cluster has it of another.
     pub fn new(address: &str) -> Result<Self, Unavailable> {
-        let channel = || member(address).map_err(|error| Unavailable::Unreachable { reason: error.to_string() });
-        Ok(Self { large_uploads: grpc_client(channel()?), ..Self::over(channel()?, address) })
+        BlobPeers::default().client(address)
+    }
+
+    pub(crate) fn with_uploads_over(large_uploads: Channel, channel: Channel, address: &str) -> Self {
+        Self { large_uploads: grpc_client(large_uploads), ..Self::over(channel, address) }
     }
 
     /// A client of the JobManager behind `channel`; `endpoint` names it in errors.

@@ -12,13 +12,17 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{BlobClient, BlobGateway};
 use crate::dispatcher::Unavailable;
+use crate::transport::{Channel, ClusterTag, member};
 
 /// Long, because any member can forward files, and trying a partitioned one again delays a checkpoint by seconds.
 const FAILURE_MEMORY: Duration = Duration::from_secs(600);
 
 /// Clients of JobManagers, by address. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct BlobPeers(Arc<Mutex<HashMap<String, Peer>>>);
+pub struct BlobPeers {
+    peers: Arc<Mutex<HashMap<String, Peer>>>,
+    cluster: ClusterTag,
+}
 
 #[derive(Debug)]
 struct Peer {
@@ -27,13 +31,29 @@ struct Peer {
 }
 
 impl BlobPeers {
+    /// Clients whose calls only the JobManagers of this cluster accept.
+    pub fn of_cluster(cluster: ClusterTag) -> Self {
+        Self { peers: Arc::default(), cluster }
+    }
+
+    /// Clients of the same cluster with connections of their own.
+    pub fn separate(&self) -> Self {
+        Self::of_cluster(self.cluster.clone())
+    }
+
+    /// A new channel to a JobManager of the cluster.
+    pub fn channel(&self, address: &str) -> Result<Channel, Unavailable> {
+        let channel = member(address).map_err(|error| Unavailable::Unreachable { reason: error.to_string() })?;
+        Ok(channel.with_cluster(self.cluster.clone()))
+    }
+
     /// The client of a JobManager. Each of its calls records whether the JobManager answered.
     pub fn client(&self, address: &str) -> Result<BlobClient, Unavailable> {
-        let mut peers = lock(&self.0);
+        let mut peers = lock(&self.peers);
         if let Some(peer) = peers.get(address) {
             return Ok(peer.client.clone());
         }
-        let client = BlobClient::new(address)?;
+        let client = BlobClient::with_uploads_over(self.channel(address)?, self.channel(address)?, address);
         peers.insert(address.to_owned(), Peer { client: client.clone(), probe: None });
         Ok(client)
     }
@@ -47,7 +67,7 @@ impl BlobPeers {
 
     /// Whether the last call to a JobManager got no answer. If so, probes it in the background.
     pub fn is_silent(&self, address: &str) -> bool {
-        let mut peers = lock(&self.0);
+        let mut peers = lock(&self.peers);
         let Some(peer) = peers.get_mut(address).filter(|peer| peer.client.is_silent()) else { return false };
         if peer.probe.as_ref().is_none_or(AbortOnDropHandle::is_finished) {
             let client = peer.client.clone();
@@ -67,6 +87,6 @@ impl BlobPeers {
     }
 
     fn recent_failure(&self, address: &str) -> Option<Instant> {
-        lock(&self.0).get(address)?.client.failed_to_replicate().filter(|at| at.elapsed() < FAILURE_MEMORY)
+        lock(&self.peers).get(address)?.client.failed_to_replicate().filter(|at| at.elapsed() < FAILURE_MEMORY)
     }
 }

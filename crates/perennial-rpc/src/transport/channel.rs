@@ -26,6 +26,7 @@ use tonic::codegen::http::{Method, Request, Response, StatusCode, Uri, Version, 
 use tonic_web::{GrpcWebCall, GrpcWebClientService};
 use tower::{BoxError, Service, ServiceExt};
 
+use super::ClusterTag;
 use super::dial::DialHttp1;
 use super::web::{ACCEPT_POST, GRPC, GRPC_WEB};
 
@@ -61,11 +62,12 @@ pub struct Channel {
     http2: tonic::transport::Channel,
     /// Of a REST port. Nothing stands between the processes of a cluster.
     detour: Option<Arc<Detour>>,
+    cluster: ClusterTag,
 }
 
 impl From<tonic::transport::Channel> for Channel {
     fn from(http2: tonic::transport::Channel) -> Self {
-        Self { http2, detour: None }
+        Self { http2, detour: None, cluster: ClusterTag::default() }
     }
 }
 
@@ -73,7 +75,12 @@ impl Channel {
     /// The way to a REST port. `http2` leads to its host; `base` is its address as users have it, with the path that a proxy puts
     /// before all others.
     pub(super) fn to_rest(http2: tonic::transport::Channel, base: String) -> Self {
-        Self { http2, detour: Some(Arc::new(Detour::new(base))) }
+        Self { detour: Some(Arc::new(Detour::new(base))), ..http2.into() }
+    }
+
+    /// The same channel, whose calls name the caller's cluster.
+    pub(crate) fn with_cluster(self, cluster: ClusterTag) -> Self {
+        Self { cluster, ..self }
     }
 
     /// Whether a proxy was met that takes small requests only.
@@ -94,7 +101,8 @@ impl Service<Request<Body>> for Channel {
         }
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        self.cluster.add_to(request.headers_mut());
         let progress = request.extensions().get::<Progress>().cloned();
         let counted = |answer: Response<Body>| match progress {
             Some(progress) => answer.map(|body| progress.count(body)),
