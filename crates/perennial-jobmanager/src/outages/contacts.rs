@@ -1,7 +1,7 @@
 //! When this member last had contact with the leader of each recent epoch, also across a restart of its process.
 //!
-//! A new leader may have been down when an outage began, so it asks all members. The latest contact is in a file, which is never synced
-//! because nothing but the length of an outage depends on it.
+//! A new leader may have been down when an outage began, so it asks all members. The latest contact is in a file, whose content is never
+//! synced because nothing but the length of an outage depends on it.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,7 +17,7 @@ use perennial_rpc::dispatcher::DispatcherClient;
 use perennial_rpc::dispatcher::query::LeaderContact;
 use perennial_rpc::dispatcher::request::{LastContact, SendRequest};
 use perennial_rpc::transport;
-use perennial_types::{LeaderEpoch, lock};
+use perennial_types::{LeaderEpoch, lock, sync_directory};
 use tracing::{debug, warn};
 
 const FILE_NAME: &str = "last-leader-contact";
@@ -53,6 +53,7 @@ impl Contacts {
     pub(crate) fn spawn(tasks: &TaskGroup, data_dir: &Path, meta: MetaStore) -> Self {
         let path = data_dir.join(FILE_NAME);
         let file = File::options().read(true).write(true).create(true).truncate(false).open(&path);
+        let file = file.and_then(|file| sync_directory(data_dir).map(|()| file));
         let file = file.inspect_err(|error| warn!(path = %path.display(), %error, "cannot open a file")).ok();
         let mut bytes = Encoded::default();
         let stored = file.as_ref().and_then(|file| file.read_exact_at(&mut bytes, 0).ok()).and_then(|()| decode(bytes));
