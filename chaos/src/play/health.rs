@@ -80,5 +80,5 @@ fn stops_job(reason: &Reason, job: Option<JobId>, turns_slow: bool) -> bool {
 }
 
 fn describe(reason: &Reason) -> String {
-    format!("{reason} ({})", reason.detail)
+    if reason.detail.is_empty() { reason.to_string() } else { format!("{reason} ({})", reason.detail) }
 }
