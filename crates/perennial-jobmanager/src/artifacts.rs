@@ -18,7 +18,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use perennial_base::{TaskGroup, boxed, next_output};
 use perennial_blobs::Lagging;
-use perennial_meta::{Command, Member, MetaStore};
+use perennial_meta::{ArtifactRecord, Command, Member, MetaStore};
 use perennial_rpc::artifact::{
     ArtifactBytes, ArtifactClient, ArtifactContent, ArtifactGateway, GetArtifactError, PutArtifact, PutArtifactError,
     PutScope,
@@ -217,16 +217,30 @@ impl ArtifactHandle {
                 )
             };
             let artifact = PutArtifact { digest, name: name.clone(), size, scope: PutScope::LocalOnly };
-            if self.store.size(digest).is_none() {
-                let content = self.fetch(digest).await.map_err(|error| failed(error.to_string()))?;
-                self.store.write(&artifact, content.bytes).await.map_err(|error| failed(error.to_string()))?;
-            }
+            self.download_if_missing(&artifact).await.map_err(failed)?;
             let recorded = Arc::new(Replication { is_recorded: true.into(), ..Replication::default() });
             self.copy_to(member, artifact, recorded).await.map_err(failed)?;
             let held = Command::AddArtifact { digest, name, size, holders: vec![self.this, member.id] };
             self.meta.write(held).await.map_err(|error| failed(error.to_string()))?;
         }
         Ok(())
+    }
+
+    async fn download_if_missing(&self, artifact: &PutArtifact) -> Result<(), String> {
+        if self.store.size(artifact.digest).is_none() {
+            let content = self.fetch(artifact.digest).await.map_err(|error| error.to_string())?;
+            self.store.write(artifact, content.bytes).await.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
+    /// Gives this member, which leads, a replica of an artifact, and records that.
+    async fn add_own_replica(&self, record: ArtifactRecord) -> Result<(), String> {
+        let ArtifactRecord { digest, name, size, .. } = record;
+        self.room.check().map_err(|error| error.to_string())?;
+        self.download_if_missing(&PutArtifact { digest, name: name.clone(), size, scope: PutScope::LocalOnly }).await?;
+        let held = Command::AddArtifact { digest, name, size, holders: vec![self.this] };
+        self.meta.write(held).await.map(drop).map_err(|error| error.to_string())
     }
 
     /// Whether the log has an artifact whose file no reachable member has. A submission is then refused as if the artifact were unknown,
@@ -373,6 +387,13 @@ pub(crate) fn spawn_completion(tasks: &TaskGroup, artifacts: ArtifactHandle) {
                 continue;
             }
             completed = Instant::now();
+            // The leader's own replicas come first: one transfer restores a majority, even while another member is down.
+            let records = artifacts.meta.state().artifacts().unwrap_or_default();
+            for record in records.into_iter().filter(|record| !record.holders.contains(&artifacts.this)) {
+                if let Err(error) = artifacts.add_own_replica(record).await {
+                    debug!(error, "the leader still lacks an artifact");
+                }
+            }
             // Without a lag it has not answered this leader.
             let lacks = |member: &Member| member.voter && member.id != artifacts.this && member.lag.is_some();
             for member in artifacts.meta.members().into_iter().filter(lacks) {

@@ -7,6 +7,7 @@ use perennial_jobmanager::JobManagerHandle;
 use perennial_rpc::artifact::ArtifactGateway;
 use perennial_rpc::blob::{BlobClient, BlobGateway, BlobPeers};
 use perennial_rpc::dispatcher::{Ask, DispatcherGateway, query};
+use perennial_rpc::group::GroupGateway;
 use perennial_rpc::transport::ClusterTag;
 use perennial_types::{ClusterId, JobManagerId, JobStatus};
 use tempfile::{TempDir, tempdir};
@@ -79,6 +80,23 @@ async fn a_submission_asks_for_an_artifact_again_once_all_members_have_lost_it()
     upload(&standby.artifacts()).await;
     standby.dispatcher().submit_job(job(digest, 1)).await.unwrap();
     until("all have it again", async || paths.iter().all(|path| path.exists())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "depends on real time"]
+async fn a_leader_downloads_an_artifact_that_only_the_others_have() {
+    let mut group = Group::start().await;
+    let standby = group.standby().await.id();
+    let peers = Vec::from_iter(group.members.iter().map(|(_, member)| member.advertised_address())).join(",");
+    let (dir, away) = group.members.remove(group.members.iter().position(|(_, it)| it.id() == standby).unwrap());
+    let port = away.rpc_address().port().to_string();
+    stop(away).await;
+    let other = &group.members[0].1;
+    let digest = upload(&other.artifacts()).await;
+    let back = single(&dir, &[("jobmanager.rpc.port", &port), ("jobmanager.raft.peers", &peers)]).await;
+    until("it leads", async || other.group().transfer_leader(Some(back.name().to_owned())).await.is_ok()).await;
+    until("it has the artifact", async || back.artifacts().local_path(digest).exists()).await;
+    stop(back).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
