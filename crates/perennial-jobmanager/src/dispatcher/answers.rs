@@ -16,8 +16,8 @@ use perennial_rpc::dispatcher::{
 use perennial_rpc::group::Node;
 use perennial_rpc::taskmanager::{Finding, Inquiry, LogName};
 use perennial_types::{
-    CheckpointStatistics, ExceptionEntry, ExecutionState, JobId, JobStatus, StateTimes, TaskManagerId, TaskMetrics,
-    VertexId, sql_result,
+    CheckpointStatistics, ExceptionEntry, ExecutionState, JobId, JobStatus, Rescale, RescaleStep, StateTimes,
+    TaskManagerId, TaskMetrics, VertexId, VertexParallelism, sql_result,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_stream::Stream;
@@ -97,7 +97,8 @@ impl Dispatcher {
             let details = handle.details();
             let summary = up_to_date(details.summary.clone(), head.as_ref());
             let entered = head.map_or_else(BTreeMap::new, |head| head.status_times.into_iter().collect());
-            let rescale = self.meta.state().rescale(job).map_err(unreadable)?.map(|(rescale, _)| rescale);
+            let rescale = self.meta.state().rescale(job).map_err(unreadable)?;
+            let rescale = rescale.map(|(rescale, _)| as_shown(rescale, &details.graph.parallelism()));
             return Ok(Some(JobDetails { summary, entered, rescale, ..details }));
         }
         let recorded = recorded_details(&self.meta.state(), job).map_err(unreadable)?;
@@ -122,12 +123,13 @@ impl Dispatcher {
         let view = Arc::clone(&handle.view.borrow());
         let executions =
             Executions { current: &view.executions, previous: &view.previous.1, exceptions: &view.exceptions };
+        let rescale = self.meta.state().rescale(job).map_err(unreadable)?;
         Ok(Some(JobOverview {
             summary: up_to_date(view.summary.clone(), self.meta.state().job_head(job).map_err(unreadable)?.as_ref()),
             graph: (*view.graph).clone(),
             artifact: handle.about.artifact.digest,
             plan: handle.about.plan.clone(),
-            rescale: self.meta.state().rescale(job).map_err(unreadable)?.map(|(rescale, _)| rescale),
+            rescale: rescale.map(|(rescale, _)| as_shown(rescale, &view.graph.parallelism())),
             checkpoint_directory: view.checkpoint_directory.clone(),
             vertices: executions.vertices(&view.graph),
             subtasks: vertex.map(|vertex| executions.subtasks(vertex)).unwrap_or_default(),
@@ -246,6 +248,15 @@ async fn shows_end(mut view: watch::Receiver<Arc<JobView>>) -> bool {
     matches!(tokio::time::timeout(END_SHOWN_TIMEOUT, shown).await, Ok(Ok(_)))
 }
 
+/// The JobMaster's view lags behind the log, so a rescale is done only once the view has the new parallelism.
+fn as_shown(mut rescale: Rescale, shown: &VertexParallelism) -> Rescale {
+    let is_stale = *shown == rescale.before && *shown != rescale.wanted;
+    if is_stale && rescale.step == RescaleStep::Done && rescale.given_up.is_none() {
+        rescale.step = RescaleStep::Reshaped;
+    }
+    rescale
+}
+
 /// A cancellation is acknowledged when it is in the log, and the JobMaster hears of it afterwards. Reads in between have to show it.
 fn up_to_date(mut shown: JobSummary, recorded: Option<&JobHead>) -> JobSummary {
     let is_cancelled = recorded.is_some_and(|head| matches!(head.status, JobStatus::Cancelling | JobStatus::Canceled));
@@ -337,4 +348,19 @@ fn follow(mut view: watch::Receiver<Arc<JobView>>) -> JobSummaries {
     });
     let summaries: Pin<Box<dyn Stream<Item = _> + Send>> = Box::pin(ReceiverStream::new(receiver));
     summaries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rescale_is_done_once_the_view_has_its_parallelism() {
+        let at = |parallelism| VertexParallelism::from([(VertexId::from_bytes([0; 16]), parallelism)]);
+        let (request, step) = (perennial_types::RequestId::random(), RescaleStep::Done);
+        let done = Rescale { request, wanted: at(3), before: at(1), step, given_up: None, at_ms: 0 };
+        assert!(as_shown(done.clone(), &at(1)).is_under_way());
+        assert!(!as_shown(done.clone(), &at(3)).is_under_way());
+        assert!(!as_shown(Rescale { given_up: Some("no slots".to_owned()), ..done }, &at(1)).is_under_way());
+    }
 }
