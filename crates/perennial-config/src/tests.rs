@@ -122,9 +122,9 @@ fn properties_that_are_no_yaml_are_read_line_by_line() {
     let loaded = from_environment(&[("FLINK_PROPERTIES", text)]).unwrap();
     assert_eq!(loaded.config.get(&options::REST_PORT), 7);
     assert!(loaded.config.get(&options::RESTART_STRATEGY).is_some());
-    let [line, origin] = loaded.warnings.as_slice() else { panic!("{:?}", loaded.warnings) };
+    assert_eq!(loaded.config.get(&options::WEB_ALLOWED_ORIGINS), ["*"]);
+    let [line] = loaded.warnings.as_slice() else { panic!("{:?}", loaded.warnings) };
     assert_eq!(line, "environment FLINK_PROPERTIES, line 3 is not a `key: value` line; ignored");
-    assert!(origin.starts_with("`web.access-control-allow-origin`"), "{origin}");
 }
 
 #[test]

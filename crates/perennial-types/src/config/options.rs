@@ -389,6 +389,13 @@ options! {
          By default, `rest.port`.";
     REST_BIND_ADDRESS: String = "rest.bind-address", "0.0.0.0",
         "Address that the REST port and the port for Prometheus listen on.";
+    REST_ALLOWED_HOSTS: Vec<String> = "rest.allowed-hosts", "",
+        "Further host names under which the REST port and the history server answer, such as that of a proxy. \
+         `*.example.com` matches all subdomains, and `*` every name. IP addresses, names without a dot, Kubernetes' \
+         service names and the JobManagers' configured addresses are always accepted.";
+    WEB_ALLOWED_ORIGINS: Vec<String> = "web.access-control-allow-origin", "",
+        "Origins of other sites whose pages may use the REST API, such as `https://grafana.example.com`. With `*`, \
+         every page that a user visits may.";
     SQL_GATEWAY_SESSION_IDLE_TIMEOUT: Duration = "sql-gateway.session.idle-timeout", "10 min",
         "A session of the SQL gateway is closed after this long without a request. With 0, it stays open.";
     SQL_GATEWAY_SESSIONS_MAX: u32 = "sql-gateway.session.max-num", "100",
@@ -464,8 +471,8 @@ options! {
         "If true, clients of REST need a certificate from an authority in `security.ssl.rest.truststore`. They \
          present the certificate in their own `security.ssl.rest.keystore`.";
     TOKENS_FILE: Option<String> = "security.tokens.file", "",
-        "File with the tokens that the REST port accepts, as `perennial token create` writes it. If unset, every \
-         client may do everything.";
+        "File with the tokens that the REST port and the history server accept, as `perennial token create` writes \
+         it. If unset, every client may do everything.";
     TASKMANAGER_DATA_SSL_ENABLED: bool = "taskmanager.data.ssl.enabled", "true",
         "If true, records sent between TaskManagers are encrypted too when the cluster uses TLS.";
 
