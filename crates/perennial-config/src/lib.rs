@@ -20,15 +20,6 @@ pub use self::text::decode_text;
 /// The variable that holds several options as YAML, as in Flink's images.
 const PROPERTIES_VARIABLE: &str = "FLINK_PROPERTIES";
 
-/// Options with addresses at which others reach the processes of a cluster.
-const REACHED_AT: [&str; 5] = [
-    options::JOBMANAGER_RPC_ADDRESS.key,
-    options::JOBMANAGER_RAFT_PEERS.key,
-    options::TASKMANAGER_JOBMANAGERS.key,
-    options::TASKMANAGER_HOST.key,
-    options::REST_ADDRESS.key,
-];
-
 /// Variables of Flink's images and scripts that hold one option.
 const IMAGE_VARIABLES: [(&str, &str); 4] = [
     ("FLINK_LOG_DIR", "env.log.dir"),
@@ -220,13 +211,6 @@ impl Loader {
                 ),
             });
         }
-        if is_reached_by_ipv6(&self.config) {
-            for option in [options::JOBMANAGER_BIND_HOST, options::TASKMANAGER_BIND_HOST, options::REST_BIND_ADDRESS] {
-                if let Err(error) = self.config.set(option.key, "::", Origin::Default) {
-                    self.errors.push(error.into());
-                }
-            }
-        }
         if self.errors.is_empty() {
             Ok(Loaded { config: self.config, warnings: self.warnings, unknown: self.unknown })
         } else {
@@ -300,14 +284,6 @@ impl Loader {
             self.errors.push(error.into());
         }
     }
-}
-
-/// Whether others are told an address of IPv6. At the usual `0.0.0.0` a process would not hear them.
-fn is_reached_by_ipv6(config: &Configuration) -> bool {
-    let told = config.overrides();
-    let mut addresses = REACHED_AT.iter().filter_map(|key| told.get(*key)).flat_map(|text| text.split([',', ';']));
-    // One colon is that of a port.
-    addresses.any(|address| address.matches(':').count() > 1)
 }
 
 fn means_nothing(key: &str, origin: &Origin) -> String {

@@ -173,20 +173,6 @@ fn flinks_masters_are_the_group_where_several_are_asked_for() {
 }
 
 #[test]
-fn who_is_reached_by_ipv6_listens_there() {
-    for (file, expect) in [
-        ("jobmanager.rpc.address: jm\njobmanager.raft.peers: a=jm:1,b=jm:2", "0.0.0.0"),
-        ("jobmanager.rpc.address: 'fd00::1'", "::"),
-        ("jobmanager.raft.peers: 'a=jm:1,b=[fd00::1]:2'", "::"),
-        ("jobmanager.rpc.address: 'fd00::1'\njobmanager.bind-host: 'fd00::1'", "fd00::1"),
-    ] {
-        let mut loader = Loader::new();
-        loader.file("config.yaml", file);
-        assert_eq!(loader.finish().unwrap().config.get(&options::JOBMANAGER_BIND_HOST), expect, "{file}");
-    }
-}
-
-#[test]
 fn all_that_is_wrong_is_listed_together() {
     let mut loader = Loader::new();
     loader.file("config.yaml", "rest.prot: 1\nrest.port: x\n");
