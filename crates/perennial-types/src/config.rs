@@ -6,6 +6,7 @@ pub mod options;
 mod ports;
 mod restart;
 mod secret;
+mod spelling;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,6 +20,7 @@ pub use fencing::SinkFencing;
 pub use ports::PortRanges;
 pub use restart::RestartStrategyType;
 pub use secret::shown;
+pub use spelling::Misspelling;
 
 /// A value an option can have.
 pub trait ConfigValue: Sized {
