@@ -34,7 +34,7 @@ pub use perennial_rpc::dispatcher::{
     SnapshotOperation, SnapshotProgress, SnapshotStatus, Stale, StateAge, SubmitJob, SubmitJobError, TakeSnapshot,
     TaskManagerSummary, Unavailable, cluster_metrics,
 };
-pub use perennial_rpc::dispatcher::{ErrorCode, RequestError, request, sql};
+pub use perennial_rpc::dispatcher::{ErrorCode, RequestError, SignOuts, request, sql};
 pub use perennial_rpc::group::{
     ChangedMember, GroupError, GroupGateway, GroupMember, Instruction, LeaderTransfer, LeaseStep, MemberChange, Node,
     Place, SnapshotContent,

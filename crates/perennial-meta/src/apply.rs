@@ -108,6 +108,11 @@ pub(crate) fn apply(view: &impl View, entry: EntryId, command: Command) -> Appli
                 false => (Outcome::Ignored, Vec::new()),
             })
         }
+        Command::RecordSignOuts(ended) => {
+            let mut sign_outs = read::<kv::sign_outs::SignOutRecord>(view, &())?.unwrap_or_default();
+            sign_outs.merge(ended);
+            Ok((Outcome::Done, vec![put::<kv::sign_outs::SignOutRecord>(&(), &sign_outs)]))
+        }
         Command::ReserveCheckpoint { job, checkpoint, kind, directory, request, deleted, at_ms } => {
             let new = ReservedCheckpoint { id: checkpoint, kind, directory, request, at_ms };
             on_live_job(view, job, |_| checkpoint::reserve(view, job, new, &deleted))

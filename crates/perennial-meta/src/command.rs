@@ -5,6 +5,7 @@
 //! Stored form: one version byte, then postcard. `JobGraph` and `PlanRequest` are JSON inside it, because they gain
 //! fields over time and postcard cannot read a value that lacks one.
 
+use perennial_rpc::dispatcher::SignOuts;
 use perennial_rpc::dispatcher::query::OutageEvent;
 use perennial_types::deployment::record::Deployment;
 use perennial_types::sql_catalog::{Entry, Name};
@@ -328,6 +329,8 @@ pub enum Command {
     },
     /// Adds to the record of outages. Needs level 8.
     RecordOutage(OutageEvent),
+    /// Adds to the ended sessions of the web UI. Needs level 8.
+    RecordSignOuts(SignOuts),
 }
 
 /// A change of the SQL catalog.
@@ -459,6 +462,7 @@ impl Command {
             Self::RequireLevel { .. } => "RequireLevel",
             Self::CountRestarts { .. } => "CountRestarts",
             Self::RecordOutage(_) => "RecordOutage",
+            Self::RecordSignOuts(_) => "RecordSignOuts",
             Self::ChangeCatalog { .. } => "ChangeCatalog",
             Self::StoreSqlSession { .. } => "StoreSqlSession",
         }

@@ -35,6 +35,7 @@
 //! | `23` | [`catalog`] | – | the catalog's version and latest requests |
 //! | `24` | [`sql_session`] | session | a session of the SQL gateway |
 //! | `25` | [`outages`] | – | the latest losses of the quorum and of TaskManagers |
+//! | `26` | [`sign_outs`] | – | the ended sessions of the web UI |
 
 pub(crate) mod applied;
 pub(crate) mod artifact;
@@ -60,6 +61,7 @@ pub(crate) mod removed_member;
 pub(crate) mod request;
 pub(crate) mod rescale;
 pub(crate) mod retired;
+pub(crate) mod sign_outs;
 pub(crate) mod snapshot_requests;
 pub(crate) mod sql_session;
 pub(crate) mod take_over;

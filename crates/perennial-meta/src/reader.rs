@@ -1,5 +1,6 @@
 //! Reads of the applied state.
 
+use perennial_rpc::dispatcher::SignOuts;
 use perennial_rpc::dispatcher::query::Outages;
 use perennial_types::deployment::record::Deployment;
 use perennial_types::sql_catalog::Catalog;
@@ -218,6 +219,11 @@ impl StateReader {
     /// The latest losses of the quorum and of TaskManagers.
     pub fn outages(&self) -> Result<Outages, ReadError> {
         Ok(read::<kv::outages::OutageRecord>(&Shared(&self.state), &())?.unwrap_or_default())
+    }
+
+    /// The ended sessions of the web UI.
+    pub fn sign_outs(&self) -> Result<SignOuts, ReadError> {
+        Ok(read::<kv::sign_outs::SignOutRecord>(&Shared(&self.state), &())?.unwrap_or_default())
     }
 
     /// Log index of the last entry applied.

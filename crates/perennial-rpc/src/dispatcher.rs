@@ -11,6 +11,7 @@ pub mod query;
 pub mod request;
 mod rescale;
 mod server;
+mod sign_outs;
 mod snapshot;
 pub mod sql;
 
@@ -40,6 +41,7 @@ pub use error::{ErrorCode, MaybeUnavailable, RequestError, join_unavailable, spl
 pub use metrics::cluster_metrics;
 pub use query::{Answer, Ask, Query};
 pub use server::DispatcherServer;
+pub use sign_outs::SignOuts;
 pub use snapshot::{
     DisposeSavepointError, RequestSnapshotError, SnapshotOperation, SnapshotProgress, SnapshotStatus, TakeSnapshot,
 };

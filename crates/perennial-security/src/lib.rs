@@ -23,6 +23,7 @@ mod tokens;
 #[cfg(feature = "pkcs12")]
 mod unmarked;
 mod watched;
+mod web_session;
 
 pub use check::Usage;
 pub use credentials::{Members, RestServer, RestTrust, is_https, is_mutual_tls, web_authorities};
@@ -33,5 +34,6 @@ pub use service::{ServiceTls, StoreFile};
 pub use session::TlsSession;
 #[cfg(feature = "dates")]
 pub use shown::ShownCertificates;
-pub use tokens::{Role, TOKEN_COOKIE, TokenEntry, Tokens};
+pub use tokens::{Role, TokenEntry, Tokens};
 pub use watched::Watched;
+pub use web_session::{SessionCookies, WebSession};

@@ -7,12 +7,10 @@ use std::str::FromStr;
 use perennial_types::Configuration;
 use perennial_types::config::options;
 use ring::digest::{SHA256, digest};
+use tracing::warn;
 
 use crate::files::read;
 use crate::{SecurityError, Watched};
-
-/// The cookie in which a browser keeps its token for the web UI.
-pub const TOKEN_COOKIE: &str = "perennial-token";
 
 /// What a token allows; each role may do what those before it may.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +57,7 @@ pub struct TokenEntry {
     pub name: String,
     /// What it allows.
     pub role: Role,
-    digest: [u8; 32],
+    pub(crate) digest: [u8; 32],
 }
 
 /// SHA-256.
@@ -67,6 +65,12 @@ fn hash(token: &str) -> [u8; 32] {
     let mut bytes = [0; 32];
     bytes.copy_from_slice(digest(&SHA256, token.as_bytes()).as_ref());
     bytes
+}
+
+/// The bytes that hexadecimal digits stand for.
+pub(crate) fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let (pairs, []) = text.as_bytes().as_chunks::<2>() else { return None };
+    pairs.iter().map(|digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()).collect()
 }
 
 impl TokenEntry {
@@ -77,12 +81,26 @@ impl TokenEntry {
 
     /// Reads the lines of a file: `name role sha256`, empty ones and such that begin with `#` aside.
     pub fn read_all(path: &Path) -> Result<Vec<Self>, SecurityError> {
-        let text = String::from_utf8(read(path)?).map_err(|error| SecurityError::unusable(path, error.to_string()))?;
-        let lines = text.lines().enumerate().map(|(index, line)| (index + 1, line.trim()));
+        Self::read_lines(path)?.into_iter().collect()
+    }
+
+    /// Skips malformed lines. If one of them kept the previous file in effect, a token whose line was deleted would stay valid.
+    fn read_valid(path: &Path) -> Result<Vec<Self>, SecurityError> {
+        let valid = |line: Result<Self, SecurityError>| {
+            line.inspect_err(|error| warn!(%error, "a line of the tokens file is ignored")).ok()
+        };
+        Ok(Self::read_lines(path)?.into_iter().filter_map(valid).collect())
+    }
+
+    fn read_lines(path: &Path) -> Result<Vec<Result<Self, SecurityError>>, SecurityError> {
+        let bytes = read(path)?;
+        let text = String::from_utf8_lossy(&bytes);
+        let lines =
+            text.trim_start_matches('\u{feff}').lines().enumerate().map(|(index, line)| (index + 1, line.trim()));
         let entry = |(number, line): (usize, &str)| {
             line.parse().map_err(|reason: String| SecurityError::unusable(path, format!("line {number}: {reason}")))
         };
-        lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).map(entry).collect()
+        Ok(lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).map(entry).collect())
     }
 }
 
@@ -100,10 +118,7 @@ impl FromStr for TokenEntry {
         let [name, role, hex] = words[..] else {
             return Err("expected name, role and SHA-256 of a token, separated by spaces".to_owned());
         };
-        let digits = hex.as_bytes().as_chunks::<2>();
-        let byte = |digits: &[u8; 2]| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok();
-        let bytes: Option<Vec<u8>> = digits.0.iter().map(byte).collect();
-        let digest = bytes.filter(|_| digits.1.is_empty()).and_then(|bytes| bytes.try_into().ok());
+        let digest = from_hex(hex).and_then(|bytes| bytes.try_into().ok());
         let digest = digest.ok_or("the SHA-256 of a token must have 64 hexadecimal digits")?;
         Ok(Self { name: name.to_owned(), role: role.parse()?, digest })
     }
@@ -112,7 +127,7 @@ impl FromStr for TokenEntry {
 /// The tokens that a JobManager takes.
 #[derive(Debug)]
 pub struct Tokens {
-    entries: Watched<Vec<TokenEntry>>,
+    pub(crate) entries: Watched<Vec<TokenEntry>>,
     /// That of this process itself, which is nowhere but in its memory.
     own: Option<TokenEntry>,
 }
@@ -122,8 +137,10 @@ impl Tokens {
     /// request on.
     pub fn new(config: &Configuration) -> Result<Option<Self>, SecurityError> {
         let Some(path) = config.get(&options::TOKENS_FILE).map(PathBuf::from) else { return Ok(None) };
+        // At the start, a malformed line is an error.
+        TokenEntry::read_all(&path)?;
         let from = path.clone();
-        let entries = Watched::new(vec![path], move || TokenEntry::read_all(&from))?;
+        let entries = Watched::new(vec![path], move || TokenEntry::read_valid(&from))?;
         Ok(Some(Self { entries, own: None }))
     }
 
@@ -172,6 +189,21 @@ mod tests {
         assert_eq!((tokens.find(""), tokens.find("One")), (None, None));
         std::fs::write(&path, operator.to_string()).unwrap();
         assert_eq!((tokens.find("one"), tokens.find("two")), (None, Some(operator)));
+    }
+
+    #[test]
+    fn a_malformed_line_prevents_a_start_but_no_revocation() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("tokens");
+        let (revoked, kept) = (TokenEntry::new("a", Role::Viewer, "one"), TokenEntry::new("b", Role::Viewer, "two"));
+        std::fs::write(&path, format!("\u{feff}# saved on Windows\r\n{revoked}\r\n{kept}\r\n")).unwrap();
+        let mut config = Configuration::new();
+        config.set(options::TOKENS_FILE.key, path.to_str().unwrap(), Origin::Flag(String::new())).unwrap();
+        let tokens = Tokens::new(&config).unwrap().unwrap();
+        assert_eq!(tokens.find("one"), Some(revoked));
+        std::fs::write(&path, format!("a viewer\n{kept}\n")).unwrap();
+        assert_eq!((tokens.find("one"), tokens.find("two")), (None, Some(kept)));
+        assert!(Tokens::new(&config).unwrap_err().to_string().contains("line 1"));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use perennial_meta::Command;
 use perennial_rpc::dispatcher::request::{self, AnyRequest, AnyResponse};
 use perennial_rpc::dispatcher::sql::SessionAction;
 use perennial_rpc::dispatcher::{
@@ -14,9 +15,10 @@ use perennial_types::sql_catalog::Change;
 
 use super::Local;
 use super::retained::retained_snapshots;
-use crate::error::unreadable;
+use crate::error::{unreadable, unwritten};
 use crate::health;
 use crate::leader::Leader;
+use crate::upgrade::is_upgraded;
 
 /// Handles a request on this member. `leader` is there if the request's responder is the leader.
 pub(super) async fn handle(
@@ -91,6 +93,17 @@ pub(super) async fn handle(
             AnyResponse::ReplicatedBytes(local.artifacts.replicated_bytes(digest))
         }
         AnyRequest::Outages(_) => AnyResponse::Outages(local.meta.state().outages().map_err(unreadable)?),
+        AnyRequest::RecordSignOuts(request::RecordSignOuts(sign_outs)) => {
+            if !is_upgraded(&local.meta) {
+                let reason = "sign-outs can be recorded only once all JobManagers are upgraded";
+                return Err(RequestError::refused(ErrorCode::Unsupported, reason));
+            }
+            local.meta.write(Command::RecordSignOuts(sign_outs)).await.map_err(unwritten)?;
+            AnyResponse::RecordSignOuts(())
+        }
+        AnyRequest::IsSignedOut(request::IsSignedOut(token, started_ms)) => {
+            AnyResponse::IsSignedOut(local.meta.state().sign_outs().map_err(unreadable)?.contains(&token, started_ms))
+        }
         AnyRequest::LastContact(request::LastContact(epoch)) => AnyResponse::LastContact(local.contacts.last(epoch)),
         AnyRequest::CheckSavepoint(request::CheckSavepoint(location)) => {
             dispatcher()?.check_savepoint(location).await.map(AnyResponse::CheckSavepoint)?

@@ -240,6 +240,10 @@ requests! {
         ReplicatedBytes(ArtifactDigest) { name: "ReplicatedBytes", role: Submitter, responder: Leader, response: u64 }
         /// The record of outages, as the asked member has applied it.
         Outages { name: "Outages", role: Viewer, responder: AnyMember, response: query::Outages }
+        /// Records sessions of the web UI as ended.
+        RecordSignOuts(super::SignOuts) { name: "RecordSignOuts", role: Operator, responder: Leader, response: () }
+        /// Whether the asked member has applied the sign-out of a session, given by its token's name and its start.
+        IsSignedOut(String, u64) { name: "IsSignedOut", role: Operator, responder: AnyMember, response: bool }
         /// The last contact of the asked member with the leader of an epoch, if it remembers one.
         LastContact(LeaderEpoch) {
             name: "LastContact", role: Viewer, responder: AnyMember, response: Option<query::LeaderContact>
