@@ -3,6 +3,7 @@
 mod cluster;
 mod deployments;
 mod jobs;
+mod logs;
 mod sql;
 mod submit;
 
@@ -22,6 +23,7 @@ pub(crate) fn routes() -> Router<Arc<Ui>> {
         .merge(deployments::routes())
         .merge(submit::routes())
         .merge(cluster::routes())
+        .merge(logs::routes())
         .merge(sql::routes())
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct Context<'a> {
     /// Where links of the page begin.
     pub(crate) base: String,
     /// Only for the frame: sections are shared by all readers.
-    pub(crate) is_viewer: bool,
+    pub(crate) role: Option<Role>,
     // The page and the frame around it show the same of these.
     jobs: OnceCell<Result<Known<Vec<JobSummary>>, Unavailable>>,
     taskmanagers: OnceCell<Result<Vec<TaskManagerSummary>, Unavailable>>,
@@ -61,7 +61,7 @@ impl<'a> Context<'a> {
             faults: &ui.faults,
             language: reader.language,
             base: reader.base.clone(),
-            is_viewer: reader.is_viewer,
+            role: reader.role,
             jobs: OnceCell::new(),
             taskmanagers: OnceCell::new(),
         }
@@ -165,15 +165,15 @@ pub(crate) struct Reader {
     pub(crate) language: Language,
     /// Where the first page is for them.
     pub(crate) base: String,
-    /// Whether their token allows no action. The guard of the REST port enforces that; pages only hide the buttons.
-    pub(crate) is_viewer: bool,
+    /// The role of their token; `None` without one. The guard of the REST port enforces it; pages only hide the buttons.
+    pub(crate) role: Option<Role>,
 }
 
 impl Reader {
     /// Who has sent a request.
     pub(crate) fn of(headers: &HeaderMap, uri: &Uri) -> Self {
         let taken = headers.get("x-forwarded-prefix").and_then(|taken| taken.to_str().ok());
-        Self { language: Language::of(headers), base: first_page(taken, uri.path()), is_viewer: false }
+        Self { language: Language::of(headers), base: first_page(taken, uri.path()), role: None }
     }
 }
 
@@ -181,8 +181,8 @@ impl<S: Sync> FromRequestParts<S> for Reader {
     type Rejection = Infallible;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        let is_viewer = request.extensions.get::<Role>() == Some(&Role::Viewer);
-        Ok(Self { is_viewer, ..Self::of(&request.headers, &request.uri) })
+        let role = request.extensions.get::<Role>().copied();
+        Ok(Self { role, ..Self::of(&request.headers, &request.uri) })
     }
 }
 

@@ -3,6 +3,7 @@
 use axum::http::StatusCode;
 use maud::{DOCTYPE, Markup, html};
 use perennial_client::{Ask, ClusterStatus, query};
+use perennial_security::Role;
 use perennial_types::JobStatus;
 use perennial_types::config::options;
 
@@ -58,8 +59,8 @@ pub(crate) fn document(
         header {
             a.product href="./" { "Perennial" }
             div id=(STATUS) { (status) }
-            @if context.is_viewer { span.chip.muted { (context.text("read-only", "唯讀")) } }
-            @if context.config.is_set(&options::TOKENS_FILE) {
+            @if is_viewer(context) { span.chip.muted { (context.text("read-only", "唯讀")) } }
+            @if context.role.is_some() {
                 (parts::action("/ui/logout", context.text("Sign out", "登出"), html! {}))
             }
             button #theme hidden title=(context.text("Toggle theme", "淺色或深色")) aria-label=(context.text("Toggle theme", "淺色或深色")) { "◑" }
@@ -90,6 +91,10 @@ pub(crate) fn bare(context: &Context<'_>, title: &str, main: &Markup) -> Markup 
     whole(context, title, &html! { main.bare { h1 { "Perennial · " (title) } (main) } })
 }
 
+fn is_viewer(context: &Context<'_>) -> bool {
+    context.role == Some(Role::Viewer)
+}
+
 fn whole(context: &Context<'_>, title: &str, body: &Markup) -> Markup {
     html! {
         (DOCTYPE)
@@ -105,7 +110,7 @@ fn whole(context: &Context<'_>, title: &str, body: &Markup) -> Markup {
                 // It sets the theme, so it comes before anything is painted.
                 script src=(link::below(assets::script())) {}
             }
-            body.read-only[context.is_viewer] data-now=(perennial_base::unix_ms()) data-peers=(peers::origins(context.config).join(" ")) { (body) }
+            body.read-only[is_viewer(context)] data-role=[context.role.map(Role::as_str)] data-now=(perennial_base::unix_ms()) data-peers=(peers::origins(context.config).join(" ")) { (body) }
         }
     }
 }

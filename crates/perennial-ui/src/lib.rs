@@ -112,7 +112,7 @@ pub fn router(
     let ui = Ui::new(gateway, group, rest, config, true);
     perennial_base::spawn(history::keep(Arc::downgrade(&ui)));
     let routes =
-        pages_and_assets().merge(login::routes()).merge(actions::routes()).merge(faults::routes()).with_state(ui);
+        pages_and_assets().merge(actions::routes()).merge(faults::routes()).with_state(ui);
     protect::guard(routes, config)
 }
 
@@ -129,6 +129,7 @@ fn pages_and_assets() -> Router<Arc<Ui>> {
         .route("/ui/{*path}", get(page))
         .route("/ui/stream", get(stream::serve))
         .merge(assets::routes())
+        .merge(login::routes())
 }
 
 async fn page(State(ui): Shared, reader: Reader, uri: Uri) -> Response {

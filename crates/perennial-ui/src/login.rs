@@ -1,28 +1,31 @@
-//! How a browser gets in where tokens are asked for: a page takes the token, and a cookie keeps it.
+//! How a browser gets in where tokens are asked for: a page takes the token, and answers with a session cookie.
 //!
-//! Whether the token is any good is not known here. The guard of the REST port looks at the cookie with every request, and sends a
-//! browser back to this page when it finds none, or one that it does not know (`perennial-web/src/access.rs`).
+//! The guard of the REST port checks the cookie with every request, and sends a browser without an open session back to this page
+//! (`perennial-web/src/access/tokens.rs`).
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{Form, Query, State};
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
+use axum::{Extension, Router};
 use maud::html;
-use perennial_security::{TOKEN_COOKIE, is_https};
+use perennial_security::{SessionCookies, is_https};
 use serde::Deserialize;
 
 use crate::context::{Context, Reader};
-use crate::{Shared, Ui, layout};
+use crate::{Shared, Ui, layout, link};
+
+/// The guard provides them where tokens are required.
+type Cookies = Option<Extension<SessionCookies>>;
 
 /// Where somebody wanted to go.
 #[derive(Deserialize)]
 struct Wanted {
     #[serde(default)]
     to: String,
-    /// The token that the browser has is not known.
+    /// The token that was entered is not known.
     refused: Option<String>,
 }
 
@@ -43,11 +46,9 @@ fn ours(to: &str) -> &str {
     if is_ours { to } else { "/" }
 }
 
-async fn form(State(ui): Shared, Query(wanted): Query<Wanted>, reader: Reader, headers: HeaderMap) -> Response {
-    let cookies = headers.get_all(header::COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
-    let mut cookies = cookies.flat_map(|cookies| cookies.split(';'));
+async fn form(State(ui): Shared, cookies: Cookies, Query(wanted): Query<Wanted>, reader: Reader) -> Response {
     // Browsers keep the cookie back on the way from another site, so the guard has missed it; from here they send it.
-    if wanted.refused.is_none() && cookies.any(|cookie| cookie.trim().starts_with(TOKEN_COOKIE)) {
+    if cookies.is_none() || (reader.role.is_some() && wanted.refused.is_none()) {
         return Redirect::to(ours(&wanted.to)).into_response();
     }
     let context = Context::new(&ui, &reader);
@@ -68,17 +69,23 @@ async fn form(State(ui): Shared, Query(wanted): Query<Wanted>, reader: Reader, h
     layout::bare(&context, context.text("Sign in", "登入"), &form).into_response()
 }
 
-async fn login(State(ui): Shared, reader: Reader, Form(Token { token, to }): Form<Token>) -> Response {
-    let token = token.trim();
-    let fits = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic() && !b"\",;\\".contains(&byte));
-    if !fits {
-        return Redirect::to("/ui/login?refused").into_response();
+async fn login(
+    State(ui): Shared,
+    cookies: Cookies,
+    reader: Reader,
+    Form(Token { token, to }): Form<Token>,
+) -> Response {
+    let Some(Extension(cookies)) = cookies else { return Redirect::to(ours(&to)).into_response() };
+    match cookies.issue(token.trim(), perennial_base::unix_ms()) {
+        Some(session) => with_cookie(&ui, &reader, &format!("{}={session}", cookies.name), ours(&to)),
+        None => Redirect::to(&format!("/ui/login?refused&to={}", link::escape(&to))).into_response(),
     }
-    with_cookie(&ui, &reader, &format!("{TOKEN_COOKIE}={token}"), ours(&to))
 }
 
-async fn logout(State(ui): Shared, reader: Reader) -> Response {
-    with_cookie(&ui, &reader, &format!("{TOKEN_COOKIE}=; Max-Age=0"), "/ui/login")
+/// The guard has ended the session; this removes its cookie.
+async fn logout(State(ui): Shared, cookies: Cookies, reader: Reader) -> Response {
+    let Some(Extension(cookies)) = cookies else { return Redirect::to("/").into_response() };
+    with_cookie(&ui, &reader, &format!("{}=; Max-Age=0", cookies.name), "/ui/login")
 }
 
 fn with_cookie(ui: &Ui, reader: &Reader, cookie: &str, to: &str) -> Response {

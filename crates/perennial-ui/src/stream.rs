@@ -197,7 +197,7 @@ fn late(ui: &Ui, key: &Key, made_ms: u64, last: &Sections) -> Sections {
 
 fn context<'ui>(ui: &'ui Ui, (language, _): &Key) -> Context<'ui> {
     // Sections are the same wherever their readers have the first page.
-    Context::new(ui, &Reader { language: *language, base: String::new(), is_viewer: false })
+    Context::new(ui, &Reader { language: *language, base: String::new(), role: None })
 }
 
 async fn make(ui: &Ui, key: &Key) -> Option<Sections> {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::answer::{Refusal, job_id};
 use crate::archive::{Archive, JobRecord};
 use crate::cluster::{Dashboard, Features};
-use crate::{allow_any_origin, cluster, not_found};
+use crate::{cluster, not_found};
 
 pub use gateway::HistoryGateway;
 
@@ -85,12 +85,7 @@ pub fn router(history: Arc<History>) -> Router {
         .route("/jobs/{id}", get(about_job))
         .route("/jobs/{id}/{*rest}", get(about_job))
         .with_state(history);
-    Router::new()
-        .route("/livez", get(cluster::alive))
-        .nest("/v1", api.clone())
-        .merge(api)
-        .fallback(not_found)
-        .layer(axum::middleware::map_response(allow_any_origin))
+    Router::new().route("/livez", get(cluster::alive)).nest("/v1", api.clone()).merge(api).fallback(not_found)
 }
 
 async fn config() -> Json<Dashboard> {

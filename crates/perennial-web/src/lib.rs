@@ -39,8 +39,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::Request;
-use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
-use axum::response::Response;
+use axum::http::{Method, StatusCode, Uri};
 use axum::routing::get;
 use perennial_base::TaskGroup;
 use perennial_client::{DispatcherGateway, GroupGateway};
@@ -49,7 +48,7 @@ use perennial_types::{Configuration, ProcessMetrics};
 use tokio::sync::watch;
 use tower::ServiceExt;
 
-pub use access::guard;
+pub use access::{Server, guard};
 use answer::Refusal;
 pub use jars::JarStore;
 
@@ -102,12 +101,11 @@ pub fn router(
         .fallback(not_found)
         .method_not_allowed_fallback(not_taken);
     // What is not found is looked up again without slashes too many.
-    let found = served.clone().fallback(async |mut request: Request| {
+    served.clone().fallback(async |mut request: Request| {
         let uri = without_empty_parts(request.uri());
         *request.uri_mut() = uri;
         served.oneshot(request).await
-    });
-    found.layer(axum::middleware::map_response(allow_any_origin))
+    })
 }
 
 /// The path without trailing and doubled slashes, as Flink reads it.
@@ -127,12 +125,6 @@ async fn not_found(uri: Uri) -> Refusal {
 
 async fn not_taken(method: Method, uri: Uri) -> Refusal {
     Refusal::new(StatusCode::METHOD_NOT_ALLOWED, format!("{} does not support the HTTP method {method}", uri.path()))
-}
-
-/// As Flink does (`web.access-control-allow-origin`).
-async fn allow_any_origin(mut response: Response) -> Response {
-    response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
-    response
 }
 
 #[cfg(test)]

@@ -435,7 +435,6 @@ fn served(fake: Fake, config: &Configuration) -> Router {
 async fn ask(app: Router, method: &str, path: &str) -> (StatusCode, Value) {
     let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
     let response = app.oneshot(request).await.unwrap();
-    assert_eq!(response.headers()["access-control-allow-origin"], "*");
     let status = response.status();
     let body = to_bytes(response.into_body(), 1 << 20).await.unwrap();
     (status, serde_json::from_slice(&body).unwrap_or_else(|_| json!(String::from_utf8_lossy(&body))))

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use perennial_base::{OnError, TaskGroup};
+use perennial_security::Tokens;
 use perennial_state::{Places, Storage};
 use perennial_types::config::options;
 use perennial_types::{Configuration, JobId, with_port};
+use perennial_web::Server;
 use perennial_web::archive::Archive;
 use perennial_web::history::{History, HistoryGateway, router};
 use tokio::net::TcpListener;
@@ -79,6 +81,7 @@ pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
     let mut signals = StopSignals::listen()?;
     let service = Service::of_this_process()?;
     let archives = Arc::new(Archives::open(&Places::new(config), config.get(&options::HISTORYSERVER_ARCHIVE_DIRS))?);
+    let tokens = Tokens::new(config).map_err(Failure::of_token_file)?;
     let listener = bind(config).await?;
     let address = listener.local_addr().map_err(anyhow::Error::from)?;
     let read = Arc::clone(&archives);
@@ -89,6 +92,7 @@ pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
     let interval = config.get(&options::HISTORYSERVER_REFRESH_INTERVAL).max(Duration::from_millis(10));
     let gateway = Arc::new(HistoryGateway(Arc::clone(&history)));
     let routes = router(Arc::clone(&history)).merge(perennial_ui::history(gateway.clone(), gateway));
+    let routes = perennial_web::guard(routes, config, tokens, Server::History);
     let stop = tasks.token().clone();
     tasks.spawn("rest", OnError::StopProcess, listener::serve(listener, None, routes, stop.clone()));
     tasks.spawn("archives", OnError::StopProcess, async move {

@@ -16,6 +16,7 @@ use perennial_security::{RestServer, Tokens, Usage};
 use perennial_state::Places;
 use perennial_types::Configuration;
 use perennial_types::config::options;
+use perennial_web::Server;
 use tonic::service::RoutesBuilder;
 use tracing::{info, warn};
 
@@ -128,17 +129,8 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
     if checkpoints::are_kept(config) {
         routes = routes.merge(checkpoints::routes());
     }
-    let routes = match Tokens::new(config).map_err(Failure::of_token_file)? {
-        Some(tokens) => {
-            if transport::members().is_none() {
-                warn!(
-                    "only the REST port requires tokens: without TLS between processes, the RPC port accepts any connection"
-                );
-            }
-            perennial_web::guard(routes, tokens.with_own(transport::token()))
-        }
-        None => routes,
-    };
+    let tokens = Tokens::new(config).map_err(Failure::of_token_file)?.map(|tokens| tokens.with_own(transport::token()));
+    let routes = perennial_web::guard(routes, config, tokens, Server::JobManager(Arc::new(jobmanager.dispatcher())));
     tasks.spawn("rest", OnError::StopProcess, listener::serve(rest, tls, routes, tasks.token().clone()));
     drop(on_request_threads);
     reporter::start(config, &tasks, move || {

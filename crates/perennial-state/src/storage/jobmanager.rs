@@ -79,10 +79,10 @@ impl AtJobManager {
             )));
         }
         let mut stream = connect(&self.address).map_err(failed)?;
-        let head = format!(
-            "{method} {CHECKPOINTS_PATH}/{path}{query} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n",
-            self.address
-        );
+        // The JobManager accepts every IP address as its host, but not every name that a TaskManager may have for it.
+        let host = stream.peer_addr().map_err(failed)?;
+        let head =
+            format!("{method} {CHECKPOINTS_PATH}/{path}{query} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n");
         let sent = send(&stream, &head, pieces);
         let mut answer = Vec::new();
         let read = stream.read_to_end(&mut answer);

@@ -92,7 +92,14 @@ addEventListener("DOMContentLoaded", () => {
       }
       tick();
     });
-    events.onerror = lost;
+    events.onerror = () => {
+      // A refusal closes the stream, and only another request shows its status.
+      if (events.readyState === EventSource.CLOSED) fetch("./", { method: "HEAD" }).then(signIn, () => {});
+      lost();
+    };
+  };
+  const signIn = ({ status }) => {
+    if (status === 401) location.replace(new URL("ui/login?to=" + encodeURIComponent(view), document.baseURI));
   };
   const lost = async () => {
     events.close();

@@ -14,6 +14,11 @@ use crate::{Page, Section, link, units};
 /// Processes that are offered while one types. Others are found by their whole name.
 const OFFERED_MAX: usize = 100;
 
+struct Download {
+    link: String,
+    file_name: String,
+}
+
 pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Missing> {
     let parameter = |name| view.parameters.get(name).map_or("", |value| value.trim());
     let cluster = context.gateway.ask(query::Cluster).await?;
@@ -26,10 +31,15 @@ pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Mis
         Node::TaskManager(TaskManagerId(process.to_owned()))
     };
     let (file, search) = (parameter("file"), parameter("q"));
-    let download = match &node {
-        Node::TaskManager(id) => Some(format!("/taskmanagers/{}", link::escape(&id.0))),
-        Node::JobManager(_) => (process == own).then(|| "/jobmanager".to_owned()),
-    };
+    // REST has the files of no other JobManager.
+    let download = (!is_member || process == own).then(|| Download {
+        link: link::to("/ui/logs/download", [("taskmanager", if is_member { "" } else { process }), ("file", file)]),
+        file_name: match file {
+            "" => format!("{process}.log"),
+            "out" => format!("{process}.out"),
+            name => name.to_owned(),
+        },
+    });
     let (files, read) = match context.ask_leader(query::Inspect(node.clone(), Inquiry::LogFiles)).await {
         Ok(Some(Finding::LogFiles(files))) => {
             (files, read(context, &node, file, search, parameter("end").parse().ok()).await)
@@ -43,7 +53,7 @@ pub(super) async fn page(context: &Context<'_>, view: &View) -> Result<Page, Mis
     let leader = cluster.leader.map(|leader| cluster.name_of(leader));
     let form = form(context, view, &offered(context, &cluster).await, leader.as_deref(), process, &files);
     let html = match &read {
-        Ok(part) => shown(context, view, part, download.map(|at| address(&at, file))),
+        Ok(part) => shown(context, view, part, download),
         Err(reason) => match outages::missing(context, process).await.filter(|_| !is_member) {
             Some((_, loss)) => html! { (loss) p.empty { (context.text(
                 "The TaskManager's own log is on its machine, and can be read here when it is back.",
@@ -77,15 +87,6 @@ fn named(file: &str) -> LogName {
         "" => LogName::Log,
         "out" => LogName::Output,
         name => LogName::Named(name.to_owned()),
-    }
-}
-
-/// Where REST has the whole file.
-fn address(at: &str, file: &str) -> String {
-    match file {
-        "" => format!("{at}/log"),
-        "out" => format!("{at}/stdout"),
-        name => format!("{at}/logs/{}", link::escape(name)),
     }
 }
 
@@ -136,7 +137,7 @@ fn form(
     }
 }
 
-fn shown(context: &Context<'_>, view: &View, part: &Part, download: Option<String>) -> Markup {
+fn shown(context: &Context<'_>, view: &View, part: &Part, download: Option<Download>) -> Markup {
     let is_newest = part.end == part.size;
     html! { div.card {
         div.row.apart {
@@ -147,7 +148,7 @@ fn shown(context: &Context<'_>, view: &View, part: &Part, download: Option<Strin
             span.row {
                 @if part.start > 0 { a rel="prev" href=(link::with(view, "end", &part.start.to_string())) { "← " (context.text("Older", "較舊")) } }
                 @if !is_newest { a href=(link::with(view, "end", "")) { (context.text("Newest", "最新")) " →" } }
-                @if let Some(at) = &download { a href=(link::below(at)) download { (context.text("Download", "下載")) } }
+                @if let Some(download) = &download { a href=(download.link) download=(download.file_name) { (context.text("Download", "下載")) } }
             }
         }
         @if part.lines.is_empty() {
@@ -159,17 +160,4 @@ fn shown(context: &Context<'_>, view: &View, part: &Part, download: Option<Strin
             } }
         }
     } }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_of_files_stay_one_part_of_an_address() {
-        assert_eq!(address("/jobmanager", ""), "/jobmanager/log");
-        assert_eq!(address("/taskmanagers/tm-1", "out"), "/taskmanagers/tm-1/stdout");
-        assert_eq!(address("/jobmanager", "../x?"), "/jobmanager/logs/..%2Fx%3F");
-        assert_eq!(named("perennial-jm-1.log.1"), LogName::Named("perennial-jm-1.log.1".to_owned()));
-    }
 }

@@ -92,7 +92,7 @@ async fn uploads(context: &Context<'_>) -> Result<Vec<Jar>, String> {
 fn upload(context: &Context<'_>) -> Markup {
     let lost = context.text("The connection was lost.", "連線已中斷。");
     html! {
-        form.card.row method="post" enctype="multipart/form-data" action={ (link::below(ADDRESS)) "/upload" } data-upload data-lost=(lost) {
+        form.card.row.needs-submitter method="post" enctype="multipart/form-data" action={ (link::below(ADDRESS)) "/upload" } data-upload data-lost=(lost) {
             label { (context.text("Job artifact (executable)", "作業程式")) " " input type="file" name="jarfile" required; }
             button.primary { (context.text("Upload", "上傳")) }
             progress hidden aria-label=(context.text("Upload", "上傳")) {}
@@ -109,7 +109,7 @@ fn upload(context: &Context<'_>) -> Markup {
 /// What there is to say of a job before it runs.
 fn form(context: &Context<'_>, wanted: &Wanted, uploads: &[Jar]) -> Markup {
     let upload = uploads.iter().find(|upload| upload.id == wanted.jar);
-    html! { form.card.fields method="post" action=(link::below(ADDRESS)) data-plan {
+    html! { form.card.fields.needs-submitter method="post" action=(link::below(ADDRESS)) data-plan {
         h2 { (context.text("Run", "執行")) " " (upload.map_or(wanted.jar.as_str(), |upload| &upload.name)) }
         (parts::hidden("jar", &wanted.jar))
         @if let Some(upload) = upload && upload.entry.len() > 1 {

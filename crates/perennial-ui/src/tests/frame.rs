@@ -3,6 +3,9 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
+use perennial_security::{Role, SessionCookies, TokenEntry, Tokens};
+use perennial_types::config::Origin;
+
 use super::*;
 
 /// One of each kind.
@@ -52,6 +55,12 @@ async fn pages_work_below_any_path() {
         let up = "../".repeat(path.split('?').next().unwrap().matches('/').count() - 1);
         assert!(html.contains(&format!("<base href=\"{}\">", if up.is_empty() { "./" } else { &up })), "{path}");
     }
+    let tokens = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&tokens, TokenEntry::new("ann", Role::Viewer, "a").to_string()).unwrap();
+    let mut config = Configuration::new();
+    config.set("security.tokens.file", tokens.path().to_str().unwrap(), Origin::Default).unwrap();
+    let cookies = SessionCookies { name: "session", tokens: Arc::new(Tokens::new(&config).unwrap().unwrap()) };
+    let app = app.layer(axum::Extension(cookies));
     let ask = |method: &str, path: &str, prefix: Option<&str>| {
         let request =
             Request::builder().method(method).uri(path).header("content-type", "application/x-www-form-urlencoded");
@@ -62,12 +71,12 @@ async fn pages_work_below_any_path() {
     let html = to_bytes(page.into_body(), 1 << 20).await.unwrap();
     assert!(String::from_utf8_lossy(&html).contains(r#"<base href="/streams/orders/">"#));
     for (prefix, location, cookie) in [
-        (None, "../ui/jobs?q=a", "perennial-token=a; Path=/;"),
-        (Some("/streams/orders/"), "/streams/orders/ui/jobs?q=a", "perennial-token=a; Path=/streams/orders/;"),
+        (None, "../ui/jobs?q=a", "; Path=/;"),
+        (Some("/streams/orders/"), "/streams/orders/ui/jobs?q=a", "; Path=/streams/orders/;"),
     ] {
         let response = ask("POST", "/ui/login", prefix).await.unwrap();
         assert_eq!(response.headers()["location"], location);
-        assert!(response.headers()["set-cookie"].to_str().unwrap().starts_with(cookie), "{response:?}");
+        assert!(response.headers()["set-cookie"].to_str().unwrap().contains(cookie), "{response:?}");
     }
 }
 
@@ -93,8 +102,7 @@ async fn a_history_server_has_pages_about_jobs_alone() {
         assert!(html.contains(r#"data-go="j""#) && !html.contains(r#"data-go="c""#), "{path}: {html}");
         assert!(!html.contains("ui/taskmanagers/"), "{path} leads to a TaskManager that is gone");
     }
-    for path in ["/ui/cluster", "/ui/deployments", "/ui/taskmanagers", "/ui/submit", "/ui/configuration", "/ui/logout"]
-    {
+    for path in ["/ui/cluster", "/ui/deployments", "/ui/taskmanagers", "/ui/submit", "/ui/configuration"] {
         assert_eq!(get(&app, path).await.0, StatusCode::NOT_FOUND, "{path}");
     }
 }
@@ -124,18 +132,8 @@ async fn large_jobs_are_drawn_in_a_moment() {
 }
 
 #[tokio::test]
-async fn pages_are_protected_and_forms_of_other_sites_refused() {
-    let app = app(&Fake::new(1, 1));
-    let request = |method: &str, site: &str| {
-        let request = Request::builder().method(method).uri("/ui/cluster/transfer").header("sec-fetch-site", site);
-        let request = request.header("content-type", "application/x-www-form-urlencoded");
-        app.clone().oneshot(request.body(Body::from("member=jm-1")).unwrap())
-    };
-    let response = request("POST", "cross-site").await.unwrap();
-    assert_eq!(response.status(), StatusCode::FORBIDDEN);
-    let response = request("POST", "same-origin").await.unwrap();
-    assert_eq!(response.status(), StatusCode::CONFLICT, "the group is asked, and refuses");
+async fn pages_are_protected() {
+    let response = app(&Fake::new(1, 1)).oneshot(Request::new(Body::empty())).await.unwrap();
     let policy = response.headers()["content-security-policy"].to_str().unwrap();
     assert!(policy.starts_with("default-src 'self';") && policy.contains("frame-ancestors 'none'"), "{policy}");
-    assert_eq!(response.headers()["x-content-type-options"], "nosniff");
 }

@@ -39,6 +39,7 @@ pub(super) const UI: &[(&str, &str, Role)] = &[
     ("GET", "/ui/jobs", Viewer),
     ("GET", "/ui/jobs/{job}", Viewer),
     ("GET", "/ui/logs", Viewer),
+    ("GET", "/ui/logs/download", Viewer),
     ("GET", "/ui/sql", Viewer),
     // It reaches only the SQL gateway, which checks the role for each statement.
     ("POST", "/ui/sql/gateway", Viewer),

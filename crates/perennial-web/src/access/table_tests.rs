@@ -5,9 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use perennial_security::Role;
+use perennial_types::Configuration;
+use perennial_types::config::Origin;
 
 use super::roles::{GRPC, PUBLIC, UI};
-use super::tests::{ask, guarded};
+use super::tests::{Cluster, ask, send, text};
 use crate::operations::OPERATIONS;
 
 /// Services that only the RPC port has, where certificates decide.
@@ -122,14 +124,15 @@ async fn assert_needs(routes: &axum::Router, request: &str, needed: Option<Role>
 
 #[tokio::test]
 async fn every_operation_needs_its_role_in_every_spelling() {
-    let (routes, _dir) = guarded();
+    let cluster = Cluster::new();
+    let routes = cluster.jobmanager();
     for (request, needed) in table() {
         let request = fill(&request);
         let (method, path) = request.split_once(' ').unwrap();
         let mut spellings = vec![request.clone(), request.replace("GET ", "HEAD ")];
         if needed.is_some() && !path.starts_with("/perennial.v1.") {
             spellings.extend([format!("{request}/"), format!("{method} {}", path.replace('/', "//"))]);
-            if super::page(path).is_none() {
+            if !super::is_page(path) {
                 spellings.extend([format!("{method} /v1{path}"), format!("{method} //v1/{path}/")]);
             }
         }
@@ -141,7 +144,8 @@ async fn every_operation_needs_its_role_in_every_spelling() {
 
 #[tokio::test]
 async fn an_undeclared_request_is_for_operators() {
-    let (routes, _dir) = guarded();
+    let cluster = Cluster::new();
+    let routes = cluster.jobmanager();
     for request in [
         "GET /new",
         "GET /v1/jobs/x/state",
@@ -156,5 +160,71 @@ async fn an_undeclared_request_is_for_operators() {
         "POST /perennial.v1.Raft/Vote",
     ] {
         assert_needs(&routes, request, Some(Role::Operator)).await;
+    }
+}
+
+#[tokio::test]
+async fn no_operation_but_the_probes_serves_another_site_or_host() {
+    let (origin, hosts) = ("web.access-control-allow-origin", "rest.allowed-hosts");
+    let (with_tokens, mut without_tokens) = (Cluster::new(), Cluster::new());
+    without_tokens.config = Configuration::new();
+    for routes in [with_tokens.jobmanager(), without_tokens.jobmanager()] {
+        for (request, _) in table() {
+            let request = fill(&request);
+            for (headers, option) in [
+                ([("host", "localhost:8081"), ("origin", "http://localhost:9")], origin),
+                ([("host", "localhost:8081"), ("sec-fetch-site", "same-site")], origin),
+                ([("host", "example.com:8081"), ("origin", "http://example.com:8081")], hosts),
+                ([("host", "jm-1:8081"), ("x-forwarded-host", "example.com")], hosts),
+            ] {
+                for token in ["", "Bearer v", "Bearer s", "Bearer o"] {
+                    let response = send(&routes, &request, &[headers[0], headers[1], ("authorization", token)]).await;
+                    assert!(!response.headers().contains_key("access-control-allow-origin"), "{request}");
+                    let (status, body) = (response.status(), text(response).await);
+                    match request.as_str() {
+                        "GET /livez" | "GET /readyz" => assert_eq!(status, 200),
+                        _ => assert!(status == 403 && body.contains(option), "{request} {headers:?}: {status} {body}"),
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_image_of_another_site_causes_no_action() {
+    let mut cluster = Cluster::new();
+    cluster.config = Configuration::new();
+    let routes = cluster.jobmanager();
+    for request in ["GET /jobs/x/yarn-cancel", "HEAD //v1/jobs/x/yarn-cancel/", "GET /jars/x/plan"] {
+        for (agent, status) in [("Mozilla/5.0", 403), ("curl/8", 200)] {
+            let response = send(&routes, request, &[("host", "10.0.0.7:8081"), ("user-agent", agent)]).await;
+            assert_eq!(response.status(), status, "{request} {agent}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_allowed_origin_reaches_rest_with_a_token_and_never_the_web_ui() {
+    let site = "https://grafana.example.com";
+    for (allowed, is_allowed) in
+        [("https://other.example.com", false), ("http://a,https://grafana.example.com/", true), ("*", true)]
+    {
+        let mut cluster = Cluster::new();
+        cluster.config.set("web.access-control-allow-origin", allowed, Origin::Default).unwrap();
+        let routes = cluster.jobmanager();
+        for (request, token, status) in [
+            ("OPTIONS /jobs", "", 204),
+            ("GET /jobs", "", 401),
+            ("GET /jobs", "Bearer v", 200),
+            ("POST /ui/submit", "Bearer o", 403),
+        ] {
+            let headers = [("origin", site), ("sec-fetch-site", "cross-site"), ("authorization", token)];
+            let response = send(&routes, request, &headers).await;
+            let status = if is_allowed { status } else { 403 };
+            assert_eq!(response.status(), status, "{allowed} {request}");
+            let readable_by = response.headers().get("access-control-allow-origin");
+            assert_eq!(readable_by.is_some_and(|origin| origin == site), status != 403, "{allowed} {request}");
+        }
     }
 }

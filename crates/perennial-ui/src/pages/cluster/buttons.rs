@@ -8,7 +8,7 @@ use crate::dialog::Dialog;
 use crate::parts::{action, hidden};
 
 pub(super) fn buttons(context: &Context<'_>, survey: &Survey) -> Markup {
-    html! {
+    html! { div.needs-operator {
         h2 { (context.text("Actions", "操作")) }
         table.named {
             thead { tr {
@@ -23,7 +23,7 @@ pub(super) fn buttons(context: &Context<'_>, survey: &Survey) -> Markup {
             } } }
         }
         div.row.buttons { (action("/ui/cluster/snapshot", context.text("Download cluster metadata snapshot", "下載中繼資料快照"), html! {})) }
-    }
+    } }
 }
 
 fn leadership(context: &Context<'_>, survey: &Survey, Asked { member, said }: &Asked) -> Markup {

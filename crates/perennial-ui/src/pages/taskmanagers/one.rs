@@ -66,10 +66,12 @@ fn buttons(context: &Context<'_>, at: &TaskManagerSummary) -> Markup {
     };
     html! { div.row.buttons {
         a.button href=(link::to("/ui/logs", [("process", at.id.0.as_str())])) { (context.text("Logs", "日誌")) }
-        @if at.slots == 0 && at.unfit.is_none() {
-            (action(drain.to, context.text("Offer slots again", "重新提供 slot"), fields("false")))
-        } @else {
-            (drain.render(context))
+        div.needs-operator {
+            @if at.slots == 0 && at.unfit.is_none() {
+                (action(drain.to, context.text("Offer slots again", "重新提供 slot"), fields("false")))
+            } @else {
+                (drain.render(context))
+            }
         }
     } }
 }
