@@ -1,10 +1,11 @@
-"""Tests the web UI on a cluster that tests/browser has started: ARTIFACT PICTURES PORT:PID PORT PORT:PID…, the first
-of a history server, the second of a proxy that prefers the first of the others, which are JobManagers."""
+"""Tests the web UI on a cluster that tests/browser has started: ARTIFACT PICTURES PORT:PID PORT:PID PORT PORT:PID…, those
+of a history server, of a JobManager with tokens, and of a proxy that prefers the first of the others, which are JobManagers."""
 
 import sys
 import time
 from pathlib import Path
 
+from access import another_site, sessions
 from actions import a_job_by_clicks, a_rollback, another_leader
 from browser import Browser
 from cluster import Server, wait
@@ -14,8 +15,8 @@ from pages import OTHERS, a_chart, every_page, first_page
 from playwright.sync_api import sync_playwright
 
 
-def main(artifact, pictures, history, proxy, *jobmanagers):
-    history, *jobmanagers = [Server(*map(int, process.split(":"))) for process in (history, *jobmanagers)]
+def main(artifact, pictures, history, guarded, proxy, *jobmanagers):
+    history, guarded, *jobmanagers = [Server(*map(int, process.split(":"))) for process in (history, guarded, *jobmanagers)]
     at = jobmanagers[0]
     below = Server(int(proxy), at.pid, "/streams/orders")
     wait("a job in each state", lambda: at.jobs().keys() == {"RUNNING", "FAILED", "FINISHED", "CANCELED"})
@@ -28,6 +29,8 @@ def main(artifact, pictures, history, proxy, *jobmanagers):
             "every page": lambda: every_page(browser, at, OTHERS),
             "every page of the history server": lambda: every_page(browser, history, ["/", "/ui/jobs"]),
             "a job by clicks, below a path": lambda: a_job_by_clicks(browser, below, artifact, Path(artifact).parent),
+            "a page of another site": lambda: another_site(browser, at, artifact),
+            "sessions": lambda: sessions(browser, guarded, Path(artifact).parent / "guarded"),
             "a chart of a metric": lambda: a_chart(browser, at),
             "a rollback, below a path": lambda: a_rollback(browser, below, Path(artifact).parent),
             "another leader": lambda: another_leader(browser, at),

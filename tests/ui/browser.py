@@ -16,7 +16,8 @@ window.EventSource = class extends EventSource {
 """
 
 # It speaks to this machine alone.
-OPTIONS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
+HOSTS = "MAP jm-1 127.0.0.1, MAP other.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
+OPTIONS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--no-proxy-server", f"--host-resolver-rules={HOSTS}"]
 
 
 class Browser:
