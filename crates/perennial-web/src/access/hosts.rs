@@ -27,6 +27,8 @@ impl AllowedHosts {
         let lists = [&options::JOBMANAGER_RAFT_PEERS, &options::CLIENT_ENDPOINTS, &options::REST_ALLOWED_HOSTS];
         let single =
             config.effective().filter(|(option, ..)| keys.contains(&option.key)).map(|(_, value, _)| value.to_owned());
+        // As a bind address, `*` means all interfaces, not all names.
+        let single = single.filter(|address| address != "*");
         let addresses = single.chain(lists.into_iter().flat_map(|list| config.get(list)));
         let variables: Vec<String> = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned()).collect();
         let services = service_names(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default(), &variables);
@@ -80,6 +82,7 @@ mod tests {
         for (key, value) in [
             ("jobmanager.rpc.address", "Rpc.example.com"),
             ("rest.address", "rest.example.com"),
+            ("rest.bind-address", "*"),
             ("jobmanager.raft.peers", "jm-1=one.example.com:6123,two.example.com:6123"),
             ("client.endpoints", "https://proxy.example.com/a=b"),
             ("rest.allowed-hosts", "*.example.org,listed.example.com:443"),
