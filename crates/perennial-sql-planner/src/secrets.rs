@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use perennial_types::sql_catalog::MASK;
+pub(crate) use perennial_types::config::secret::mask;
+use perennial_types::config::secret::{MASK, in_address, in_value, is_secret, merged};
 
 use crate::script::lexer::{Kind, Lexeme, significant, slice};
 use crate::script::{blank_comments, quote_string, tidy};
@@ -13,72 +14,9 @@ const PLACEHOLDER: &str = "${secret:";
 /// A shorter password may be an ordinary word, which is masked in a message only where it is delimited as a value.
 const DISTINCTIVE_BYTES: usize = 12;
 
-fn is_secret(key: &str) -> bool {
-    let key = key.to_ascii_lowercase();
-    let last = key.rsplit(['.', '-', '_']).next().unwrap_or_default();
-    // The error about a misspelled key shows its line.
-    let is_password = ["pass", "pwd", "credential"].contains(&last) || strsim::osa_distance(last, "password") <= 2;
-    let is_listed = ["user.info", "user-info", "keystore.key", "key.pem", "jaas", "authorization", "cookie"]
-        .iter()
-        .any(|part| key.contains(part));
-    // The options of datagen contain column names.
-    !key.starts_with("fields.") && (is_password || is_listed || perennial_types::config::shown(&key, "-") != "-")
-}
-
-/// The passwords in `scheme://user:password@host?password=…` and in `host=… password=…`.
-fn in_address(text: &str) -> Vec<Range<usize>> {
-    let mut found = Vec::new();
-    // A password may contain any character, so it extends to the last `@`.
-    if let Some((scheme, rest)) = text.split_once("://")
-        && let Some((credentials, _)) = rest.rsplit_once('@')
-        && let Some((user, _)) = credentials.split_once(':')
-        && !(scheme.starts_with("jdbc:") && ends_in_parameter(credentials))
-    {
-        found.push(scheme.len() + 4 + user.len()..scheme.len() + 3 + credentials.len());
-    }
-    let mut start = 0;
-    for parameter in text.split('&') {
-        let mut value = start;
-        let has_secret = parameter.split_inclusive('=').any(|part| {
-            value += part.len();
-            part.strip_suffix('=')
-                .and_then(|key| key.trim_end().rsplit(['?', ';', ' ', '/']).next())
-                .is_some_and(is_secret)
-        });
-        found.extend(has_secret.then_some(value..start + parameter.len()));
-        start += parameter.len() + 1;
-    }
-    found
-}
-
-/// Whether the text before an `@` is `host:port/database?key=…`, and so has no user.
-fn ends_in_parameter(text: &str) -> bool {
-    let Some((location, parameters)) = text.split_once('?') else { return false };
-    let is_host = |host: &str| host.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok());
-    let has_hosts = location.split_once('/').is_some_and(|(hosts, _)| hosts.split(',').all(is_host));
-    has_hosts && !location.contains('@') && parameters.contains('=')
-}
-
-fn in_value(key: &str, value: &str) -> Vec<Range<usize>> {
-    merged(in_address(value).into_iter().chain(is_secret(key).then_some(0..value.len())).collect())
-}
-
-fn merged(mut ranges: Vec<Range<usize>>) -> Vec<Range<usize>> {
-    ranges.retain(|range| !range.is_empty());
-    ranges.sort_by_key(|range| range.start);
-    ranges.dedup_by(|next, kept| {
-        let overlaps = next.start <= kept.end;
-        if overlaps {
-            kept.end = kept.end.max(next.end);
-        }
-        overlaps
-    });
-    ranges
-}
-
 /// The value of an option, with its passwords masked.
 pub fn shown(key: &str, value: &str) -> String {
-    mask(value, 0..value.len(), &in_value(key, value))
+    perennial_types::config::shown(key, value).into_owned()
 }
 
 /// Everything that may be a password, also in text with syntax errors. Sorted and disjoint.
@@ -142,17 +80,6 @@ fn unquoted_setting(text: &str, start: usize) -> Option<Range<usize>> {
     let (key, value) = setting.split_once('=')?;
     let is_setting = !key.trim().contains(char::is_whitespace);
     (is_setting && !in_value(key.trim(), value).is_empty()).then_some(start + key.len() + 1..start + setting.len())
-}
-
-/// A part of `text`, with a mask of fixed length for each of the sorted `secrets`.
-pub(crate) fn mask(text: &str, part: Range<usize>, secrets: &[Range<usize>]) -> String {
-    let mut masked = String::new();
-    let mut at = part.start;
-    for secret in secrets.iter().filter(|secret| secret.start.max(part.start) < secret.end.min(part.end)) {
-        masked.extend([slice(text, at..secret.start.max(at)), MASK]);
-        at = secret.end.min(part.end);
-    }
-    masked + slice(text, at..part.end)
 }
 
 /// Statements without their comments and passwords.

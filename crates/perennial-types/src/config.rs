@@ -5,7 +5,8 @@ mod fencing;
 pub mod options;
 mod ports;
 mod restart;
-mod secret;
+#[doc(hidden)]
+pub mod secret;
 mod spelling;
 
 use std::collections::BTreeMap;

@@ -2,7 +2,9 @@
 
 use std::error::Error;
 
-/// An error with all its causes, in one line.
+use crate::config::secret::shown_text;
+
+/// An error with all its causes, in one line, and without the passwords of URLs.
 pub fn error_chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -11,5 +13,5 @@ pub fn error_chain(error: &dyn Error) -> String {
         text.push_str(&cause.to_string());
         source = cause.source();
     }
-    text
+    shown_text(&text).into_owned()
 }

@@ -34,6 +34,8 @@ pub mod metrics;
 pub mod pages;
 #[doc(hidden)]
 pub mod planted;
+#[doc(hidden)]
+pub mod private;
 mod record;
 mod replication_slot;
 mod rescale;
@@ -45,6 +47,8 @@ pub mod sql_result;
 mod state_times;
 mod status;
 mod take_over;
+#[doc(hidden)]
+pub mod terminal;
 mod text;
 mod units;
 mod upload;

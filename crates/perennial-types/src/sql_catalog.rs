@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::Key;
+use crate::config::secret::MASK;
 use crate::deployment::{DeploymentSpec, DeploymentState};
 
 /// The name of the catalog in SQL.
@@ -13,9 +14,6 @@ pub const CATALOG: &str = "cluster";
 
 /// The database that always exists, and has no entry.
 pub const DEFAULT_DATABASE: &str = "default_database";
-
-/// What viewers get in place of a secret.
-pub const MASK: &str = "******";
 
 /// A masked URL keeps its scheme, without which no table that has the URL could be planned.
 const SCHEMES: [&str; 5] = ["jdbc:postgresql://", "jdbc:mysql://", "jdbc:mariadb://", "http://", "https://"];

@@ -9,7 +9,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use perennial_types::sql_catalog::{self as stored, Change, DEFAULT_DATABASE, Kind, MASK, Name, Text};
+use perennial_types::config::secret::MASK;
+use perennial_types::sql_catalog::{self as stored, Change, DEFAULT_DATABASE, Kind, Name, Text};
 use sqlparser::ast::ObjectName;
 
 use super::{Action, Session, with_large_stack};
