@@ -14,7 +14,9 @@ use axum::http::{Request, StatusCode};
 use perennial_base::BoxFuture;
 use perennial_client::{DispatcherGateway, JobSummary, Unavailable};
 use perennial_types::JobId;
-use serde::{Deserialize, Serialize};
+use perennial_types::config::secret::{mask_job, shown_text};
+use perennial_types::config::shown;
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
@@ -43,7 +45,22 @@ pub struct Archive {
 struct Answered {
     path: String,
     /// Its text.
+    #[serde(deserialize_with = "without_passwords")]
     json: String,
+}
+
+/// Flink's archives, and those of earlier releases, have passwords in options and messages.
+fn without_passwords<'de, D: Deserializer<'de>>(from: D) -> Result<String, D::Error> {
+    let text = shown_text(&String::deserialize(from)?).into_owned();
+    let answer = text.contains("user-config").then(|| serde_json::from_str::<Value>(&text).ok());
+    let Some(mut answer) = answer.flatten() else { return Ok(text) };
+    let options = answer.pointer_mut("/execution-config/user-config").and_then(Value::as_object_mut);
+    for (key, value) in options.into_iter().flatten() {
+        if let Value::String(value) = value {
+            *value = shown(key, value).into_owned();
+        }
+    }
+    Ok(answer.to_string())
 }
 
 /// Why a job has no archive yet.
@@ -117,7 +134,10 @@ impl Archive {
     /// What the web UI shows of the job; `None` when the archive lacks what every archive has.
     pub fn record(&self, job: JobId) -> Option<JobRecord> {
         let ours = self.answer(&page(job)).and_then(|text| serde_json::from_str(text).ok());
-        ours.or_else(|| foreign::record(self, job))
+        let mut record: JobRecord = ours.or_else(|| foreign::record(self, job))?;
+        // Earlier releases archived the arguments as they were.
+        mask_job(&mut record.overview.plan, &mut record.overview.graph);
+        Some(record)
     }
 
     /// The job as the web UI lists it.
@@ -216,6 +236,17 @@ mod tests {
         }
         assert!(paths.iter().all(|path| path.matches('{').count() == 1), "{paths:#?}");
         assert!(!paths.iter().any(|path| path.contains("savepoints")));
+    }
+
+    #[test]
+    fn passwords_in_an_old_archive_are_masked() {
+        let options = json!({ "execution-config": { "user-config": { "db.password": "hunter2", "user": "me" } } });
+        let failure = json!({ "root-exception": "cannot reach \"http://me:hunter2@host\"" });
+        for answer in [options, failure] {
+            let stored = json!({ "archive": [{ "path": "/jobs/7", "json": answer.to_string() }] });
+            let archive: Archive = serde_json::from_value(stored).unwrap();
+            assert_eq!(archive.answer("/jobs/7").unwrap(), answer.to_string().replace("hunter2", "******"));
+        }
     }
 
     /// As Flink's `FsJobArchivist` writes it.

@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
+use perennial_types::config::secret::shown_argument;
+
 use crate::JobError;
 
 /// The arguments of a job: what follows `--` in `perennial run ARTIFACT -- ...`. Flink's `ParameterTool`.
@@ -60,7 +62,7 @@ impl Args {
         let text = self.require(name)?;
         text.parse().map(Some).map_err(|error| JobError::Argument {
             name: name.to_owned(),
-            problem: format!("has the bad value `{text}`: {error}"),
+            problem: format!("has the bad value `{}`: {error}", shown_argument(name, text)),
         })
     }
 

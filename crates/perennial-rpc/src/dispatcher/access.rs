@@ -1,7 +1,7 @@
 //! Checks the role of each request. JSON requests share their gRPC methods, so the check of the path at the REST port cannot tell them apart.
 
 use perennial_security::Role;
-use perennial_types::config::shown;
+use perennial_types::config::secret::mask_job;
 use perennial_types::{JobGraph, PlanRequest};
 use tonic::Status;
 
@@ -19,12 +19,10 @@ pub(super) fn authorize(role: Option<Role>, request: &AnyRequest) -> Result<(), 
     }
 }
 
-/// Hides the values of a job's secret options from viewers, as REST and the web UI do for every role.
+/// Hides the passwords in a job's arguments and options from viewers, as REST and the web UI do for every role.
 pub(super) fn redact(role: Option<Role>, plan: &mut PlanRequest, graph: &mut JobGraph) {
     if role == Some(Role::Viewer) {
-        for (key, value) in plan.config.iter_mut().chain(&mut graph.config) {
-            *value = shown(key, value).into_owned();
-        }
+        mask_job(plan, graph);
     }
 }
 
@@ -91,6 +89,8 @@ mod tests {
         ("Lagging", "[null, [3]]", Role::Operator),
         ("ReplicatedBytes", "DIGEST", Role::Submitter),
         ("Outages", "null", Role::Viewer),
+        ("RecordSignOuts", "{}", Role::Operator),
+        ("IsSignedOut", "[\"ann\", 7]", Role::Operator),
         ("LastContact", "3", Role::Viewer),
         ("MaskedCatalog", "null", Role::Viewer),
         ("Catalog", "null", Role::Submitter),

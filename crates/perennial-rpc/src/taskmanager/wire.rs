@@ -5,6 +5,7 @@ mod deploy;
 
 use std::time::Duration;
 
+use perennial_types::config::secret::shown_text;
 use perennial_types::{CheckpointId, JobManagerId, LeaderEpoch, MaxParallelism, SlotIndex, TaskManagerId};
 
 use super::{
@@ -16,6 +17,11 @@ use crate::wire::{WireError, execution_state, id, pb};
 
 /// Fills an Ethernet packet, so that a link on which uploads stall loses heartbeats too.
 const HEARTBEAT_PADDING: &[u8] = &[0; 1500];
+
+/// A job's failure is shown to viewers, and panics and jobs of earlier releases mask nothing themselves.
+fn masked(failure: String) -> String {
+    shown_text(&failure).into_owned()
+}
 
 /// A field that has to be there.
 pub(crate) fn required<T>(value: Option<T>, field: &'static str) -> Result<T, WireError> {
@@ -107,7 +113,7 @@ impl TryFrom<pb::TaskManagerMessage> for FromTaskManager {
             Message::Progress(progress) => Self::Progress(each(progress.tasks)?),
             Message::ExecutorLost(lost) => Self::ExecutorLost {
                 job: id(&lost.job, "executor_lost.job")?,
-                cause: lost.cause,
+                cause: masked(lost.cause),
                 own_doing: lost.own_doing,
             },
             Message::Checkpoint(report) => Self::Checkpoint(report.try_into()?),
@@ -230,7 +236,7 @@ impl TryFrom<pb::ExecutionReport> for ExecutionReport {
             job: id(&report.job, "execution.job")?,
             attempt: required(report.attempt, "execution.attempt")?.try_into()?,
             state: execution_state(report.state, "execution.state")?,
-            failure: report.failure,
+            failure: report.failure.map(masked),
             progress: report.progress.map(TryInto::try_into).transpose()?,
             peer_lost: report.peer_lost,
             unreachable: report.unreachable.map(TaskManagerId),

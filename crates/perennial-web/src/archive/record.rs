@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use perennial_client::query::{self, Executions, JobOverview, LeaderChange, TaskOverview};
 use perennial_client::{Ask, DispatcherGateway, Unavailable};
-use perennial_types::config::shown;
+use perennial_types::config::secret::mask_job;
 use perennial_types::{CheckpointStatistics, ExceptionEntry, JobId, VertexId};
 use serde::{Deserialize, Serialize};
 
@@ -31,9 +31,7 @@ impl JobRecord {
         let vertices = details.graph.vertices.iter();
         // An archive outlives its job, usually on shared storage.
         let mut overview = details.overview(None, &exceptions);
-        for (key, value) in overview.plan.config.iter_mut().chain(&mut overview.graph.config) {
-            *value = shown(key, value).into_owned();
-        }
+        mask_job(&mut overview.plan, &mut overview.graph);
         Ok(Some(Self {
             overview,
             subtasks: vertices.map(|vertex| (vertex.id, executions.subtasks(vertex.id))).collect(),

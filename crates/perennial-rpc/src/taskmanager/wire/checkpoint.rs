@@ -5,7 +5,7 @@ use perennial_types::{
     TaskSnapshot,
 };
 
-use super::{all, each, raw, required, text};
+use super::{all, each, masked, raw, required, text};
 use crate::taskmanager::{CheckpointReport, NotifyCheckpoint, TriggerCheckpoint};
 use crate::wire::{WireError, id, pb, snapshot_kind};
 
@@ -99,7 +99,7 @@ impl TryFrom<pb::CheckpointReport> for CheckpointReport {
                 Wire::Acked(snapshot) => Ok(snapshot.try_into()?),
                 Wire::Declined(_) if report.leaderless => Err(Declined::Leaderless),
                 Wire::Declined(reason) if report.base_gone => Err(Declined::BaseGone(reason)),
-                Wire::Declined(reason) => Err(Declined::Failed(reason)),
+                Wire::Declined(reason) => Err(Declined::Failed(masked(reason))),
             },
         })
     }

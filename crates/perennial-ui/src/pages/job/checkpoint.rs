@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use maud::{Markup, html};
 use perennial_client::query::JobOverview;
+use perennial_types::config::secret::shown_arguments;
 use perennial_types::{CheckpointProgress, CheckpointStats, SubtaskCheckpoint};
 
 use super::checkpoints::{duration, result};
@@ -117,7 +118,7 @@ fn restore_command(job: &JobOverview, stats: &CheckpointStats) -> Option<String>
     let location = stats.location.clone().filter(|_| is_there)?;
     let args = match job.plan.args.as_slice() {
         [] => String::new(),
-        args => format!(" -- {}", arguments(args)),
+        args => format!(" -- {}", arguments(&shown_arguments(args))),
     };
     let name = job.plan.job.iter().map(|name| format!(" --job-classname {}", arguments(std::slice::from_ref(name))));
     Some(format!("perennial run -s {}{} PROGRAM{args}", arguments(&[location]), name.collect::<String>()))

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use perennial_client::query::JobOverview;
 use perennial_types::config::options::PIPELINE_SQL_SCRIPT;
+use perennial_types::config::secret::shown_arguments;
 use perennial_types::config::shown;
 
 use crate::Section;
@@ -19,7 +20,7 @@ pub(super) fn sections(context: &Context<'_>, job: &JobOverview) -> Vec<Section>
         dl.facts.left {
             dt { (context.text("Artifact (executable)", "Artifact")) } dd.mono { (job.artifact) }
             dt { (context.text("Entry point", "Artifact 中的作業")) } dd { (job.plan.job.as_deref().unwrap_or(&graph.name)) }
-            dt { (context.text("Arguments", "參數")) } dd { @if job.plan.args.is_empty() { "–" } @else { code { (arguments(&job.plan.args)) } } }
+            dt { (context.text("Arguments", "參數")) } dd { @if job.plan.args.is_empty() { "–" } @else { code { (arguments(&shown_arguments(&job.plan.args))) } } }
             dt { (context.text("Highest parallelism", "最大平行度")) } dd { (parallelism) }
             dt { (context.text("Slots needed", "所需 slot")) } dd { (slots) }
         }
