@@ -10,8 +10,9 @@ use perennial_commands::args::{
     ChaosBackend, ChaosCommand, ChaosExplore, ChaosRun, Cli, Command, Format, Global, Output,
 };
 use perennial_commands::{Exit, Failure, output, settings};
+use perennial_types::config::secret::{MASK, shown_arguments};
 use perennial_types::config::shown;
-use perennial_types::planted;
+use perennial_types::{planted, private};
 
 use crate::backend::{Compose, relay, word};
 use crate::conclusion::{Conclusion, announce};
@@ -136,6 +137,15 @@ fn replay(directory: &Path, output: Output, global: &Global, plan_script: PlanSc
             run.flags.join(" ")
         ))
     })?;
+    if options.workload.args.iter().any(|argument| argument.contains(MASK)) {
+        return Err(usage(anyhow!(
+            "cannot replay the test, because {RUN} does not record the passwords in the job's arguments; fill them \
+            in, and run: perennial chaos run {} --seed {} {}",
+            directory.join(SCENARIO).display(),
+            run.seed,
+            run.flags.join(" ")
+        )));
+    }
     find_project(&mut options)?;
     run_all(
         &[scenario],
@@ -314,6 +324,7 @@ pub(crate) fn prepare(configured: &Configured, seed: u64, job: &Job, options: &C
         let directory = made
             .find(|made| !made.as_ref().is_err_and(|error| error.kind() == ErrorKind::AlreadyExists))
             .context("internal error: there is no unused name for the run's directory")??;
+        private::restrict(&directory);
         let (version, started_ms) = (perennial_base::version::full().to_owned(), perennial_base::unix_ms());
         let run = Run {
             scenario: scenario.name.clone(),
@@ -366,7 +377,10 @@ fn flags(options: &ChaosRun) -> Vec<String> {
     flags.extend(options.workload.at_least_once.then(|| "--at-least-once".to_owned()));
     flags.extend(options.untimed.then(|| "--untimed".to_owned()));
     flags.extend(
-        (!options.workload.args.is_empty()).then(|| "--".to_owned()).into_iter().chain(options.workload.args.clone()),
+        (!options.workload.args.is_empty())
+            .then(|| "--".to_owned())
+            .into_iter()
+            .chain(shown_arguments(&options.workload.args)),
     );
     flags
 }

@@ -82,6 +82,7 @@ impl Job {
     /// The executable with the script attached, so that the script reaches every machine.
     fn of_script(executable: &Path, path: &Path, sql: Sql, options: &ChaosRun) -> Result<Self> {
         let directory = tempfile::tempdir()?;
+        perennial_types::private::restrict(directory.path());
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let script = directory.path().join(&name);
         fs::copy(path, &script).with_context(|| format!("cannot read {}", path.display()))?;

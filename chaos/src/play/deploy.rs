@@ -1,10 +1,10 @@
 //! The `deploy` steps. In a scenario that has one, the verified job is a deployment.
 
-use std::fs;
+use std::io::Write;
 
 use anyhow::{Context, ensure};
-use perennial_types::JobId;
 use perennial_types::deployment::RevisionOutcome;
+use perennial_types::{JobId, private};
 use serde_json::{Value, json};
 
 use super::Play;
@@ -123,7 +123,7 @@ impl Play<'_> {
             "initial-savepoint": savepoint,
         });
         let path = self.scratch.join("deployment.yaml");
-        fs::write(&path, format!("{file:#}")).context("cannot write the job file")?;
+        private::create(&path).and_then(|mut to| write!(to, "{file:#}")).context("cannot write the job file")?;
         let printed = self.run(self.perennial().args(["deploy", "-o", "json"]).args(change.map(|_| "-d")).arg(path))?;
         let printed = printed.map_err(|error| Stop::Failed(format!("`perennial deploy` failed: {error:#}")))?;
         Ok(json_in(&printed)

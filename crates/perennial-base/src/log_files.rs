@@ -1,10 +1,12 @@
 //! The log of a process as files: rolled by size, and read by those who cannot see its standard error.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
+
+use perennial_types::private;
 
 use crate::line_queue::{Kind, LineQueue, LineWriter};
 
@@ -42,7 +44,7 @@ impl LogFiles {
     /// Begins or goes on with the files `perennial-<name>.log` and `.out`, or with a number behind the name when another process
     /// that lives has these. `kept` files that were rolled stay of each.
     pub fn open(dir: &Path, name: &str, kept: u32) -> io::Result<Self> {
-        fs::create_dir_all(dir)?;
+        private::create_dir_all(dir, dir)?;
         let plain = |c: char| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '_' };
         let wanted = format!("{PREFIX}{}", name.chars().map(plain).collect::<String>());
         let (name, lock) = claim(dir, &wanted)?;
@@ -113,8 +115,7 @@ impl LogFiles {
 fn claim(dir: &Path, wanted: &str) -> io::Result<(String, File)> {
     for number in 1..=SAME_NAME_MAX {
         let name = if number == 1 { wanted.to_owned() } else { format!("{wanted}-{number}") };
-        let lock =
-            OpenOptions::new().write(true).create(true).truncate(false).open(dir.join(format!(".{name}.lock")))?;
+        let lock = private::file().write(true).create(true).truncate(false).open(dir.join(format!(".{name}.lock")))?;
         match lock.try_lock() {
             Ok(()) => return Ok((name, lock)),
             Err(fs::TryLockError::WouldBlock) => {}
@@ -138,8 +139,13 @@ struct Rolling {
 
 impl Rolling {
     fn open(path: PathBuf, kept: u32, bytes_max: u64) -> io::Result<Self> {
-        let file = OpenOptions::new().create(true).append(true).open(&path)?;
-        Ok(Self { size: file.metadata()?.len(), path, file, kept, bytes_max })
+        let file = private::append(&path)?;
+        let rolling = Self { size: file.metadata()?.len(), path, file, kept, bytes_max };
+        (1..=kept)
+            .map(|number| rolling.numbered(number))
+            .take_while(|it| it.exists())
+            .for_each(|it| private::restrict(&it));
+        Ok(rolling)
     }
 
     fn write(&mut self, line: &[u8]) -> io::Result<()> {
@@ -161,7 +167,7 @@ impl Rolling {
     }
 
     fn begin(&mut self) -> io::Result<()> {
-        self.file = OpenOptions::new().create(true).append(true).open(&self.path)?;
+        self.file = private::append(&self.path)?;
         self.size = self.file.metadata()?.len();
         Ok(())
     }

@@ -1,12 +1,13 @@
 //! One process, watched from outside.
 
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use perennial_types::private;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// A child process whose output goes to a file.
@@ -37,7 +38,7 @@ pub struct Usage {
 impl Process {
     /// Starts `command` with its output appended to `log`.
     pub fn start(name: &str, mut command: Command, log: &Path) -> Result<Process> {
-        let output = File::options().create(true).append(true).open(log).with_context(|| log.display().to_string())?;
+        let output = private::append(log).with_context(|| log.display().to_string())?;
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         let started = Instant::now();
         let child = command.spawn().with_context(|| format!("cannot start {name}: {command:?}"))?;

@@ -14,7 +14,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use perennial_types::local_path;
+use perennial_types::{local_path, private};
 
 pub use cluster::ClusterFiles;
 pub use jobmanager::{AtJobManager, CHECKPOINTS_PATH, marked_directory};
@@ -159,7 +159,7 @@ fn sync_directory(path: &Path) -> io::Result<()> {
 
 /// Writes a file, and returns it with its last bytes not synced yet.
 fn write_paced(path: &Path, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<File> {
-    let file = File::create(path).map_err(failed("create", path))?;
+    let file = private::create(path).map_err(failed("create", path))?;
     let is_here = !is_remote(&file);
     let mut file = BufWriter::with_capacity(GATHER_BYTES, file);
     let (mut written, mut unsynced, mut took) = (0, 0, Duration::ZERO);
@@ -196,7 +196,7 @@ impl Storage for LocalDirectory {
     fn put(&self, path: &str, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()> {
         let path = self.place(path)?;
         let directory = path.parent().unwrap_or(&self.root);
-        fs::create_dir_all(directory).map_err(failed("create", directory))?;
+        private::create_dir_all(&self.root, directory).map_err(failed("create", directory))?;
         let mut unfinished = path.clone().into_os_string();
         unfinished.push(".tmp");
         let unfinished = PathBuf::from(unfinished);
@@ -238,8 +238,8 @@ impl Storage for LocalDirectory {
         let path = self.place(path)?;
         let Ok(there) = local_path(address) else { return Ok(false) };
         let directory = path.parent().unwrap_or(&self.root);
-        fs::create_dir_all(directory).map_err(failed("create", directory))?;
-        Ok(fs::hard_link(there, path).is_ok())
+        private::create_dir_all(&self.root, directory).map_err(failed("create", directory))?;
+        Ok(fs::hard_link(there, &path).inspect(|()| private::restrict(&path)).is_ok())
     }
 
     fn is_durable(&self) -> bool {

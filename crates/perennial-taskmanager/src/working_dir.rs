@@ -11,13 +11,13 @@
 //! <dir>/output/<job>          output of the last ended jobs
 //! ```
 
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use perennial_types::{ClusterId, JobId, LeaderEpoch, TaskManagerId};
+use perennial_types::{ClusterId, JobId, LeaderEpoch, TaskManagerId, private};
 
 use crate::settings::Settings;
 
@@ -91,8 +91,11 @@ impl WorkingDir {
         if settings.working_dir.is_some() {
             check_owner(&path)?;
         }
-        for dir in [path.clone(), path.join("artifacts"), path.join("executors"), path.join("output")] {
-            fs::create_dir_all(&dir).map_err(unusable(&dir))?;
+        private::create_dir_all(&path, &path).map_err(unusable(&path))?;
+        for dir in ["artifacts", "executors", "output"].map(|name| path.join(name)) {
+            private::create_dir_all(&path, &dir).map_err(unusable(&dir))?;
+            // Earlier releases created it with the umask.
+            private::restrict(&dir);
         }
         // Job state may contain secrets.
         let state = path.join("checkpoints");
@@ -110,7 +113,9 @@ impl WorkingDir {
         let id = match (&settings.resource_id, fs::read_to_string(&id_file)) {
             (None, Ok(kept)) if !kept.trim().is_empty() => kept.trim().to_owned(),
             _ => {
-                fs::write(&id_file, &wanted).map_err(unusable(&id_file))?;
+                private::create(&id_file)
+                    .and_then(|mut file| file.write_all(wanted.as_bytes()))
+                    .map_err(unusable(&id_file))?;
                 wanted
             }
         };
@@ -143,7 +148,7 @@ impl WorkingDir {
     /// Remembers the leader that is followed, for a TaskManager that adopts this one's executors.
     pub(crate) fn follow(&self, cluster: ClusterId, epoch: LeaderEpoch) -> io::Result<()> {
         let partial = self.path.join("followed.json.partial");
-        fs::write(&partial, serde_json::to_vec(&Followed { cluster, epoch })?)?;
+        private::create(&partial)?.write_all(&serde_json::to_vec(&Followed { cluster, epoch })?)?;
         fs::rename(partial, self.path.join(FOLLOWED))
     }
 
@@ -193,7 +198,7 @@ fn check_owner(dir: &Path) -> Result<(), WorkingDirError> {
 fn lock(dir: &Path) -> Result<File, WorkingDirError> {
     let path = dir.join(LOCK);
     let unusable = |source| WorkingDirError::Unusable { path: path.clone(), source };
-    let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
+    let mut file = private::file().read(true).write(true).create(true).truncate(false).open(&path);
     let file = file.as_mut().map_err(|error| unusable(io::Error::new(error.kind(), error.to_string())))?;
     match file.try_lock() {
         Ok(()) => {}

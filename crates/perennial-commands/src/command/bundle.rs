@@ -12,7 +12,7 @@ use anyhow::Context;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use perennial_client::Client;
-use perennial_types::Configuration;
+use perennial_types::{Configuration, private};
 use serde_json::Value;
 
 use super::survey;
@@ -89,7 +89,10 @@ pub(crate) async fn run(file: Option<PathBuf>, global: &Global, config: &Configu
     }
     drop(shown);
     let contents = bundle.finish().with_context(written)?;
-    output::line(format_args!("{contents}\n\nwrote {}; secret options are masked, but logs are not", file.display()))?;
+    output::line(format_args!(
+        "{contents}\n\nwrote {}; passwords are masked, but logs may contain whatever jobs print",
+        file.display()
+    ))?;
     Ok(Exit::Done)
 }
 
@@ -104,7 +107,8 @@ struct Bundle {
 
 impl Bundle {
     fn create(file: &Path, at: u64) -> io::Result<Self> {
-        Ok(Self { archive: GzEncoder::new(File::create_new(file)?, Compression::fast()), at, contents: Vec::new() })
+        let file = private::file().write(true).create_new(true).open(file)?;
+        Ok(Self { archive: GzEncoder::new(file, Compression::fast()), at, contents: Vec::new() })
     }
 
     /// Notes that something is not there.
@@ -160,7 +164,7 @@ fn header(name: &str, size: usize, at: u64) -> [u8; BLOCK] {
     };
     let name = format!("perennial-debug/{}", name.get(name.len().saturating_sub(80)..).unwrap_or("unnamed"));
     put(0, &name);
-    put(100, "0000644\x00" /* mode */);
+    put(100, "0000640\x00" /* mode */);
     put(108, "0000000\x000000000\x00" /* user and group */);
     put(124, &format!("{size:011o}\0{at:011o}\0        0"));
     put(257, "ustar\x0000");

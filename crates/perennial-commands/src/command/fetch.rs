@@ -1,7 +1,6 @@
 //! Files from elsewhere: over HTTP, in the clear or with TLS, and out of object stores.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,8 +10,8 @@ use anyhow::{Context, Result, bail, ensure};
 use perennial_security::rustls::crypto::ring;
 use perennial_security::web_authorities;
 use perennial_state::Places;
-use perennial_types::Configuration;
 use perennial_types::config::options;
+use perennial_types::{Configuration, private};
 use ureq::http::{StatusCode, Uri};
 use ureq::tls::{Certificate, TlsConfig};
 use ureq::{Agent, ResponseExt};
@@ -54,7 +53,10 @@ fn from_store(places: &Places, address: &str, to: &Path, bytes_max: u64) -> Resu
     let storage = places.open(directory)?;
     // Files come as a whole: the first byte too many is asked for before memory is taken.
     ensure!(storage.get(name, Some(bytes_max..bytes_max + 1)).is_err(), "{address} {}", too_large(bytes_max));
-    std::fs::write(to, storage.get(name, None)?).with_context(|| format!("cannot write {}", to.display()))
+    let content = storage.get(name, None)?;
+    private::create(to)
+        .and_then(|mut file| file.write_all(&content))
+        .with_context(|| format!("cannot write {}", to.display()))
 }
 
 fn is_https(uri: &Uri) -> bool {
@@ -96,7 +98,7 @@ fn from_server(agent: &Agent, uri: Uri, to: &Path, bytes_max: u64) -> Result<()>
         bail!("the server redirects from HTTPS to the insecure URL {next}");
     }
     ensure!(response.status() == StatusCode::OK, "the server responded with {}", response.status());
-    let mut file = File::create(to).with_context(|| format!("cannot write {}", to.display()))?;
+    let mut file = private::create(to).with_context(|| format!("cannot write {}", to.display()))?;
     let mut body = response.into_body().into_reader().take(bytes_max.saturating_add(1));
     let size =
         io::copy(&mut body, &mut file).with_context(|| format!("cannot download the file to {}", to.display()))?;

@@ -3,11 +3,11 @@
 //! Standard output and error are one file that the TaskManager opened for appending. When it is full it is renamed to
 //! `….1`, over an older one, and both descriptors are turned to a new file: no line is lost and user code notices nothing.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-use perennial_types::ByteSize;
+use perennial_types::{ByteSize, private};
 use rustix::stdio::{dup2_stderr, dup2_stdout};
 
 /// The output file of this process, if it has one.
@@ -39,7 +39,7 @@ fn roll(path: &PathBuf) -> io::Result<()> {
     let mut older = path.clone().into_os_string();
     older.push(".1");
     fs::rename(path, older)?;
-    let file = OpenOptions::new().create(true).append(true).open(path)?;
+    let file = private::append(path)?;
     dup2_stdout(&file)?;
     dup2_stderr(&file)?;
     Ok(())

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::sync::Arc;
 
-use perennial_types::KeyGroupRange;
+use perennial_types::{KeyGroupRange, private};
 
 use super::file::Tail;
 use super::{END_MAGIC, Entry, Filter, MAGIC, ROW_BYTES, RUN_VERSION, Rank, Run, RunFile};
@@ -99,7 +99,8 @@ impl RunWriter {
     /// A run for at most so many entries.
     pub(crate) fn new(home: &StateHome, entries_max: u64, shape: RunShape) -> io::Result<Self> {
         let place = home.directory.new_file()?;
-        let file = File::create_new(&place.path).map_err(|error| place.cannot_write(error))?;
+        let file = private::file().read(true).write(true).create_new(true).open(&place.path);
+        let file = file.map_err(|error| place.cannot_write(error))?;
         Ok(Self {
             place,
             file,

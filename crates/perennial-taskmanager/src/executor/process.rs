@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
@@ -14,7 +14,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use perennial_types::config::options;
-use perennial_types::with_port;
+use perennial_types::{private, with_port};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 use tokio::net::unix::pipe;
@@ -152,7 +152,7 @@ impl Process {
         stdout: &Path,
         environment: Vec<(OsString, OsString)>,
     ) -> io::Result<Self> {
-        let output = OpenOptions::new().create(true).append(true).open(stdout)?;
+        let output = private::append(stdout)?;
         let mut command = Command::new(program);
         command.arg("exec").arg("--spec").arg(spec).env_clear().process_group(0);
         command.envs(environment);
