@@ -28,7 +28,7 @@ pub fn is_interrupted() -> bool {
 
 /// Prints a question and waits for a line.
 pub(crate) fn ask(question: &str) -> Result<String> {
-    eprint!("{question} ");
+    eprint!("{} ", perennial_types::terminal::message(question));
     let (answer, answered) = sync_channel(1);
     // Reading cannot be cancelled. After Ctrl-C the thread ends with the process.
     std::thread::Builder::new().spawn(move || answer.send(std::io::stdin().lines().next()))?;

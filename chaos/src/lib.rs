@@ -9,6 +9,10 @@
 //! ```
 //! Playing only writes evidence. Checks are pure functions of it, so a stored run can be judged again.
 
+// Replaces the standard macro, so that every message is escaped and masked.
+#[macro_use(eprintln)]
+extern crate perennial_types;
+
 mod backend;
 mod check;
 mod clients;

@@ -44,6 +44,8 @@ mod logs;
 mod members;
 mod metrics;
 mod partitions;
+#[cfg(feature = "sql")]
+mod privacy;
 mod programs;
 mod prometheus;
 mod provisioning;
@@ -58,6 +60,7 @@ mod restores;
 mod s3;
 mod savepoints;
 mod security;
+mod sessions;
 #[cfg(feature = "sql")]
 mod sql;
 #[cfg(feature = "sql")]

@@ -8,12 +8,14 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use perennial_types::config::secret::shown_text;
+use perennial_types::terminal::message;
 use tracing::{Metadata, info};
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{LevelFilter, filter_fn};
 use tracing_subscriber::fmt::format::{DefaultFields, Writer, debug_fn};
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
-use tracing_subscriber::fmt::{FormatFields, layer};
+use tracing_subscriber::fmt::{FormatFields, MakeWriter, layer};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
@@ -85,12 +87,36 @@ const QUIET: &str = "openraft=off,kube_client=off";
 /// Target of events that are lines a job has printed. They have a file of their own, too.
 pub const OUTPUT: &str = "perennial::output";
 
-/// Fields of spans as files have them. Layers share what formatters of one type have made, and a terminal's is in colour.
-struct Plain(DefaultFields);
+/// Formats fields without passwords and control characters. The colours of the rest of a line are unaffected.
+struct Printable;
 
-impl<'writer> FormatFields<'writer> for Plain {
-    fn format_fields<R: RecordFields>(&self, writer: Writer<'writer>, fields: R) -> std::fmt::Result {
-        self.0.format_fields(writer, fields)
+impl<'writer> FormatFields<'writer> for Printable {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&message(&text))
+    }
+}
+
+/// Writes JSON events without passwords and control characters.
+struct PrintableJson<W>(W);
+
+impl<W: Write> Write for PrintableJson<W> {
+    /// The formatter gives each event in one piece.
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        self.0.write_all(message(&String::from_utf8_lossy(event)).as_bytes()).map(|()| event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+impl<'a, M: MakeWriter<'a>> MakeWriter<'a> for PrintableJson<M> {
+    type Writer = PrintableJson<M::Writer>;
+
+    fn make_writer(&'a self) -> Self::Writer {
+        PrintableJson(self.0.make_writer())
     }
 }
 
@@ -186,21 +212,22 @@ pub fn init(level: &str, format: LogFormat, files: Option<LogFiles>, stderr: Std
         how => Some(to_stderr(how).map_err(InitError::Stderr)?),
     };
     let stderr = stderr.map(|writer| match format {
-        LogFormat::Text => layer().with_writer(writer).with_ansi(colour).boxed(),
-        LogFormat::Json => layer().with_writer(writer).json().flatten_event(true).boxed(),
+        LogFormat::Text => layer().fmt_fields(Printable).with_writer(writer).with_ansi(colour).boxed(),
+        LogFormat::Json => layer().with_writer(PrintableJson(writer)).json().flatten_event(true).boxed(),
     });
     let in_files = files.as_ref().map(|files| {
         let log = files.writer(Kind::Log);
         let log = match format {
-            LogFormat::Text => {
-                layer().fmt_fields(Plain(DefaultFields::new())).with_writer(log).with_ansi(false).boxed()
-            }
-            LogFormat::Json => layer().with_writer(log).json().flatten_event(true).boxed(),
+            LogFormat::Text => layer().fmt_fields(Printable).with_writer(log).with_ansi(false).boxed(),
+            LogFormat::Json => layer().with_writer(PrintableJson(log)).json().flatten_event(true).boxed(),
         };
         let is_output = |event: &Metadata<'_>| event.target() == OUTPUT;
         let output = layer().with_writer(files.writer(Kind::Output)).with_ansi(false).without_time();
         // The line alone, as the job has printed it.
-        let line = debug_fn(|to, field, text| if field.name() == "message" { write!(to, "{text:?}") } else { Ok(()) });
+        let line = debug_fn(|to, field, text| match field.name() {
+            "message" => to.write_str(&shown_text(&format!("{text:?}"))),
+            _ => Ok(()),
+        });
         let output = output.with_level(false).with_target(false).fmt_fields(line);
         log.and_then(output.with_filter(filter_fn(is_output)))
     });
@@ -229,6 +256,21 @@ mod tests {
         assert!(error.contains("`debgu` is not a log level"), "{error}");
         let error = "xml".parse::<LogFormat>().unwrap_err().to_string();
         assert_eq!(error, "`xml` is not a log format: expected `text` or `json` (log.format)");
+    }
+
+    #[test]
+    fn events_have_no_passwords_and_no_control_characters() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let open = || std::sync::Arc::new(File::options().append(true).open(file.path()).unwrap());
+        let text = layer().fmt_fields(Printable).with_writer(open()).with_ansi(false);
+        let json = layer().with_writer(PrintableJson(open())).json();
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(text).with(json), || {
+            tracing::warn!(job = %"a\x1b[2J\u{202e}", "cannot reach http://me:hunter2@host");
+        });
+        let log = std::fs::read_to_string(file.path()).unwrap();
+        for expected in [r"a\u001b[2J\u202e", "http://me:******@host"] {
+            assert_eq!(log.matches(expected).count(), 2, "{log}");
+        }
     }
 
     #[tokio::test]

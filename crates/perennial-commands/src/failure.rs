@@ -127,7 +127,9 @@ impl Failure {
 
     /// Prints the error with all its causes and the next step, and gives the exit code.
     pub fn report(&self) -> Exit {
-        eprintln!("{}", output::highlight(&self.to_string(), &std::io::stderr()));
+        // The crate's own macro would escape the colours.
+        let text = perennial_types::terminal::message(&self.to_string());
+        std::eprintln!("{}", output::highlight(&text, &std::io::stderr()));
         self.exit
     }
 }

@@ -3,6 +3,10 @@
 //! The processes of a cluster are in the crate `perennial-cli`, so that a change to them does not compile the commands
 //! again.
 
+// Replaces the standard macro, so that every message is escaped and masked.
+#[macro_use(eprintln)]
+extern crate perennial_types;
+
 pub mod args;
 mod command;
 pub mod demo;

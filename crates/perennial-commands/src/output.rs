@@ -1,6 +1,7 @@
-//! What several listings need: tables, JSON, times.
+//! What commands print: tables, JSON, times. Control characters are escaped here, so callers pass users' text as it is.
 
 use perennial_types::civil;
+use perennial_types::terminal::{printable, printable_line};
 use std::io::{self, IsTerminal, Write};
 
 use serde::Serialize;
@@ -10,10 +11,7 @@ use crate::failure::Failure;
 
 /// Prints a line to standard output. A reader that went away (`| head`) is no error.
 pub fn line(text: impl std::fmt::Display) -> Result<(), Failure> {
-    match writeln!(io::stdout(), "{text}") {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(anyhow::Error::from(error).into()),
-        _ => Ok(()),
-    }
+    write(&printable(&format!("{text}\n"))).map(drop)
 }
 
 /// Prints an answer in the form that was asked for: `names` are for scripts, `answer` is for programs, `table` for people.
@@ -33,20 +31,28 @@ pub(crate) fn render<N: std::fmt::Display>(
     answer: &impl Serialize,
     table: impl FnOnce() -> String,
 ) -> Result<String, Failure> {
+    let json = || serde_json::to_string_pretty(answer).map_err(anyhow::Error::from);
     let text = match format {
         Format::Table | Format::Wide => table(),
-        Format::Json => serde_json::to_string_pretty(answer).map_err(anyhow::Error::from)?,
-        Format::Yaml => serde_saphyr::to_string(answer).map_err(anyhow::Error::from)?.trim_end().to_owned(),
-        Format::Name => return Ok(names.into_iter().map(|name| format!("{name}\n")).collect()),
+        Format::Json => json()?,
+        Format::Yaml => {
+            let yaml = serde_saphyr::to_string(answer).map_err(anyhow::Error::from)?;
+            // An escape would change a scalar without quotes. JSON is YAML too, and quotes every string.
+            if printable(&yaml) == yaml { yaml.trim_end().to_owned() } else { json()? }
+        }
+        Format::Name => {
+            return Ok(names.into_iter().map(|name| format!("{}\n", printable_line(&name.to_string()))).collect());
+        }
     };
     Ok(text + "\n")
 }
 
-/// Colours the verdict or `error` before the first colon of a text, if `stream` is a terminal and `NO_COLOR` is not set.
+/// Escapes a text, and colours the verdict or `error` before its first colon, if `stream` is a terminal and `NO_COLOR` is not set.
 pub(crate) fn highlight(text: &str, stream: &dyn IsTerminal) -> String {
     let variable = |name| std::env::var_os(name).unwrap_or_default();
     let has_colour = stream.is_terminal() && variable("NO_COLOR").is_empty() && variable("TERM") != "dumb";
-    if has_colour { coloured(text) } else { text.to_owned() }
+    let text = printable(text);
+    if has_colour { coloured(&text) } else { text.into_owned() }
 }
 
 fn coloured(text: &str) -> String {
@@ -54,7 +60,11 @@ fn coloured(text: &str) -> String {
         Some((label @ ("healthy" | "alive"), rest)) => (label, 32, rest),
         Some((label @ "degraded", rest)) => (label, 33, rest),
         Some((label @ ("unavailable" | "error"), rest)) => (label, 31, rest),
-        _ => return text.to_owned(),
+        _ => {
+            // The verdict of a stale status is in its second line.
+            let stale = text.split_once('\n').filter(|_| text.starts_with("stale:"));
+            return stale.map_or_else(|| text.to_owned(), |(first, rest)| format!("{first}\n{}", coloured(rest)));
+        }
     };
     format!("\x1b[1;{colour}m{label}:\x1b[0m{rest}")
 }
@@ -64,10 +74,24 @@ pub fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// Prints text of a process as it is. `false` when nobody reads it any more.
+/// Prints a text without adding a line feed. `false` when nobody reads it any more.
 pub(crate) fn text(bytes: &[u8]) -> Result<bool, Failure> {
+    write(&printable(&String::from_utf8_lossy(bytes)))
+}
+
+/// The same with a coloured verdict.
+pub(crate) fn highlighted(text: &str) -> Result<bool, Failure> {
+    write(&highlight(text, &io::stdout()))
+}
+
+/// Clears the terminal.
+pub(crate) fn clear_screen() -> Result<bool, Failure> {
+    write("\x1b[H\x1b[2J\n")
+}
+
+fn write(text: &str) -> Result<bool, Failure> {
     let mut out = io::stdout();
-    match out.write_all(bytes).and_then(|()| out.flush()) {
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(anyhow::Error::from(error).into()),
         written => Ok(written.is_ok()),
     }
@@ -103,7 +127,7 @@ impl<W: Write> Progress<W> {
     /// Shows this instead of what was shown before. A terminal that is gone is no error.
     pub fn show(&mut self, text: &str) {
         let Some(to) = self.to.as_mut().filter(|_| self.shown != text) else { return };
-        _ = write!(to, "\r{text}\x1b[K").and_then(|()| to.flush());
+        _ = write!(to, "\r{}\x1b[K", printable_line(text)).and_then(|()| to.flush());
         text.clone_into(&mut self.shown);
     }
 }
@@ -116,6 +140,7 @@ impl<W: Write> Drop for Progress<W> {
 
 /// A table without lines, its columns two spaces apart: readable, and easy to cut with other tools.
 pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let rows = rows.into_iter().map(|row| row.map(|cell| printable_line(&cell).into_owned()));
     let rows: Vec<[String; N]> = std::iter::once(header.map(str::to_owned)).chain(rows).collect();
     let mut widths = [0; N];
     for row in &rows {
@@ -202,6 +227,17 @@ mod tests {
     }
 
     #[test]
+    fn users_text_stays_text_in_every_format() {
+        let name = "a\x1b[2J\n\u{202e}";
+        assert_eq!(table(["NAME"], [[name.to_owned()]]), "NAME\na\\u001b[2J\\n\\u202e");
+        assert_eq!(highlight("error: \x1b[2J", &tempfile::tempfile().unwrap()), r"error: \u001b[2J");
+        for name in [name, "a\u{202e}b", "a\u{9b}b"] {
+            let yaml = render(Format::Yaml, [name], &[name], String::new).ok().unwrap();
+            assert_eq!(serde_saphyr::from_str::<Vec<String>>(&printable(&yaml)).unwrap(), [name]);
+        }
+    }
+
+    #[test]
     fn thousands_are_separated() {
         assert_eq!([0, 999, 1000, 1_234_567].map(thousands), ["0", "999", "1,000", "1,234,567"]);
     }
@@ -210,6 +246,7 @@ mod tests {
     fn verdicts_and_errors_are_coloured_only_on_a_terminal() {
         assert_eq!(coloured("degraded: a: b"), "\x1b[1;33mdegraded:\x1b[0m a: b");
         assert_eq!(coloured("stale: a"), "stale: a");
+        assert_eq!(coloured("stale: a\nhealthy: b"), "stale: a\n\x1b[1;32mhealthy:\x1b[0m b");
         assert_eq!(highlight("error: a", &tempfile::tempfile().unwrap()), "error: a");
     }
 }

@@ -8,6 +8,10 @@
 //! Start with [`operator`] (what operators are to each other), then `task.rs` and `slot.rs` (what runs them) and
 //! [`executor`] (the process around them).
 
+// Replaces the standard macro, so that every message is escaped and masked.
+#[macro_use(eprintln)]
+extern crate perennial_types;
+
 pub mod operator;
 pub mod operators;
 pub mod vertex;

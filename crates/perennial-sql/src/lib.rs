@@ -2,6 +2,10 @@
 //!
 //! [`SqlProgram`] and the items of [`functions`] are stable. All else is internal to the `perennial` binary.
 
+// Replaces the standard macro, so that every message is escaped and masked.
+#[macro_use(eprintln)]
+extern crate perennial_types;
+
 pub mod connect;
 mod declaration;
 mod definition;

@@ -24,6 +24,10 @@
 //! each vertex becomes a chain of operators from `perennial-runtime`. Nothing here opens a connection, and no async
 //! runtime is linked.
 
+// Replaces the standard macro, so that every message is escaped and masked.
+#[macro_use(eprintln)]
+extern crate perennial_types;
+
 extern crate self as perennial;
 
 /// Has the linker take mimalloc, whose `malloc` then takes the place of the C library's.

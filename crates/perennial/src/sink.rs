@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use perennial_runtime::operators::{Prepared, Sink, TwoPhaseSink};
 use perennial_runtime::{TaskContext, UserError};
+use perennial_types::terminal::write_records;
 use perennial_types::{CheckpointId, lock};
 
 /// Prints lines to standard output.
@@ -42,9 +43,7 @@ impl<T: Debug + 'static> Sink<T> for PrintSink {
             self.lines.push(b'\n');
         }
         // One lock for the batch: lines of subtasks do not mix.
-        let mut out = stdout().lock();
-        out.write_all(&self.lines)?;
-        Ok(out.flush()?)
+        Ok(write_records(stdout().lock(), &self.lines)?)
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) async fn run(live: bool, endpoints: &[String], config: &Configuration
     let mut worst = Exit::Done;
     for (_, answer) in Client::new(endpoints, config.get(&options::CLIENT_TIMEOUT))?.survey().await {
         let (exit, text) = verdict(&answer?, live);
-        output::line(output::highlight(&text, &std::io::stdout()))?;
+        output::highlighted(&format!("{text}\n"))?;
         if exit != Exit::Done {
             worst = exit;
         }

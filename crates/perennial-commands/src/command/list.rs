@@ -1,6 +1,7 @@
 //! `perennial list`, with Flink's lines.
 
 use perennial_client::{Ask, JobSummary, StateAge, query};
+use perennial_types::terminal::printable_line;
 use perennial_types::{Configuration, JobStatus};
 use serde_json::{Value, json};
 
@@ -139,7 +140,8 @@ fn lines(jobs: &[JobSummary], wanted: Wanted) -> Vec<String> {
         }
         lines.push(title.to_owned());
         for job in of_part {
-            lines.push(format!("{} : {} : {} ({})", output::flink_date(job.start_ms), job.job, job.name, job.status));
+            let name = printable_line(&job.name);
+            lines.push(format!("{} : {} : {name} ({})", output::flink_date(job.start_ms), job.job, job.status));
             if job.restarts > 0 {
                 let times = output::counted(job.restarts.into(), "time");
                 lines.push(format!("    restarted {times}: perennial exceptions {} shows why", job.job));

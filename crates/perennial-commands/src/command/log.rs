@@ -111,10 +111,13 @@ pub(crate) async fn tail(
             Ok(Some((_, size))) if size < offset => offset = 0,
             Ok(Some((bytes, _))) => {
                 is_away = false;
+                // A part may end within a character, which the next read then gets as a whole.
+                let end = bytes.iter().rposition(|byte| *byte == b'\n').map_or(bytes.len(), |at| at + 1);
+                let bytes = bytes.get(..end).unwrap_or_default();
                 offset += bytes.len() as u64;
                 match bytes.is_empty() {
                     true => tokio::time::sleep(PAUSE).await,
-                    false => is_read = output::text(&bytes)?,
+                    false => is_read = output::text(bytes)?,
                 }
             }
             Err(failure) if !failure.is_unavailable() => return Err(failure),

@@ -35,7 +35,7 @@ pub(crate) async fn run(options: Status, global: &Global, config: &Configuration
         Some(limit) => wait(&client, options.stale, accepted, limit).await?,
         None => Seen::look(&client, options.stale).await?,
     };
-    output::text(seen.render(format)?.as_bytes())?;
+    output::highlighted(&seen.render(format)?)?;
     Ok(if limit.is_some() || seen.health.verdict() == Verdict::Healthy { Exit::Done } else { Exit::Degraded })
 }
 
@@ -46,14 +46,13 @@ async fn watch(client: &Client, stale: bool, format: Format) -> Result<Exit, Fai
     let show = async {
         loop {
             let text = match Seen::look(client, stale).await {
-                // Clears the screen first.
-                Ok(seen) if is_terminal => format!("\x1b[H\x1b[2J\n{}", seen.render(format)?),
+                Ok(seen) if is_terminal => output::clear_screen().and_then(|_| seen.render(format))?,
                 Ok(seen) if !format.is_for_people() => seen.render(format)?,
                 Ok(seen) => seen.summary() + "\n",
                 Err(error @ Unavailable::Denied { .. }) => format!("{error}\n"),
-                Err(error) => output::highlight(&format!("unavailable: {error}\n"), &std::io::stdout()),
+                Err(error) => format!("unavailable: {error}\n"),
             };
-            if !output::text(text.as_bytes())? {
+            if !output::highlighted(&text)? {
                 return Ok(Exit::Done);
             }
             tokio::time::sleep(WATCH_INTERVAL).await;
@@ -225,7 +224,7 @@ pub(super) fn stale_line(StateAge { from, applied, age_ms }: &StateAge, cluster:
 fn tables(seen: &Seen) -> String {
     let Seen { cluster, health, taskmanagers, jobs, age, .. } = seen;
     let mut parts: Vec<String> = age.iter().map(|age| stale_line(age, cluster)).collect();
-    parts.push(output::highlight(&seen.summary(), &std::io::stdout()) + &verdict::details(health));
+    parts.push(seen.summary() + &verdict::details(health));
     let id = cluster.cluster.map_or_else(|| "not bootstrapped".to_owned(), |cluster| cluster.to_string());
     let from = cluster.name_of(cluster.from);
     parts.push(format!("cluster {id}, as {from} sees it at Raft log index {}\n", cluster.applied));

@@ -6,6 +6,7 @@ use perennial::{RuntimeContext, Sink, UserError};
 use perennial_sql_expr::{DataType, Row, Timestamp, Value, Zone, text};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::Changes;
+use perennial_types::terminal::write_records;
 
 use super::columns::physical;
 use super::{ConnectorSpec, SINK_PARALLELISM, TableSink, Target};
@@ -63,7 +64,7 @@ impl Sink<Row> for Printer {
             writeln!(lines, "{}{}[{values}]", self.prefix, row.kind.symbol())?;
         }
         // One write for the batch, so that lines of subtasks do not mix.
-        let written = if self.to_stderr { stderr().write_all(&lines) } else { stdout().write_all(&lines) };
+        let written = if self.to_stderr { write_records(stderr(), &lines) } else { write_records(stdout(), &lines) };
         Ok(written?)
     }
 }

@@ -1,6 +1,7 @@
 //! A table with borders, whose rows arrive in batches.
 
 use perennial_sql_expr::{Field, Value, Zone};
+use perennial_types::terminal::printable_line;
 use unicode_width::UnicodeWidthStr;
 
 /// A longer value is printed in full, but does not widen its column further.
@@ -23,7 +24,7 @@ impl Grid {
         let cells =
             |row: &Vec<Value>| row.iter().zip(&self.columns).map(|(value, column)| self.cell(value, column)).collect();
         let rows: Vec<Vec<String>> = rows.map(cells).collect();
-        let header: Vec<String> = self.columns.iter().map(|column| printable(&column.name)).collect();
+        let header: Vec<String> = self.columns.iter().map(|column| printable_line(&column.name).into_owned()).collect();
         for row in rows.iter().chain([&header]) {
             self.widths.iter_mut().zip(row).for_each(|(width, cell)| *width = cell.width().clamp(*width, WIDTH_MAX));
         }
@@ -46,7 +47,7 @@ impl Grid {
     fn cell(&self, value: &Value, column: &Field) -> String {
         match value {
             Value::Null => "<NULL>".to_owned(),
-            _ => printable(&super::plain_text(value, &column.ty, &self.zone)),
+            _ => printable_line(&super::plain_text(value, &column.ty, &self.zone)).into_owned(),
         }
     }
 
@@ -62,11 +63,4 @@ impl Grid {
         }
         line + "|\n"
     }
-}
-
-/// Data must neither break a line nor control the terminal.
-fn printable(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    text.chars().for_each(|c| if c.is_control() { escaped.extend(c.escape_default()) } else { escaped.push(c) });
-    escaped
 }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use grid::Grid;
 use perennial_sql_expr::{DataType, Field, Row, SortField, SortKey, Value, Zone, text};
+use perennial_types::terminal::printable;
 
 /// A table holds rows back for this long, or until it has [`PENDING_ROWS_MAX`], to fit its columns to them.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
@@ -114,11 +115,12 @@ impl<'a> Printer<'a> {
                 Style::Materialized { .. } => self.materialize(row)?,
             }
         }
+        let mut lines = printable(&String::from_utf8_lossy(&lines)).into_owned();
         if self.pending.len() >= PENDING_ROWS_MAX || self.changed.is_some_and(|at| at.elapsed() >= REFRESH_INTERVAL) {
             self.changed = None;
-            lines.extend(self.refresh().into_bytes());
+            lines += &self.refresh();
         }
-        self.out.write_all(&lines)?;
+        self.out.write_all(lines.as_bytes())?;
         self.out.flush()
     }
 
