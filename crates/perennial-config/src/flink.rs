@@ -4,13 +4,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use perennial_types::config::{Origin, options};
+use perennial_types::config::{Misspelling, Origin, options};
 
 /// One a line, with the name of today behind an older one. See the head of the file.
 static OPTIONS: &str = include_str!("flink.txt");
 
 /// Families that only exist here: a key in them that nobody knows is a mistake, and no option of another program.
-const OURS: [&str; 10] = [
+const OURS: [&str; 9] = [
     "executor.",
     "jobmanager.backup.",
     "jobmanager.blobs.",
@@ -18,9 +18,30 @@ const OURS: [&str; 10] = [
     "jobmanager.raft.",
     "log.",
     "resourcemanager.provider.",
-    "security.tokens.",
     "taskmanager.artifact-cache.",
     "taskmanager.stdout.",
+];
+
+/// The keys that only SQL sessions read. A test of the planner compares them with its own.
+const SQL_KEYS: [&str; 18] = [
+    "execution.runtime-mode",
+    "sql-client.execution.result-mode",
+    "table.dml-sync",
+    "table.dynamic-table-options.enabled",
+    "table.exec.deduplicate.insert-update-after-sensitive-enabled",
+    "table.exec.emit.early-fire.enabled",
+    "table.exec.emit.late-fire.enabled",
+    "table.exec.legacy-cast-behaviour",
+    "table.exec.mini-batch.enabled",
+    "table.exec.resource.default-parallelism",
+    "table.exec.sink.nested-constraint-enforcer",
+    "table.exec.sink.not-null-enforcer",
+    "table.exec.sink.type-length-enforcer",
+    "table.exec.source.cdc-events-duplicate",
+    "table.exec.source.idle-timeout",
+    "table.exec.state.ttl",
+    "table.local-time-zone",
+    "table.sql-dialect",
 ];
 
 /// Flink's options that keep checkpoints short under back-pressure: unaligned checkpoints and buffer debloating.
@@ -87,6 +108,26 @@ pub(super) fn meaning(key: &str) -> Meaning {
     }
 }
 
+/// The keys that have an effect. Ignoring a misspelling of any other key changes nothing.
+static EFFECTIVE: LazyLock<Vec<&str>> = LazyLock::new(|| {
+    let older = known().filter_map(|(old, today)| today.map(|_| old));
+    options::all().map(|option| option.key).chain(older).chain(SQL_KEYS).collect()
+});
+
+/// Why the key of an option, of a cluster, a job or a SQL session, must be refused instead of ignored.
+pub fn misspelling(key: &str) -> Option<Misspelling<&'static str>> {
+    if EFFECTIVE.contains(&key) || NAMES.contains_key(key) || IN_FLIGHT_DATA.contains(&key) || reporter(key).is_some() {
+        return None;
+    }
+    let families = FAMILIES.iter().filter(|family| key.starts_with(**family));
+    let Some(family) = families.max_by_key(|family| family.len()) else {
+        return Misspelling::find(key, EFFECTIVE.iter().copied());
+    };
+    // `oss.endpoint` is a key of another file system, however close it is to `s3.endpoint`.
+    let relatives = EFFECTIVE.iter().copied().filter(|known| known.starts_with(family));
+    Misspelling::find(key, relatives).filter(|found| *found != Misspelling::Security)
+}
+
 /// Whether a key that nobody knows can only have been meant for Perennial.
 pub(super) fn is_ours(key: &str) -> bool {
     OURS.iter().any(|family| key.starts_with(family))
@@ -117,6 +158,11 @@ pub(super) fn asks_for_several_jobmanagers(key: &str, value: &str) -> bool {
         && !["", "none"].contains(&value.to_ascii_lowercase().as_str())
 }
 
+/// The name that a user has given a reporter, and the rest of the key. The options of `prom` are Perennial's own.
+fn reporter(key: &str) -> Option<(&str, &str)> {
+    key.strip_prefix("metrics.reporter.")?.split_once('.').filter(|(name, _)| *name != "prom")
+}
+
 /// What a file says of reporters, whose names are the user's: by name, class and port.
 #[derive(Debug, Default)]
 pub(super) struct Reporters(BTreeMap<String, BTreeMap<String, (String, Origin)>>);
@@ -124,8 +170,7 @@ pub(super) struct Reporters(BTreeMap<String, BTreeMap<String, (String, Origin)>>
 impl Reporters {
     /// Takes what is said of a reporter; not of the one whose name options of ours have.
     pub(super) fn take(&mut self, key: &str, value: &str, origin: &Origin) -> bool {
-        let said = key.strip_prefix("metrics.reporter.").and_then(|said| said.split_once('.'));
-        let Some((name, what)) = said.filter(|(name, _)| *name != "prom") else { return false };
+        let Some((name, what)) = reporter(key) else { return false };
         let reporter = self.0.entry(name.to_owned()).or_default();
         reporter.insert(what.to_owned(), (value.to_owned(), origin.clone()));
         true
@@ -156,6 +201,7 @@ mod tests {
     fn every_key_of_flink_has_a_meaning_and_older_names_are_of_options_that_exist() {
         for (key, today) in known() {
             assert!(options::find(key).is_none(), "{key} is an option");
+            assert_eq!(misspelling(key), None, "{key}");
             match today {
                 Some(today) => assert_eq!(meaning(key), Meaning::Option(options::find(today).unwrap().key), "{key}"),
                 None => assert_eq!(meaning(key), Meaning::Nothing, "{key}"),

@@ -12,9 +12,10 @@ mod yaml;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use perennial_types::config::{Configuration, Origin, SetError, options, shown};
+use perennial_types::config::{Configuration, Misspelling, Origin, SetError, options, shown};
 use perennial_types::with_port;
 
+pub use self::flink::misspelling;
 pub use self::text::decode_text;
 
 /// The variable that holds several options as YAML, as in Flink's images.
@@ -152,7 +153,10 @@ impl Loader {
             self.properties(text, true, origin, |value| expand::expanded(&value, &variables));
         }
         for (variable, value) in &variables {
-            let Some(name) = variable.strip_prefix(VARIABLE_PREFIX) else { continue };
+            let Some(name) = variable.strip_prefix(VARIABLE_PREFIX) else {
+                self.errors.extend(misspelled_prefix(variable));
+                continue;
+            };
             match options::all().find(|option| letters(option.key) == letters(name)) {
                 Some(option) => {
                     self.set(option.key, value, Origin::Environment { variable: variable.clone(), line: 0 });
@@ -256,6 +260,9 @@ impl Loader {
     }
 
     fn set(&mut self, key: &str, value: &str, origin: Origin) {
+        if let Err(error) = check_spelling(key, &origin) {
+            return self.errors.push(error.into());
+        }
         let today = match flink::meaning(key) {
             _ if self.reporters.take(key, value, &origin) => return,
             flink::Meaning::Option(today) => today,
@@ -286,8 +293,25 @@ impl Loader {
     }
 }
 
+/// Refuses a key that is a [`misspelling`].
+pub fn check_spelling(key: &str, origin: &Origin) -> Result<(), SetError> {
+    let nearest = match misspelling(key) {
+        None => return Ok(()),
+        Some(Misspelling::Of(intended)) => Some(intended),
+        Some(Misspelling::Security) => flink::nearest(key),
+    };
+    Err(SetError::UnknownKey { key: key.to_owned(), origin: origin.clone(), nearest })
+}
+
+/// Refuses a variable such as `PERENNIAL_REST__PORT`. Kubernetes sets `PERENNIAL_REST_PORT` for a service, so `__` is required.
+fn misspelled_prefix(variable: &str) -> Option<LoadError> {
+    let is_close = |key: &&str| matches!(Misspelling::find(variable, [variable_of(key)]), Some(Misspelling::Of(_)));
+    let intended = variable.contains("__").then(|| options::all().map(|option| option.key).find(is_close))??;
+    Some(LoadError::UnknownVariable { variable: variable.to_owned(), nearest: Some(intended) })
+}
+
 fn means_nothing(key: &str, origin: &Origin) -> String {
-    // Whole families of keys are ignored, and with them the typos of the options among them.
+    // A key of another file system, such as `s3p.endpoint`, may stand for one of S3.
     let meant = options::nearest(key).filter(|option| strsim::damerau_levenshtein(option, key) == 1);
     let hint = meant.map(|option| format!("; did you mean `{option}`?")).unwrap_or_default();
     format!("`{key}` ({origin}) is an option of Flink that has no effect here; ignored{hint}")

@@ -180,7 +180,8 @@ fn all_that_is_wrong_is_listed_together() {
     loader.flag("rest.port");
     refused(
         loader.finish(),
-        "bad value `x` for `rest.port` (config.yaml:2): expected a port, 0 to 65535\n\
+        "unknown key `rest.prot` (config.yaml:1); did you mean `rest.port`?\n\
+         bad value `x` for `rest.port` (config.yaml:2): expected a port, 0 to 65535\n\
          environment variable PERENNIAL__REST__PROT does not match any option; did you mean PERENNIAL__REST__PORT for `rest.port`?\n\
          `-D rest.port` is not an option: expected -D key=value",
     );
@@ -212,9 +213,10 @@ fn flink_properties_keep_inner_spaces_and_name_the_line() {
     assert_eq!(config.get(&options::JOBMANAGER_RPC_ADDRESS), "jm");
     let named = [("FLINK_PROPERTIES", "rest.address: ${POD}-$ZONE"), ("POD", "jm-2"), ("ZONE", "a")];
     assert_eq!(from_environment(&named).unwrap().config.get(&options::REST_ADDRESS).unwrap(), "jm-2-a");
-    let unknown = from_environment(&[("FLINK_PROPERTIES", "\nrest.port: 1\nrest.prot: 1\n")]).unwrap().unknown;
-    let unknown: Vec<String> = unknown.iter().map(ToString::to_string).collect();
-    assert_eq!(unknown, ["unknown key `rest.prot` (environment FLINK_PROPERTIES, line 3); did you mean `rest.port`?"]);
+    refused(
+        from_environment(&[("FLINK_PROPERTIES", "\nrest.port: 1\nrest.prot: 1\n")]),
+        "unknown key `rest.prot` (environment FLINK_PROPERTIES, line 3); did you mean `rest.port`?",
+    );
 }
 
 #[test]
@@ -305,10 +307,70 @@ fn jobs_cannot_set_options_of_provisioning() {
     }
 }
 
+/// The result of setting a key in a file, in `FLINK_PROPERTIES` and with `-D`.
+fn from_each_source(key: &str) -> [Result<Loaded, LoadErrors>; 3] {
+    let (line, mut flags) = (format!("{key}: 1\n"), Loader::new());
+    flags.flag(&format!("{key}=1"));
+    [from_file(&line), from_environment(&[("FLINK_PROPERTIES", &line)]), flags.finish()]
+}
+
 #[test]
-fn a_typo_among_ignored_keys_gets_a_suggestion() {
-    let loaded = from_file("job.autoscaler.enable: true\n").unwrap();
-    assert!(loaded.warnings[0].ends_with("did you mean `job.autoscaler.enabled`?"), "{:?}", loaded.warnings);
+fn a_misspelled_key_is_refused_in_each_source() {
+    for (key, intended) in [
+        ("execution.checkpointing.intervall", "execution.checkpointing.interval"),
+        ("taskmanager.numberoftaskslots", "taskmanager.numberOfTaskSlots"),
+        ("state.checkpoint.dir", "state.checkpoints.dir"),
+        ("job.autoscaler.enable", "job.autoscaler.enabled"),
+        ("s3.acces_key", "s3.access-key"),
+        ("fs.s3a.endpiont", "fs.s3a.endpoint"),
+        ("metrics.reporter.prom.prot", "metrics.reporter.prom.port"),
+        ("table.local-timezone", "table.local-time-zone"),
+        ("securty.token.file", "security.tokens.file"),
+    ] {
+        for result in from_each_source(key) {
+            let error = result.expect_err(key).to_string();
+            assert!(error.ends_with(&format!("did you mean `{intended}`?")), "{error}");
+        }
+    }
+}
+
+#[test]
+fn an_unknown_security_key_is_refused_in_each_source() {
+    for key in ["security.tls.enabled", "security.authentication", "security.tokens.path"] {
+        for result in from_each_source(key) {
+            assert!(result.expect_err(key).to_string().starts_with(&format!("unknown key `{key}`")));
+        }
+    }
+}
+
+#[test]
+fn real_keys_that_are_close_to_an_option_keep_their_warning() {
+    for key in [
+        "fs.s3a.access-key",
+        "fs.s3n.endpoint",
+        "gs.endpoint",
+        "oss.endpoint",
+        "s3p.secret-key",
+        "metrics.reporter.prom.host",
+        "metrics.reporter.prom2.port",
+        "security.delegation.token.provider.s3.enabled",
+        "security.kerberos.login.keytab",
+        "security.ssl.algorithms",
+    ] {
+        assert_eq!(misspelling(key), None, "{key}");
+        for result in from_each_source(key) {
+            assert_eq!(result.unwrap().warnings.len(), 1, "{key}");
+        }
+    }
+}
+
+#[test]
+fn a_variable_with_a_misspelled_prefix_is_refused() {
+    for variable in ["PERENNIAL_SECURITY__TOKENS__FILE", "PERENIAL__SECURITY__TOKENS__FILE"] {
+        let error = from_environment(&[(variable, "/tokens")]).expect_err(variable).to_string();
+        assert!(error.contains("did you mean PERENNIAL__SECURITY__TOKENS__FILE"), "{error}");
+    }
+    from_environment(&[("PERENNIAL_REST_PORT", "tcp://10.0.0.1:8081"), ("OTHER__REST__PORT", "1")]).unwrap();
 }
 
 #[test]

@@ -142,14 +142,16 @@ fn known(options: Options) -> Result<Options, Refusal> {
             options.len()
         )));
     }
+    let origin = Origin::Flag("the request".to_owned());
+    let checked = options.keys().try_for_each(|key| perennial_config::check_spelling(key, &origin));
+    checked.map_err(|error| Refusal::bad_request(error.to_string()))?;
     let mut kept = Options::new();
     for (key, value) in options.into_iter().filter(|(key, _)| shown(key, "-") == "-") {
         if key.starts_with("table.") || key.starts_with("sql-client.") || key == "execution.runtime-mode" {
             kept.insert(key, value);
         } else if let Some((key, value)) = perennial_config::translated(&key, &value) {
             let mut config = Configuration::new();
-            let set = config.set(key, &value, Origin::Flag("the request".to_owned()));
-            set.map_err(|error| Refusal::bad_request(error.to_string()))?;
+            config.set(key, &value, origin.clone()).map_err(|error| Refusal::bad_request(error.to_string()))?;
             kept.extend(config.of_jobs());
         }
     }
@@ -278,6 +280,13 @@ mod tests {
         ];
         let kept = known(keys.map(|key| (key.to_owned(), "2".to_owned())).into()).unwrap();
         assert_eq!(Vec::from_iter(kept.keys()), ["parallelism.default", "table.exec.state.ttl"]);
+    }
+
+    #[test]
+    fn misspelled_options_are_refused() {
+        for key in ["table.local-timezone", "execution.state-recovery.paths", "security.token"] {
+            assert!(known([(key.to_owned(), "2".to_owned())].into()).is_err(), "{key}");
+        }
     }
 
     #[test]

@@ -68,6 +68,7 @@ fn each_mistake_has_its_line_and_a_suggestion() {
         ("jarURI: b", 3, "already set in line 2"),
         ("options:\n  pipeline.name: a\n  pipeline: {name: b}", 5, "already set in line 4"),
         ("options:\n  restart-strategy: none\n  restart-strategy.type: none", 5, "already set in line 4"),
+        ("options:\n  job.autoscaler.enable: true", 4, "did you mean `job.autoscaler.enabled`?"),
         ("options:\n  execution.checkpointing.intervall: 1s", 4, "did you mean `execution.checkpointing.interval`?"),
         ("options:\n  execution.checkpointing.interval: soon", 4, "a duration"),
         ("options:\n  s3.secret-key: hunter2: x", 4, "not valid YAML"),

@@ -52,10 +52,11 @@ impl Wanted {
         let mut config = cluster.clone();
         for (key, value) in body.flink_configuration.unwrap_or_default() {
             let text = scalar(&key, value)?;
+            let origin = Origin::Flag("flinkConfiguration".to_owned());
+            perennial_config::check_spelling(&key, &origin).map_err(|error| Refusal::bad_request(error.to_string()))?;
             // Flink takes any, and has many that mean nothing here.
             let Some((key, text)) = perennial_config::translated(&key, &text) else { continue };
-            let set = config.set(key, &text, Origin::Flag("flinkConfiguration".to_owned()));
-            set.map_err(|error| Refusal::bad_request(error.to_string()))?;
+            config.set(key, &text, origin).map_err(|error| Refusal::bad_request(error.to_string()))?;
             overrides.insert(key.to_owned(), text.into_owned());
         }
         let parallelism = match body.parallelism {
@@ -208,6 +209,7 @@ mod tests {
             (&[], r#"{"programArgs": "a", "programArgsList": ["b"]}"#),
             (&[], r#"{"flinkConfiguration": {"execution.checkpointing.interval": "soon"}}"#),
             (&[], r#"{"flinkConfiguration": {"pipeline.name": {}}}"#),
+            (&[], r#"{"flinkConfiguration": {"execution.state-recovery.paths": "/s"}}"#),
         ] {
             assert!(read(query, body).is_err(), "{query:?} {body}");
         }
