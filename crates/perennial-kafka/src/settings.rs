@@ -183,9 +183,14 @@ impl Settings {
     }
 }
 
+/// The keys that have an effect on this client.
+pub fn effective_keys() -> impl Iterator<Item = &'static str> {
+    KNOWN.iter().map(|(known, _)| *known)
+}
+
 /// The key that somebody may have meant.
 fn nearest(key: &str) -> &'static str {
-    let known = KNOWN.iter().map(|(known, _)| *known).chain(IGNORED.iter().map(|(known, _)| *known));
+    let known = effective_keys().chain(IGNORED.iter().map(|(known, _)| *known));
     let likeness = |known: &&str| strsim::jaro_winkler(known, key);
     known.max_by(|one, other| likeness(one).total_cmp(&likeness(other))).unwrap_or_default()
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use perennial_sql_expr::{DataType, Expr, Field};
+use perennial_types::config::Misspelling;
 
 use crate::{Span, SqlError};
 
@@ -211,6 +212,16 @@ pub trait Connectors {
     /// Whether an option of an Iceberg catalog is neither used nor refused.
     fn ignores_iceberg_option(&self, _key: &str) -> bool {
         false
+    }
+
+    /// Why an option of an Iceberg catalog must be refused instead of ignored.
+    fn misspelled_iceberg_option(&self, _key: &str) -> Option<Misspelling<&'static str>> {
+        None
+    }
+
+    /// The same for a table option of a family that [`check_keys`](Self::check_keys) accepts as a whole, such as `properties.*`.
+    fn misspelled_property(&self, _key: &str) -> Option<Misspelling<String>> {
+        None
     }
 
     /// Checks that its connector exists and knows the keys of its options.

@@ -40,6 +40,10 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error>
             return Err(usage("`--parsed-time-digits` takes only the value 3", "remove the flag to parse all digits"));
         }
     };
+    // `perennial sql` has checked the statements of this text, except for the definitions that the cluster stores.
+    if args.get("script").is_some() {
+        session.accept_misspellings();
+    }
     let generation = args.get("generation").map(str::parse).transpose();
     let generation = generation.map_err(|_| usage("`--generation` takes a number", "remove the flag"))?;
     let built = secrets::insert(&text, &values).and_then(|text| {
@@ -119,6 +123,7 @@ pub(crate) fn plan_of(request: &PlanRequest, artifact: &Path) -> Result<Plan, Er
         None => script(&env, &args)?,
     };
     let (values, mut session) = (secret_values(&env)?, Session::new());
+    session.accept_misspellings();
     let job = secrets::insert(&text, &values).and_then(|text| only_insert(&mut session, name, &text));
     job.map(|job| job.plan).map_err(|error| Error::rendered(&session, &error))
 }

@@ -75,7 +75,9 @@ pub fn run_local(
         _ => false,
     };
     if needs(&ended, OlderPlan::TruncatedTimes) {
-        let planned = only_insert(&mut Session::truncating_parsed_times(), &job.name, &job.script);
+        let mut session = Session::truncating_parsed_times();
+        session.accept_misspellings();
+        let planned = only_insert(&mut session, &job.name, &job.script);
         plan = planned.map_err(|error| SqlError::new(job.span, error.message))?.plan;
         ended = run_plan(job, &plan, &options, receive)?;
     }

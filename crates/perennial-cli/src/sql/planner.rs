@@ -79,10 +79,8 @@ fn limit_memory(limit: u64) {
 }
 
 fn plan(session: &mut Session, Input { statement, mut state, catalog, .. }: Input) -> Result<Planned, SqlError> {
-    for (key, value) in &state.properties {
-        session.configure(key, value).map_err(|error| error.hint("open a session without this property"))?;
-    }
-    for (key, value) in state.options.iter().chain(&statement.options) {
+    let misspelled = session.resume_options(&state.properties, &state.options)?;
+    for (key, value) in &statement.options {
         session.set(key, value)?;
     }
     session.resume(&state.objects, catalog.clone())?;
@@ -109,7 +107,8 @@ fn plan(session: &mut Session, Input { statement, mut state, catalog, .. }: Inpu
     let before = options(session);
     session.load_catalog(catalog)?;
     let action = session.execute(only, connectors)?;
-    let planned = PlannedStatement::new(&action, session, &Configuration::new(), &BTreeMap::new())?;
+    let mut planned = PlannedStatement::new(&action, session, &Configuration::new(), &BTreeMap::new())?;
+    planned.warnings.extend(misspelled.iter().map(|warning| format!("warning: {warning}")));
     let only_reads = matches!(planned.effect, Effect::Output(_) | Effect::ShowJobs | Effect::ShowMaterializedTables(_));
     if let Some(reason) = statement.restriction.filter(|_| !only_reads) {
         return Err(SqlError::new(only.span, reason));

@@ -8,6 +8,23 @@ use super::value;
 
 pub(super) const UPSERT_ENABLED: &str = "write.upsert.enabled";
 
+/// The properties that the sink or its table in SQL reads.
+pub(super) const EFFECTIVE: [&str; 13] = [
+    "commit.manifest-merge.enabled",
+    "format-version",
+    "write.data.path",
+    "write.distribution-mode",
+    "write.format.default",
+    "write.metadata.compression-codec",
+    "write.metadata.delete-after-commit.enabled",
+    "write.metadata.metrics.default",
+    "write.metadata.path",
+    "write.metadata.previous-versions-max",
+    "write.parquet.compression-codec",
+    "write.target-file-size-bytes",
+    UPSERT_ENABLED,
+];
+
 fn flag(table: &Metadata, key: &str) -> Option<bool> {
     table.properties.get(key).map(|text| text.trim().eq_ignore_ascii_case("true"))
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use perennial::{RuntimeContext, UserError};
+use perennial_types::config::Misspelling;
 use serde_json::{Value, json};
 
 use super::catalog::{self, Catalog, HadoopCatalog, NewTable, RestCatalog, TableName};
@@ -102,6 +103,16 @@ impl IcebergTable {
         self
     }
 
+    /// The property that a key is a misspelling of. Users may store any other key, also in the namespace `security`. For
+    /// Perennial's SQL.
+    #[doc(hidden)]
+    pub fn intended_property(key: &str) -> Option<&'static str> {
+        match Misspelling::find(key, properties::EFFECTIVE)? {
+            Misspelling::Of(intended) if intended != key => Some(intended),
+            Misspelling::Of(_) | Misspelling::Security => None,
+        }
+    }
+
     /// Names the declared columns that identify a row. For Perennial's SQL.
     #[doc(hidden)]
     pub fn with_primary_key(self, primary_key: Vec<String>) -> Self {
@@ -191,6 +202,10 @@ impl IcebergTable {
         let is_known = |key: &str, value: &str| catalog::is_property(key, value) || storage::PROPERTIES.contains(&key);
         if let Some((key, _)) = self.catalog_properties.iter().find(|(key, value)| !is_known(key, value)) {
             return Err(self.name.invalid(format!("the catalog property `{key}` is not supported")));
+        }
+        if let Some((key, intended)) = self.properties.keys().find_map(|key| Some((key, Self::intended_property(key)?)))
+        {
+            return Err(self.name.invalid(format!("there is no property `{key}`; did you mean `{intended}`?")));
         }
         self.declared().map(drop)
     }

@@ -98,6 +98,13 @@ fn filters_on_every_type_skip_no_matching_file() {
 }
 
 #[test]
+fn a_misspelled_table_property_is_refused() {
+    let table = IcebergTable::new("http://127.0.0.1:1", "db", "t").with_column("n", "int");
+    let error = table.with_property("write.data.paht", "/data").create_if_missing().unwrap_err().to_string();
+    assert!(error.contains("did you mean `write.data.path`?"), "{error}");
+}
+
+#[test]
 #[ignore = "needs Apache Iceberg; tests/run runs it"]
 fn a_row_that_does_not_fit_names_its_column_and_commits_nothing() {
     let catalog = Catalog::start();

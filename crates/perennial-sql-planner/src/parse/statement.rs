@@ -141,6 +141,14 @@ pub(crate) fn parse(statement: &Statement) -> Result<Command, SqlError> {
     Ok(command)
 }
 
+/// The options in the `OPTIONS` hints of a statement.
+pub(crate) fn hinted_options(statement: &Statement) -> Result<Vec<TableOption>, SqlError> {
+    if !statement.text.contains("/*+") {
+        return Ok(Vec::new());
+    }
+    super::query::hints::remaining_options(&mut Cursor::new(statement)?.parser)
+}
+
 /// `SET key=value` and `RESET key`, the older syntax, whose values are not SQL tokens.
 fn unquoted_setting(Statement { text, span }: &Statement) -> Option<Command> {
     let (verb, rest) = text.split_once(char::is_whitespace)?;

@@ -3,6 +3,7 @@
 mod iceberg;
 pub mod options;
 mod show;
+mod spelling;
 mod stored;
 #[cfg(test)]
 mod tests;
@@ -146,6 +147,8 @@ pub struct Session {
     is_up_to_date: bool,
     /// Whether statements must leave external catalogs unchanged.
     is_dry_run: bool,
+    /// Whether statements come from what an earlier release may have stored.
+    accepts_misspellings: bool,
     /// About the last statement.
     warnings: Vec<String>,
 }
@@ -168,6 +171,29 @@ impl Session {
         self.is_dry_run = true;
     }
 
+    /// From now on, a misspelled key in a statement is ignored like any unknown one. For scripts that contain stored definitions.
+    pub fn accept_misspellings(&mut self) {
+        self.accepts_misspellings = true;
+    }
+
+    /// Restores the options that a session was opened with, and those in effect. Returns a warning for each misspelled one.
+    pub fn resume_options(
+        &mut self,
+        initial: &BTreeMap<String, String>,
+        current: &BTreeMap<String, String>,
+    ) -> Result<Vec<String>, SqlError> {
+        for (key, value) in initial {
+            let set = self.options.set(&TableOption::implied(key, value), &self.initial);
+            set.map_err(|error| error.hint("open a session without this property"))?;
+        }
+        self.initial = self.options.clone();
+        for (key, value) in current {
+            self.options.set(&TableOption::implied(key, value), &self.initial)?;
+        }
+        let misspelled = initial.keys().filter(|key| perennial_config::misspelling(key).is_some());
+        Ok(misspelled.map(|key| options::unknown(key)).collect())
+    }
+
     /// Sets an option and the value that `RESET` gives it, before the first statement. Returns a warning, if any.
     pub fn configure(&mut self, key: &str, value: &str) -> Result<Option<String>, SqlError> {
         let warning = self.set(key, value)?;
@@ -177,6 +203,7 @@ impl Session {
 
     /// Sets an option, as `SET` does.
     pub fn set(&mut self, key: &str, value: &str) -> Result<Option<String>, SqlError> {
+        spelling::check_key(key, Span::default())?;
         self.options.set(&TableOption::implied(key, value), &self.initial)
     }
 
@@ -214,6 +241,9 @@ impl Session {
 
     fn apply(&mut self, statement: &Statement, connectors: &dyn Connectors) -> Result<Action, SqlError> {
         let command = parse(statement)?;
+        if !self.accepts_misspellings {
+            spelling::check(statement, &command, connectors)?;
+        }
         let ignores_catalog = matches!(command, Command::Set(_) | Command::Reset(_) | Command::Help | Command::Quit);
         if self.catalog.stored.is_some() && !self.is_up_to_date && !ignores_catalog {
             return Ok(Action::LoadCatalog);

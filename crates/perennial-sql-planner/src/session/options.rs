@@ -245,9 +245,23 @@ fn no_effect(key: &str) -> String {
 }
 
 /// Flink accepts any key, and scripts have many that belong to other tools.
-fn unknown(key: &str) -> String {
+pub(super) fn unknown(key: &str) -> String {
     let known = CHOICES.iter().map(|(key, _)| *key).chain([TIME_ZONE, STATE_TTL, IDLE_TIMEOUT]);
     let warning = SqlError::new(Span::default(), format!("the option `{key}` is unknown, and has no effect"))
         .suggest(key, known.chain(options::all().map(|option| option.key)));
     [warning.message].into_iter().chain(warning.hint).collect::<Vec<_>>().join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_types::config::Misspelling;
+
+    use super::*;
+
+    #[test]
+    fn the_check_for_misspellings_knows_each_session_option() {
+        for key in SESSION_OPTIONS.iter().map(|(key, ..)| *key).chain(CHOICES.map(|(key, _)| key)) {
+            assert_eq!(perennial_config::misspelling(&format!("{key}x")), Some(Misspelling::Of(key)));
+        }
+    }
 }

@@ -62,8 +62,8 @@ fn answer(script: &str) -> String {
 
 const ANSWERS: [(&str, &str); 15] = [
     (
-        "SET 'table.exec.state.tll' = '1 h'",
-        "the option `table.exec.state.tll` is unknown, and has no effect; did you mean `table.exec.state.ttl`?",
+        "SET 'table.exec.state.ttl-ms' = '1'",
+        "the option `table.exec.state.ttl-ms` is unknown, and has no effect; did you mean `table.exec.state.ttl`?",
     ),
     (
         "CREATE TABLE u (ms DOUBLE, note STRING) AS SELECT id, ms FROM t; DESC u",
@@ -109,9 +109,26 @@ fn statements_give_their_results() {
 }
 
 #[test]
+fn stored_sessions_and_scripts_keep_their_misspelled_options_with_a_warning() {
+    let (key, hint) = ("table.local-timezone", "did you mean `table.local-time-zone`?");
+    let mut session = Session::new();
+    assert_eq!(session.configure(key, "UTC").unwrap_err().hint.as_deref(), Some(hint));
+    let warnings = session.resume_options(&[(key.to_owned(), "UTC".to_owned())].into(), &BTreeMap::new()).unwrap();
+    assert!(matches!(&warnings[..], [only] if only.ends_with(hint)), "{warnings:?}");
+    session.accept_misspellings();
+    let action = session.run("job.sql", &format!("SET '{key}' = 'UTC'"));
+    assert!(matches!(action, Ok(Action::Warn(warning)) if warning.ends_with(hint)));
+}
+
+#[test]
 fn refusals_have_a_position_and_a_reason() {
     for (script, reason) in [
         ("^SELEC 1", "did you mean `SELECT`?"),
+        ("SET ^'table.local-timezone' = 'UTC'", "did you mean `table.local-time-zone`?"),
+        ("SET ^'table.exec.mini-batch.enable' = 'true'", "did you mean `table.exec.mini-batch.enabled`?"),
+        ("SET ^'security.token' = 'x'", "security options"),
+        ("^SET execution.state-recovery.paths=/a", "did you mean `execution.state-recovery.path`?"),
+        ("^RESET 'execution.savepoint.paht'", "did you mean `execution.savepoint.path`?"),
         ("^ALTER VIEW v RENAME TO w", "ALTER VIEW is not supported"),
         ("CREATE TEMPORARY FUNCTION f AS ^'a.B'", "CREATE FUNCTION without LANGUAGE RUST is not supported"),
         ("CREATE TABLE ^u AS SELECT NULL AS n", "add a CAST"),

@@ -146,8 +146,11 @@ pub(super) fn warnings(table: &Table, is_updating: bool) -> Vec<String> {
         return Vec::new();
     }
     let name = &table.name;
+    let misspelled =
+        options::among(table, TABLE_PROPERTIES).filter(|it| options::misspelled_property(&it.key).is_some());
     let mut warnings = Vec::from_iter(
         options::unknown(table)
+            .chain(misspelled)
             .map(|option| format!("the option `{}` of `{name}` has no effect on the sink", option.key)),
     );
     if table.value("format-version") == Some("1") {

@@ -7,10 +7,11 @@ mod source;
 
 use std::borrow::Cow;
 
-use perennial_kafka::settings::{Settings, SettingsError};
+use perennial_kafka::settings::{Settings, SettingsError, effective_keys};
 use perennial_sql_expr::DataType;
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, Table, TableOption};
+use perennial_types::config::Misspelling;
 
 use super::columns::physical;
 use super::{ConnectorSpec, SCAN_PARALLELISM, SINK_PARALLELISM, watermark};
@@ -252,6 +253,19 @@ impl<'a> Topics<'a> {
         }
         Ok(properties)
     }
+}
+
+/// Keys of librdkafka and of brokers, which would otherwise count as misspelled.
+const OF_OTHER_PROGRAMS: [&str; 2] = ["sasl.mechanisms", "security.inter.broker.protocol"];
+
+/// Why an option `properties.*` must be refused instead of ignored.
+pub(super) fn misspelled_property(key: &str) -> Option<Misspelling<String>> {
+    let property = key.strip_prefix("properties.").filter(|property| !OF_OTHER_PROGRAMS.contains(property))?;
+    let Err(SettingsError::Unknown { .. }) = Settings::new([(property, "")]) else { return None };
+    Some(match Misspelling::find(property, effective_keys())? {
+        Misspelling::Of(intended) => Misspelling::Of(format!("properties.{intended}")),
+        Misspelling::Security => Misspelling::Security,
+    })
 }
 
 /// A warning for each property that the client does not know. Java's client ignores those too.

@@ -5,6 +5,7 @@ use perennial_connectors::DeliveryGuarantee;
 use perennial_sql_expr::Zone;
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, ColumnKind, Connectors, IcebergSchema, Table};
+use perennial_types::config::Misspelling;
 
 use super::watermark::WatermarkOptions;
 use super::{SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, Target};
@@ -226,6 +227,17 @@ impl Connectors for Registry {
         iceberg::options::is_unknown(key)
     }
 
+    fn misspelled_iceberg_option(&self, key: &str) -> Option<Misspelling<&'static str>> {
+        iceberg::options::misspelled_in_catalog(key)
+    }
+
+    fn misspelled_property(&self, key: &str) -> Option<Misspelling<String>> {
+        match iceberg::options::misspelled_property(key) {
+            Some(Misspelling::Of(intended)) => Some(Misspelling::Of(intended.to_owned())),
+            _ => kafka::misspelled_property(key),
+        }
+    }
+
     fn check_keys(&self, table: &Table) -> Result<(), SqlError> {
         ConnectorSpec::of(table).map(drop)
     }
@@ -272,6 +284,14 @@ impl Connectors for Offline {
 
     fn ignores_iceberg_option(&self, key: &str) -> bool {
         Registry.ignores_iceberg_option(key)
+    }
+
+    fn misspelled_iceberg_option(&self, key: &str) -> Option<Misspelling<&'static str>> {
+        Registry.misspelled_iceberg_option(key)
+    }
+
+    fn misspelled_property(&self, key: &str) -> Option<Misspelling<String>> {
+        Registry.misspelled_property(key)
     }
 
     fn iceberg_schema(&self, table: &Table) -> Result<Option<IcebergSchema>, SqlError> {

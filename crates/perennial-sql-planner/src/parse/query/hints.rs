@@ -55,6 +55,19 @@ pub(crate) fn options(part: &Ident) -> Result<Option<Vec<TableOption>>, SqlError
     (part.quote_style == QUOTE).then(|| Ok(parse(&part.value, part.span)?.options)).transpose()
 }
 
+/// The options of all hints among the tokens that the parser has not read yet.
+pub(crate) fn remaining_options(parser: &mut Parser) -> Result<Vec<TableOption>, SqlError> {
+    let mut options = Vec::new();
+    loop {
+        let next = parser.next_token();
+        match next.token {
+            Token::EOF => return Ok(options),
+            Token::Word(word) if word.quote_style == QUOTE => options.extend(parse(&word.value, next.span)?.options),
+            _ => {}
+        }
+    }
+}
+
 pub(crate) fn misplaced(span: Span) -> SqlError {
     SqlError::new(span, "an OPTIONS hint is not allowed here")
         .hint("put the hint directly after the table's name, before its alias")

@@ -1,7 +1,9 @@
 //! The options of Iceberg tables and catalogs. Flink accepts any key, so unknown ones are refused only if ignoring them would do harm.
 
+use perennial_connectors::IcebergTable;
 use perennial_sql_planner::table::{Table, TableOption};
 use perennial_sql_planner::{Span, SqlError, secrets};
+use perennial_types::config::Misspelling;
 
 use super::ICEBERG;
 use crate::connect::SINK_PARALLELISM;
@@ -119,12 +121,32 @@ pub(in crate::connect) fn is_unknown(key: &str) -> bool {
         && !UNSUPPORTED.iter().any(|(start, _)| key.starts_with(start))
 }
 
+/// Keys of Iceberg's other file systems and of Hadoop, which would otherwise count as misspelled.
+const OF_OTHER_PROGRAMS: [&str; 3] = ["oss.endpoint", "s3.path.style.access", "s3a.endpoint"];
+
+fn exact_keys() -> impl Iterator<Item = &'static str> {
+    ICEBERG.options().map(|spec| spec.key).filter(|key| !key.contains('*'))
+}
+
+/// Why an option of a catalog must be refused instead of ignored.
+pub(in crate::connect) fn misspelled_in_catalog(key: &str) -> Option<Misspelling<&'static str>> {
+    if is_unknown(key) && !OF_OTHER_PROGRAMS.contains(&key) {
+        Misspelling::find(key, exact_keys())
+    } else {
+        misspelled_property(key)
+    }
+}
+
+/// Why an option must be refused instead of stored as a table property.
+pub(in crate::connect) fn misspelled_property(key: &str) -> Option<Misspelling<&'static str>> {
+    let is_passed_on = TABLE_PROPERTIES.iter().any(|spec| spec.matches(key)) && exact_keys().all(|known| known != key);
+    let of_option = || is_passed_on.then(|| Misspelling::find(key, exact_keys()))?;
+    IcebergTable::intended_property(key).map(Misspelling::Of).or_else(of_option)
+}
+
 /// The unknown options that are accepted. Passwords and misspelled options are refused.
 pub(super) fn unknown(table: &Table) -> impl Iterator<Item = &TableOption> {
-    let is_misspelled = |key: &str| {
-        let known = ICEBERG.options().map(|spec| spec.key).filter(|key| !key.contains('*'));
-        SqlError::new(Span::default(), "").suggest(key, known).hint.is_some()
-    };
+    let is_misspelled = |key: &str| SqlError::new(Span::default(), "").suggest(key, exact_keys()).hint.is_some();
     table.options.iter().filter(move |TableOption { key, value, .. }| {
         is_unknown(key) && !is_misspelled(key) && secrets::shown(key, value) == *value
     })
@@ -134,7 +156,8 @@ pub(super) fn unknown(table: &Table) -> impl Iterator<Item = &TableOption> {
 pub(super) fn table_properties(table: &Table) -> impl Iterator<Item = &TableOption> {
     let of_clients = ["adls.", "client.", "fs.", "gcs.", "hadoop.", "oss.", "rest.", "s3."];
     let others = unknown(table).filter(move |option| !of_clients.iter().any(|start| option.key.starts_with(start)));
-    among(table, TABLE_PROPERTIES).chain(others)
+    // A stored table may have misspelled ones, which the sink would refuse.
+    among(table, TABLE_PROPERTIES).chain(others).filter(|option| misspelled_property(&option.key).is_none())
 }
 
 pub(super) fn check_fixed(options: &Options<'_>) -> Result<(), SqlError> {

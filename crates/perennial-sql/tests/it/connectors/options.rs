@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use perennial::{Args, StreamExecutionEnvironment};
 use perennial_sql::{execute, interval_warnings, warnings};
 use perennial_sql_planner::physical::Operator;
 use perennial_sql_planner::{Action, Job, Session};
@@ -98,6 +99,57 @@ fn a_wrong_option_is_reported_at_its_line() {
 }
 
 #[test]
+fn a_misspelled_property_is_refused_wherever_it_is_written() {
+    let (wrong, table) =
+        ("'properties.isolation.levle' = 'read_committed'", format!("CREATE TABLE t (n INT) WITH ({KAFKA})"));
+    for statement in [
+        format!("CREATE TABLE u (n INT) WITH ({KAFKA}, {wrong})"),
+        format!("CREATE TABLE u WITH ({KAFKA}, {wrong}) AS SELECT 1 AS n"),
+        format!("ALTER TABLE t SET ({wrong})"),
+        format!("EXPLAIN SELECT n FROM t /*+ OPTIONS({wrong}) */"),
+        format!("EXPLAIN INSERT INTO t /*+ OPTIONS({wrong}) */ VALUES (1)"),
+        format!("CREATE VIEW v AS SELECT n FROM t /*+ OPTIONS({wrong}) */"),
+        format!("CREATE CONNECTION c WITH ({wrong})"),
+        format!("ALTER CONNECTION c SET ({wrong})"),
+        format!("CREATE MATERIALIZED TABLE m WITH ({KAFKA}, {wrong}) AS SELECT n FROM t"),
+    ] {
+        let error = assert_fails(&format!("{table};\n{statement}"), "did you mean `properties.isolation.level`?");
+        assert!(error.contains(":2:"), "{error}");
+    }
+    let catalog = "CREATE CATALOG c WITH ('type' = 'iceberg', 'catalog-type' = 'rest', 'uri' = 'http://127.0.0.1:1'";
+    for (statement, expected) in [
+        (format!("CREATE TABLE t (n INT) WITH ({KAFKA}, 'properties.security.tls' = 'true')"), "security options"),
+        (format!("CREATE TABLE t (n INT) WITH ({ICEBERG}, 'write.upsert.enable' = 'true')"), "`write.upsert.enabled`?"),
+        (format!("CREATE TABLE t (n INT) WITH ({ICEBERG}, 'write.format' = 'orc')"), "`write-format`?"),
+        (format!("{catalog}, 's3.endpiont' = 'http://127.0.0.1:1')"), "`s3.endpoint`?"),
+    ] {
+        assert_fails(&statement, expected);
+    }
+}
+
+#[test]
+fn a_stored_table_with_a_misspelled_property_gives_a_job_and_a_warning() {
+    let script = format!(
+        "CREATE TABLE s (n INT) WITH ({KAFKA}, 'scan.startup.mode' = 'earliest-offset', 'properties.groupid' = 'g');
+         CREATE TABLE t (n INT) WITH ({ICEBERG}, 'write.upsert.enable' = 'true')"
+    );
+    let mut earlier = Session::new();
+    earlier.accept_misspellings();
+    for statement in earlier.load("earlier.sql", &script).unwrap() {
+        execute(&mut earlier, &statement).unwrap();
+    }
+    let mut session = Session::new();
+    session.resume(&earlier.objects(), Default::default()).unwrap();
+    session.load_catalog(Default::default()).unwrap();
+    let statements = session.load("test.sql", "EXPLAIN INSERT INTO t SELECT n FROM s").unwrap();
+    let Action::Explain(job) = execute(&mut session, &statements[0]).unwrap() else { panic!("no plan") };
+    let warnings = warnings(&job.plan).join("\n");
+    assert!(warnings.contains("did you mean `group.id`?") && warnings.contains("`write.upsert.enable`"), "{warnings}");
+    let args = Args::new(vec!["--script".into(), job.script]);
+    perennial_sql::job::build(&StreamExecutionEnvironment::local(), &args).unwrap();
+}
+
+#[test]
 fn what_can_go_wrong_later_gets_a_warning() {
     let upserts = "'connector' = 'upsert-kafka', 'topic' = 'u', 'properties.bootstrap.servers' = '127.0.0.1:1',
         'key.format' = 'json', 'value.format' = 'json'";
@@ -106,7 +158,11 @@ fn what_can_go_wrong_later_gets_a_warning() {
         CREATE TABLE u (PRIMARY KEY (n) NOT ENFORCED) WITH ({upserts}) LIKE t (EXCLUDING OPTIONS);"
     );
     for (statement, expected) in [
-        ("SELECT n FROM t /*+ OPTIONS('properties.groupid' = 'g') */", "did you mean `group.id`?"),
+        ("SELECT n FROM t /*+ OPTIONS('properties.group.name' = 'g') */", "`group.name` of `t` is unknown"),
+        (
+            "SELECT n FROM t /*+ OPTIONS('properties.sasl.mechanisms' = 'PLAIN') */",
+            "`sasl.mechanisms` of `t` is unknown",
+        ),
         ("SELECT SUM(n) FROM t /*+ OPTIONS('format' = 'debezium-json') */", "cdc-events-duplicate"),
         ("INSERT INTO u SELECT n, ts FROM t ORDER BY n LIMIT 3", "can leave stale rows in `u`"),
         ("SELECT u.ts FROM t JOIN u FOR SYSTEM_TIME AS OF t.ts ON t.n = u.n", "a tombstone of `u` has no event time"),
