@@ -14,6 +14,7 @@ mod service;
 mod standalone_job;
 mod taskmanager;
 
+use std::net::ToSocketAddrs;
 use std::pin::{Pin, pin};
 
 use anyhow::Context;
@@ -35,6 +36,12 @@ const SERVER_THREADS: usize = 2;
 pub(crate) fn run(process: Process, global: &Global) -> Result<Exit, Failure> {
     allocator::map_large_blocks();
     allocator::purge_immediately();
+    if let Process::JobManager(arguments) = &process
+        && let Some(word) = arguments.unknown_word(|host| (host, 0).to_socket_addrs().is_ok())
+    {
+        let error = anyhow::anyhow!("unexpected argument `{word}`: no host has this name");
+        return Err(Failure::new(Exit::Usage, error).hint("use --host for a name that does not resolve yet"));
+    }
     let mut global = global.clone();
     global.options.extend(process.options());
     let config = &settings::load(&global)?;
@@ -45,10 +52,7 @@ pub(crate) fn run(process: Process, global: &Global) -> Result<Exit, Failure> {
         Process::StandaloneJob(options) => {
             serve("jobmanager", config, jobmanager::usages(config), pin!(standalone_job::run(options, config)))
         }
-        Process::TaskManager { ignored } => {
-            if !ignored.is_empty() {
-                eprintln!("warning: `{}` is ignored; options are set by -D key=value", ignored.join(" "));
-            }
+        Process::TaskManager => {
             serve("taskmanager", config, taskmanager::usages(config), pin!(taskmanager::run(config)))
         }
         Process::HistoryServer => serve("history-server", config, &[], pin!(history_server::run(config))),

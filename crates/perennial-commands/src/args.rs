@@ -22,7 +22,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use perennial_types::config::options;
 
 use crate::job_name::JobName;
-use crate::words::{with_help_flag, with_job_output, with_ours};
+use crate::words::{options_before_command, with_help_flag, with_job_output, with_ours};
 
 pub use access::{TlsCommand, TokenCommand};
 pub use backup::BackupCommand;
@@ -66,6 +66,7 @@ impl Cli {
 pub struct CommandLine {
     matches: clap::ArgMatches,
     words: Vec<OsString>,
+    global: Global,
 }
 
 impl CommandLine {
@@ -75,7 +76,10 @@ impl CommandLine {
         let words = with_job_output(with_ours(with_help_flag(arguments, &definition), commands()), &definition);
         let program = std::iter::once(OsString::from("perennial"));
         let matches = definition.try_get_matches_from_mut(program.chain(words.clone()))?;
-        Ok(Self { matches, words })
+        let mut global = Global::from_arg_matches(&matches)?;
+        let earlier = options_before_command(&words, &definition);
+        global.options = if earlier.ends_with(&global.options) { earlier } else { [earlier, global.options].concat() };
+        Ok(Self { matches, words, global })
     }
 
     /// A warning for each flag that the command ignores.
@@ -85,13 +89,13 @@ impl CommandLine {
 
     /// The options of `sql`, if that is the command.
     pub fn sql(&self) -> Option<(Sql, Global)> {
-        let options = Sql::from_arg_matches(self.matches.subcommand_matches("sql")?).ok();
-        options.zip(Global::from_arg_matches(&self.matches).ok())
+        let options = Sql::from_arg_matches(self.matches.subcommand_matches("sql")?).ok()?;
+        Some((options, self.global.clone()))
     }
 
     /// Any other command.
     pub fn into_cli(self) -> Result<Cli, clap::Error> {
-        let mut cli = Cli::from_arg_matches(&self.matches)?;
+        let mut cli = Cli { global: self.global, command: Command::from_arg_matches(&self.matches)? };
         // A probe must check the local process, although its environment or a wrapper script names the whole cluster.
         if matches!(cli.command, Command::Client(ClientCommand::Health { .. }))
             && (!unused::is_on_command_line(&self.matches, "endpoints")
@@ -169,11 +173,7 @@ pub enum Process {
     JobManager(JobManager),
     /// Run a TaskManager, which offers slots and supervises job executors
     #[command(name = "taskmanager")]
-    TaskManager {
-        /// Extra arguments from Flink's scripts; ignored
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
-        ignored: Vec<String>,
-    },
+    TaskManager,
     /// Run a JobManager for a single job, and exit when the job ends (application mode)
     StandaloneJob(StandaloneJob),
     /// Serve the archives of ended jobs, even if their cluster is gone
@@ -189,7 +189,7 @@ impl Process {
                 (address.host.clone().or(words.next()), address.port.map(|port| port.to_string()).or(words.next()))
             }
             Self::StandaloneJob(job) => (job.address.host.clone(), job.address.port.map(|port| port.to_string())),
-            Self::TaskManager { .. } | Self::HistoryServer => (None, None),
+            Self::TaskManager | Self::HistoryServer => (None, None),
         };
         let host = host.map(|host| format!("{}={host}", options::JOBMANAGER_RPC_ADDRESS.key));
         host.into_iter().chain(port.map(|port| format!("{}={port}", options::REST_PORT.key))).collect()

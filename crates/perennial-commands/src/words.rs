@@ -24,9 +24,25 @@ const OF_FLINK: [(&str, &str, &str); 10] = [
 /// Commands whose words after the first that is no option are a job's.
 const WITH_A_JOB: [&str; 3] = ["run", "info", "standalone-job"];
 
-/// The same command line with the names that options have here. `parser` is its definition.
+/// Words that Flink's scripts take before their options, and that change nothing, each with its commands.
+const SCRIPT_WORDS: [(&str, &[&str]); 4] =
+    [("start", &PROCESSES), ("start-foreground", &PROCESSES), ("cluster", &["jobmanager"]), ("local", &["jobmanager"])];
+
+const PROCESSES: [&str; 4] = ["jobmanager", "taskmanager", "standalone-job", "history-server"];
+
+fn is_script_word(command: &str, word: &str, follows_command: bool) -> bool {
+    // After other words, `start` may be the first argument of a job.
+    let may_be_of_job = WITH_A_JOB.contains(&command) && word == "start" && !follows_command;
+    !may_be_of_job && SCRIPT_WORDS.iter().any(|(known, commands)| *known == word && commands.contains(&command))
+}
+
+/// The same command line with the names that options have here, and without [`SCRIPT_WORDS`]. `parser` is its definition.
 pub(crate) fn with_ours(arguments: Vec<OsString>, mut parser: Command) -> Vec<OsString> {
-    let is_flinks = |word: &str| long_name(word).is_some() || OF_FLINK.iter().any(|(_, flinks, _)| *flinks == word);
+    let is_flinks = |word: &str| {
+        long_name(word).is_some()
+            || OF_FLINK.iter().any(|(_, flinks, _)| *flinks == word)
+            || SCRIPT_WORDS.iter().any(|(known, _)| *known == word)
+    };
     if !arguments.iter().any(|word| word.to_str().is_some_and(is_flinks)) {
         return arguments;
     }
@@ -34,6 +50,9 @@ pub(crate) fn with_ours(arguments: Vec<OsString>, mut parser: Command) -> Vec<Os
     let (mut at, mut words, mut known) = (&parser, arguments.into_iter(), Vec::new());
     while let Some(word) = words.next() {
         let text = word.to_string_lossy().into_owned();
+        if is_script_word(at.get_name(), &text, known.last().is_some_and(|last: &OsString| last == at.get_name())) {
+            continue;
+        }
         if !text.starts_with('-') {
             known.push(word);
             match at.find_subcommand(&text) {
@@ -69,6 +88,25 @@ pub(crate) fn with_ours(arguments: Vec<OsString>, mut parser: Command) -> Vec<Os
     }
     known.extend(words);
     known
+}
+
+/// The values of `-D` before the last name of a command. clap drops them if another `-D` follows that name.
+pub(crate) fn options_before_command(words: &[OsString], parser: &Command) -> Vec<String> {
+    let mut words = words.iter().map(|word| word.to_string_lossy());
+    let (mut at, mut options, mut count) = (parser, Vec::new(), 0);
+    while let Some(word) = words.next() {
+        if word == "-D" {
+            options.extend(words.next().map(String::from));
+        } else if parser.get_arguments().any(|option| is_named(option, &word) && takes_value(option)) {
+            words.next();
+        } else if let Some(command) = at.find_subcommand(&*word) {
+            (at, count) = (command, options.len());
+        } else if !word.starts_with('-') {
+            break;
+        }
+    }
+    options.truncate(count);
+    options
 }
 
 /// Turns `help COMMAND` into `COMMAND --help`. clap's own `help` command would shadow a job of that name, as in `savepoint help`.

@@ -98,11 +98,7 @@ stop-cluster.sh:*) on_each workers taskmanager.sh stop && jobmanagers stop ;;
 *:start | *:start-foreground | *:stop | *:stop-all)
   shift
   case $script in
-  jobmanager.sh)
-    # Flink before 1.5 was told so that it is no JobManager alone.
-    case ${1:-} in cluster | local) shift ;; esac
-    daemon "$verb" standalonesession jobmanager "$@"
-    ;;
+  jobmanager.sh) daemon "$verb" standalonesession jobmanager "$@" ;;
   taskmanager.sh) daemon "$verb" taskexecutor taskmanager "$@" ;;
   standalone-job.sh) daemon "$verb" standalonejob standalone-job "$@" ;;
   historyserver.sh) daemon "$verb" historyserver history-server "$@" ;;

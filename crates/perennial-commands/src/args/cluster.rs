@@ -14,8 +14,15 @@ pub struct JobManager {
     #[command(flatten)]
     pub address: Address,
     /// Values of --host and --webui-port, as in older scripts of Flink
-    #[arg(num_args = 0..=2, value_names = ["HOST", "PORT"], hide = true)]
+    #[arg(num_args = 0..=2, value_names = ["HOST", "PORT"], hide = true, conflicts_with = "host")]
     pub host_and_port: Vec<String>,
+}
+
+impl JobManager {
+    /// A word in the place of HOST that is no address, no qualified name and no name that `resolves`.
+    pub fn unknown_word(&self, resolves: impl Fn(&str) -> bool) -> Option<&str> {
+        self.host_and_port.first().map(String::as_str).filter(|word| !word.contains(['.', ':']) && !resolves(word))
+    }
 }
 
 /// Where a JobManager is reached.

@@ -76,10 +76,65 @@ fn jobmanagers_are_told_their_address_as_by_flink() {
         ("jobmanager jm 80", "jobmanager.rpc.address=jm rest.port=80"),
         ("standalone-job --host jm --job-classname words -r 80 x --host y", "jobmanager.rpc.address=jm rest.port=80"),
         ("standalone-job --job-classname words --input x --host y", ""),
-        ("taskmanager --taskmanager.registration.timeout 5 min", ""),
     ] {
         let Command::Process(process) = parse(line).unwrap().command else { panic!("{line}") };
         assert_eq!(process.options().join(" "), options, "{line}");
+    }
+}
+
+fn read_line(line: &str) -> Result<Cli, clap::Error> {
+    Cli::read(line.split(' ').map(OsString::from).collect())
+}
+
+#[test]
+fn options_around_the_words_of_flinks_scripts_take_effect() {
+    for line in [
+        "taskmanager -D a=1 start-foreground -D b=2",
+        "taskmanager start -Da=1 -Db=2",
+        "jobmanager start-foreground cluster -D a=1 -D b=2",
+        "history-server start-foreground -D a=1 -D b=2",
+        "standalone-job start -D a=1 -j words -D b=2",
+        "standalone-job -D a=1 start-foreground -D b=2",
+    ] {
+        let Cli { global, command: Command::Process(process) } = read_line(line).unwrap() else { panic!("{line}") };
+        assert_eq!([global.options, process.options()].concat(), ["a=1", "b=2"], "{line}");
+    }
+    let cli = read_line("standalone-job -j local start now").unwrap();
+    let Command::Process(Process::StandaloneJob(job)) = cli.command else { panic!("{cli:?}") };
+    assert_eq!((job.job.as_deref(), job.args.join(" ")), (Some("local"), "start now".to_owned()));
+}
+
+#[test]
+fn options_before_and_after_a_command_add_up() {
+    for line in [
+        "-D a=1 taskmanager -D b=2",
+        "-Da=1 -m list config -D b=2 show",
+        "-D a=1 -D b=2 config show",
+        "config -D a=1 show -D b=2",
+        "-D a=1 run -D b=2 ./job x -D c=3",
+    ] {
+        assert_eq!(read_line(line).unwrap().global.options, ["a=1", "b=2"], "{line}");
+    }
+}
+
+#[test]
+fn an_unknown_word_starts_no_process() {
+    for line in [
+        "taskmanager list",
+        "taskmanager stop",
+        "taskmanager start-foreground 4",
+        "taskmanager --taskmanager.registration.timeout 5min",
+        "history-server list",
+        "jobmanager --host jm list",
+    ] {
+        assert!(read_line(line).is_err(), "{line}");
+    }
+    for (words, unknown) in
+        [("list", Some("list")), ("stop", Some("stop")), ("start jm 80", None), ("jm.example", None)]
+    {
+        let cli = read_line(&format!("jobmanager {words}")).unwrap();
+        let Command::Process(Process::JobManager(jobmanager)) = cli.command else { panic!("{cli:?}") };
+        assert_eq!(jobmanager.unknown_word(|host| host == "jm"), unknown);
     }
 }
 
