@@ -8,7 +8,6 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use perennial_types::config::secret::shown_text;
 use perennial_types::terminal::message;
 use tracing::{Metadata, info};
 use tracing_subscriber::field::RecordFields;
@@ -224,10 +223,7 @@ pub fn init(level: &str, format: LogFormat, files: Option<LogFiles>, stderr: Std
         let is_output = |event: &Metadata<'_>| event.target() == OUTPUT;
         let output = layer().with_writer(files.writer(Kind::Output)).with_ansi(false).without_time();
         // The line alone, as the job has printed it.
-        let line = debug_fn(|to, field, text| match field.name() {
-            "message" => to.write_str(&shown_text(&format!("{text:?}"))),
-            _ => Ok(()),
-        });
+        let line = debug_fn(|to, field, text| if field.name() == "message" { write!(to, "{text:?}") } else { Ok(()) });
         let output = output.with_level(false).with_target(false).fmt_fields(line);
         log.and_then(output.with_filter(filter_fn(is_output)))
     });

@@ -16,7 +16,7 @@ impl Table {
 
     /// Its servers, without parameters and passwords. A JDBC URL keeps its database.
     pub fn address(&self) -> String {
-        let shown = |key: &&str| Some(secrets::shown(key, self.value(key)?).split('?').next()?.to_owned());
+        let shown = |key: &&str| Some(secrets::stored(key, self.value(key)?).split('?').next()?.to_owned());
         let servers = Vec::from_iter(SERVERS.iter().filter_map(shown));
         // A Hadoop catalog of Iceberg has no server.
         if servers.is_empty() { shown(&"warehouse").unwrap_or_default() } else { servers.join(":") }
@@ -32,7 +32,7 @@ impl Table {
     pub(crate) fn output_name(&self) -> Option<String> {
         if let Some(path) = self.value("path") {
             let path = local_path(path).unwrap_or(path).trim_end_matches('/').replacen("s3a:", "s3:", 1);
-            return Some(format!("the directory {}", secrets::shown("path", &path)));
+            return Some(format!("the directory {}", secrets::stored("path", &path)));
         }
         let (kind, name) = match (self.value("topic"), self.value("index"), self.value("table-name")) {
             (Some(topic), ..) => ("topic", topic.to_owned()),

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 pub(crate) use perennial_types::config::secret::mask;
-use perennial_types::config::secret::{MASK, in_address, in_value, is_secret, merged};
+use perennial_types::config::secret::{MASK, in_address, in_stored_value, in_value, is_secret, merged};
 
 use crate::script::lexer::{Kind, Lexeme, significant, slice};
 use crate::script::{blank_comments, quote_string, tidy};
@@ -17,6 +17,11 @@ const DISTINCTIVE_BYTES: usize = 12;
 /// The value of an option, with its passwords masked.
 pub fn shown(key: &str, value: &str) -> String {
     perennial_types::config::shown(key, value).into_owned()
+}
+
+/// The value of an option as stored definitions have it, without its passwords.
+pub fn stored(key: &str, value: &str) -> String {
+    mask(value, 0..value.len(), &in_stored_value(key, value))
 }
 
 /// Everything that may be a password, also in text with syntax errors. Sorted and disjoint.
@@ -124,7 +129,7 @@ fn replace_values(script: &str, mut replacement: impl FnMut(&str, &str) -> Optio
 pub fn extract(script: &str) -> (String, Vec<String>) {
     let mut values = Vec::new();
     let script = replace_values(script, |key, value| {
-        (is_placeholder(value) || !in_value(key, value).is_empty()).then(|| {
+        (is_placeholder(value) || !in_stored_value(key, value).is_empty()).then(|| {
             values.push(value.to_owned());
             format!("{PLACEHOLDER}{}}}", values.len())
         })
@@ -161,6 +166,16 @@ pub fn insert(script: &str, values: &[String]) -> Result<String, SqlError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Release 0.1.5 stored these as they are, and a definition that differs refuses a savepoint.
+    #[test]
+    fn what_is_masked_only_for_display_stays_in_stored_definitions() {
+        for url in ["https://me@host", "https://host/a?sig=1", "https://host/a?api_key=1"] {
+            let condition = format!("u = '{url}'");
+            assert_eq!((stored("url", url), extract(&condition).0), (url.to_owned(), condition));
+            assert_ne!(shown("url", url), url);
+        }
+    }
 
     #[test]
     fn an_at_sign_in_a_jdbc_parameter_hides_no_database() {

@@ -114,7 +114,7 @@ pub(crate) fn of(operator: &Operator) -> Option<TableDeclaration> {
     declaration.address = table.address();
     let counted = table.options.iter().filter(|option| counts(table, option, operator));
     let options = counted.map(|TableOption { key, value, .. }| {
-        (DefinitionPart::TableOption(key).to_string(), secrets::shown(key, value))
+        (DefinitionPart::TableOption(key).to_string(), secrets::stored(key, value))
     });
     declaration.options = options.chain(in_url(table)).collect();
     if let Operator::Source(Source { usage, .. }) = operator {
@@ -143,7 +143,7 @@ fn counts(table: &Table, TableOption { key, value, .. }: &TableOption, operator:
 
 /// The database and the schema that a JDBC URL selects.
 fn in_url(table: &Table) -> impl Iterator<Item = (String, String)> {
-    let url = table.value("url").map(|url| secrets::shown("url", url)).unwrap_or_default();
+    let url = table.value("url").map(|url| secrets::stored("url", url)).unwrap_or_default();
     let (location, parameters) = url.split_once('?').unwrap_or((&url, ""));
     let database = location.split_once("://").and_then(|(_, rest)| rest.split_once('/')).map(|(_, database)| database);
     let schema = parameters.split('&').find_map(|pair| pair.strip_prefix("currentSchema="));

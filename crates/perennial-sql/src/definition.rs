@@ -189,7 +189,7 @@ fn conjuncts(expr: &Expr) -> Vec<&Expr> {
 
 fn identity(table: &Table) -> Parts {
     let options = IDENTITY.iter().filter_map(|key| {
-        let value = secrets::shown(key, &table.option(key)?.value);
+        let value = secrets::stored(key, &table.option(key)?.value);
         Some((DefinitionPart::TableOption(key).to_string(), value))
     });
     let key = table.primary_key.iter().filter_map(|column| Some(table.columns.get(*column)?.name.clone()));

@@ -239,7 +239,7 @@ impl Storage for LocalDirectory {
         let Ok(there) = local_path(address) else { return Ok(false) };
         let directory = path.parent().unwrap_or(&self.root);
         private::create_dir_all(&self.root, directory).map_err(failed("create", directory))?;
-        Ok(fs::hard_link(there, &path).inspect(|()| private::restrict(&path)).is_ok())
+        Ok(fs::hard_link(there, &path).is_ok())
     }
 
     fn is_durable(&self) -> bool {

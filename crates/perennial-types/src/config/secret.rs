@@ -51,16 +51,9 @@ fn is_secret_parameter(name: &str) -> bool {
 
 /// The passwords in `scheme://user:password@host?password=…`, in `https://token@host` and in `host=… password=…`.
 pub fn in_address(text: &str) -> Vec<Range<usize>> {
-    let mut found = Vec::new();
+    let mut found = passwords(text, is_secret_parameter);
     if let Some((scheme, rest)) = text.split_once("://") {
         let start = scheme.len() + "://".len();
-        // A password may contain any character, so it extends to the last `@`.
-        if let Some((credentials, _)) = rest.rsplit_once('@')
-            && let Some((user, _)) = credentials.split_once(':')
-            && !(scheme.starts_with("jdbc:") && ends_in_parameter(credentials))
-        {
-            found.push(start + user.len() + 1..start + credentials.len());
-        }
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
         if let Some((token, _)) = authority.rsplit_once('@')
             && !token.contains(':')
@@ -69,6 +62,21 @@ pub fn in_address(text: &str) -> Vec<Range<usize>> {
             found.push(start..start + token.len());
         }
     }
+    merged(found)
+}
+
+/// The password before an `@`, and the values of the parameters with a secret name.
+fn passwords(text: &str, is_secret_name: fn(&str) -> bool) -> Vec<Range<usize>> {
+    let mut found = Vec::new();
+    // A password may contain any character, so it extends to the last `@`.
+    if let Some((scheme, rest)) = text.split_once("://")
+        && let Some((credentials, _)) = rest.rsplit_once('@')
+        && let Some((user, _)) = credentials.split_once(':')
+        && !(scheme.starts_with("jdbc:") && ends_in_parameter(credentials))
+    {
+        let start = scheme.len() + "://".len();
+        found.push(start + user.len() + 1..start + credentials.len());
+    }
     let mut start = 0;
     for parameter in text.split('&') {
         let mut value = start;
@@ -76,12 +84,12 @@ pub fn in_address(text: &str) -> Vec<Range<usize>> {
             value += part.len();
             part.strip_suffix('=')
                 .and_then(|key| key.trim_end().rsplit(['?', ';', ' ', '/']).next())
-                .is_some_and(is_secret_parameter)
+                .is_some_and(is_secret_name)
         });
         found.extend(has_secret.then_some(value..start + parameter.len()));
         start += parameter.len() + 1;
     }
-    merged(found)
+    found
 }
 
 /// Whether the text before an `@` is `host:port/database?key=…`, and so has no user.
@@ -95,6 +103,13 @@ fn ends_in_parameter(text: &str) -> bool {
 /// The passwords in the value of an option.
 pub fn in_value(key: &str, value: &str) -> Vec<Range<usize>> {
     merged(in_address(value).into_iter().chain(is_secret(key).then_some(0..value.len())).collect())
+}
+
+/// The passwords in a value that SQL leaves out of stored definitions.
+///
+/// Savepoints and catalogs are compared with those definitions, so this rule is part of their format and must not find more.
+pub fn in_stored_value(key: &str, value: &str) -> Vec<Range<usize>> {
+    merged(passwords(value, is_secret).into_iter().chain(is_secret(key).then_some(0..value.len())).collect())
 }
 
 /// The passwords in the words of a text that are URLs or `password=…`.
@@ -170,6 +185,12 @@ pub fn shown_argument(name: &str, value: &str) -> String {
         return if masked == original { value.to_owned() } else { masked.to_string() };
     }
     let is_name = |key: &str| key.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
+    // An HTTP header.
+    if let Some((header, _)) =
+        value.split_once(':').filter(|(header, _)| is_name(header) && is_secret_parameter(header))
+    {
+        return format!("{header}: {MASK}");
+    }
     match value.split_once('=').filter(|(key, _)| is_name(key)) {
         Some((key, value)) if !key.is_empty() && !value.contains('=') || is_secret_parameter(key) => {
             format!("{key}={}", shown_argument(key.trim_start_matches('-'), value))
@@ -252,6 +273,7 @@ mod tests {
             "--db.Password=hunter2",
             "--api_key|hunter2",
             "password=hunter2",
+            "--header|Authorization: hunter2",
             "-Ds3.secret-key=hunter2",
             "--property|sasl.password=hunter2",
             "--property=sasl.password=hunter2",

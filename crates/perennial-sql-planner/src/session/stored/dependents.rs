@@ -63,7 +63,7 @@ impl Session {
 /// The URLs with a password, which are secrets as a whole and so not part of the fingerprint.
 fn urls(entry: &stored::Entry) -> Vec<String> {
     let all = &entry.table.as_ref().unwrap_or(&entry.statement).secrets;
-    all.iter().filter(|secret| secret.contains("://")).map(|url| secrets::shown("url", url)).collect()
+    all.iter().filter(|secret| secret.contains("://")).map(|url| secrets::stored("url", url)).collect()
 }
 
 /// The columns of an entry, or why it is not valid.
