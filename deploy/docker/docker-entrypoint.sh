@@ -51,6 +51,8 @@ Options, from low to high:
   PERENNIAL__KEY__OF__OPTION=value
   -D key=value
 `perennial config show --origin` shows what is in force.
+
+Ports listen on all interfaces of the container. Without TLS and tokens, publish them only on loopback: -p 127.0.0.1:8081:8081
 USAGE
   ;;
 jobmanager | taskmanager | standalone-job | history-server)

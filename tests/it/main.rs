@@ -9,6 +9,7 @@ mod autoscaling;
 mod back_in_time;
 mod backup;
 mod bad_input;
+mod bind;
 #[cfg(feature = "sql")]
 mod change_capture;
 mod chaos;

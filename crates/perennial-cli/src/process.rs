@@ -21,6 +21,7 @@ use anyhow::Context;
 use perennial_base::telemetry;
 use perennial_cluster::PARENT_VARIABLE;
 use perennial_commands::args::{Global, Process};
+use perennial_commands::bind::{self, Port};
 use perennial_commands::{Exit, Failure, settings};
 use perennial_rpc::transport;
 use perennial_security::Usage;
@@ -45,17 +46,24 @@ pub(crate) fn run(process: Process, global: &Global) -> Result<Exit, Failure> {
     let mut global = global.clone();
     global.options.extend(process.options());
     let config = &settings::load(&global)?;
+    // Bind addresses are decided first, so that a process that is refused has written nothing.
     match process {
         Process::JobManager(_) => {
-            serve("jobmanager", config, jobmanager::usages(config), pin!(jobmanager::run(config, None)))
+            let hosts = &jobmanager::Hosts::new(config)?;
+            serve("jobmanager", config, jobmanager::usages(config), pin!(jobmanager::run(config, hosts, None)))
         }
         Process::StandaloneJob(options) => {
-            serve("jobmanager", config, jobmanager::usages(config), pin!(standalone_job::run(options, config)))
+            let hosts = &jobmanager::Hosts::new(config)?;
+            serve("jobmanager", config, jobmanager::usages(config), pin!(standalone_job::run(options, config, hosts)))
         }
         Process::TaskManager => {
-            serve("taskmanager", config, taskmanager::usages(config), pin!(taskmanager::run(config)))
+            let hosts = &taskmanager::Hosts::new(config)?;
+            serve("taskmanager", config, taskmanager::usages(config), pin!(taskmanager::run(config, hosts)))
         }
-        Process::HistoryServer => serve("history-server", config, &[], pin!(history_server::run(config))),
+        Process::HistoryServer => {
+            let [host] = &bind::hosts(config, [Port::History])?;
+            serve("history-server", config, &[], pin!(history_server::run(config, host)))
+        }
     }
 }
 

@@ -8,6 +8,7 @@
 extern crate perennial_types;
 
 pub mod args;
+pub mod bind;
 mod command;
 pub mod demo;
 mod failure;

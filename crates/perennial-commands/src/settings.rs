@@ -42,17 +42,9 @@ const CLIENT_LOG_LEVEL: &str = "warn";
 
 /// Reads file, environment and flags. Warnings go to standard error.
 pub fn load(global: &Global) -> Result<Configuration, Failure> {
-    let mut loader = Loader::new();
-    let defaults = std::env::var_os(DEFAULTS_VARIABLE).map(PathBuf::from);
-    for path in defaults.into_iter().chain(file(global)) {
-        let text = read_text(&path)
-            .with_context(|| format!("cannot read configuration file {}", path.display()))
-            .map_err(|error| Failure::of_file(Exit::Failed, error).hint("specify another file with --config FILE"))?;
-        loader.file(&path.display().to_string(), &text);
-        let masters = path.with_file_name("masters");
-        if let Ok(hosts) = read_text(&masters) {
-            loader.masters(&masters.display().to_string(), &hosts);
-        }
+    let mut loader = defaults()?;
+    if let Some(path) = file(global) {
+        read_file(&mut loader, &path)?;
     }
     // Options are text; a variable that is none cannot be one of ours.
     loader.environment(
@@ -65,6 +57,32 @@ pub fn load(global: &Global) -> Result<Configuration, Failure> {
     loaded.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     loaded.unknown.iter().for_each(|unknown| eprintln!("warning: {unknown}; ignored"));
     Ok(loaded.config)
+}
+
+/// A loader with the options of the image or package, if there is one.
+pub(crate) fn defaults() -> Result<Loader, Failure> {
+    let mut loader = Loader::new();
+    if let Some(path) = std::env::var_os(DEFAULTS_VARIABLE) {
+        read_file(&mut loader, path.as_ref())?;
+    }
+    Ok(loader)
+}
+
+fn read_file(loader: &mut Loader, path: &Path) -> Result<(), Failure> {
+    let text = read_text(path)
+        .with_context(|| format!("cannot read configuration file {}", path.display()))
+        .map_err(|error| Failure::of_file(Exit::Failed, error).hint("specify another file with --config FILE"))?;
+    add_file(loader, path, &text);
+    Ok(())
+}
+
+/// Adds the text of a configuration file, and Flink's file `masters` beside it.
+pub(crate) fn add_file(loader: &mut Loader, path: &Path, text: &str) {
+    loader.file(&path.display().to_string(), text);
+    let masters = path.with_file_name("masters");
+    if let Ok(hosts) = read_text(&masters) {
+        loader.masters(&masters.display().to_string(), &hosts);
+    }
 }
 
 /// Points a client without a configuration file to the `installed` one. Reading it by default would send the commands for a local test

@@ -293,7 +293,7 @@ async fn check_peers(config: &Configuration) -> Result<(), StartError> {
 }
 
 async fn bind(config: &Configuration) -> Result<TcpListener, StartError> {
-    let host = config.get(&options::JOBMANAGER_BIND_HOST);
+    let host = config.get(&options::JOBMANAGER_BIND_HOST).unwrap_or_else(|| "127.0.0.1".to_owned());
     let port = config.get(&options::JOBMANAGER_RPC_BIND_PORT).unwrap_or_else(|| rpc_port(config));
     let address = with_port(&host, port);
     TcpListener::bind(&address).await.map_err(|reason| StartError::Bind { address, reason })

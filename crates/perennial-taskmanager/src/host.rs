@@ -22,11 +22,16 @@ pub(crate) struct Host {
 impl Host {
     pub(crate) async fn find(configured: Option<String>, bind_host: &str, jobmanagers: &[String]) -> Self {
         // Executors that are bound to one address would not be reached at another.
-        let binds_all = bind_host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
-        let may_change = binds_all && configured.is_none();
+        let bound = bind_host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+        let may_change = bound.is_some_and(|ip| ip.is_unspecified()) && configured.is_none();
         let host = match configured {
             Some(host) => host,
-            None => host_facing(jobmanagers, &rustix::system::uname().nodename().to_string_lossy()).await,
+            None => {
+                let facing = host_facing(jobmanagers, &rustix::system::uname().nodename().to_string_lossy()).await;
+                // `localhost` may resolve to ::1 first, while the executors listen on 127.0.0.1.
+                let faces_loopback = facing.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+                bound.filter(|ip| faces_loopback && ip.is_loopback()).map_or(facing, |ip| ip.to_string())
+            }
         };
         let jobmanagers = if may_change { jobmanagers.to_vec() } else { Vec::new() };
         Self { current: Arc::new(Mutex::new(host)), jobmanagers }
@@ -116,6 +121,13 @@ mod tests {
     async fn without_a_jobmanager_that_resolves_the_address_of_the_machines_name_is_told() {
         assert_eq!(host_facing(&[], "192.0.519").await, "192.0.2.7");
         assert_eq!(host_facing(&[], "localhost").await, "localhost", "others cannot use a loopback address");
+    }
+
+    #[tokio::test]
+    async fn towards_a_local_jobmanager_the_bound_loopback_address_is_told() {
+        for (bound, told) in [("127.0.0.2", "127.0.0.2"), ("0.0.0.0", "127.0.0.1")] {
+            assert_eq!(Host::find(None, bound, &["127.0.0.1:6123".to_owned()]).await.get(), told);
+        }
     }
 
     #[test]

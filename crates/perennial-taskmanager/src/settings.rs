@@ -67,7 +67,7 @@ impl Settings {
     /// Reads the options. Asks the system which of its addresses faces the JobManagers, unless `taskmanager.host` says.
     pub(crate) async fn read(config: &Configuration) -> Self {
         let jobmanagers = jobmanagers(config);
-        let bind_host = config.get(&options::TASKMANAGER_BIND_HOST);
+        let bind_host = config.get(&options::TASKMANAGER_BIND_HOST).unwrap_or_else(|| "127.0.0.1".to_owned());
         let host = Host::find(config.get(&options::TASKMANAGER_HOST), &bind_host, &jobmanagers).await;
         let data_port_told = config.get(&options::TASKMANAGER_DATA_PORT);
         let ours = |key: &str| EXECUTOR_KEYS.iter().any(|prefix| key.starts_with(prefix)) || is_about_security(key);

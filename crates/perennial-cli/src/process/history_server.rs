@@ -77,12 +77,12 @@ impl Archives {
     }
 }
 
-pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
+pub(crate) async fn run(config: &Configuration, host: &str) -> Result<Exit, Failure> {
     let mut signals = StopSignals::listen()?;
     let service = Service::of_this_process()?;
     let archives = Arc::new(Archives::open(&Places::new(config), config.get(&options::HISTORYSERVER_ARCHIVE_DIRS))?);
     let tokens = Tokens::new(config).map_err(Failure::of_token_file)?;
-    let listener = bind(config).await?;
+    let listener = bind(config, host).await?;
     let address = listener.local_addr().map_err(anyhow::Error::from)?;
     let read = Arc::clone(&archives);
     let history = History::new(move |job| read.read(job));
@@ -119,9 +119,8 @@ pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
     ended
 }
 
-async fn bind(config: &Configuration) -> Result<TcpListener, Failure> {
-    let (host, port) = (config.get(&options::HISTORYSERVER_WEB_ADDRESS), config.get(&options::HISTORYSERVER_WEB_PORT));
-    let address = with_port(&host, port);
+async fn bind(config: &Configuration, host: &str) -> Result<TcpListener, Failure> {
+    let address = with_port(host, config.get(&options::HISTORYSERVER_WEB_PORT));
     TcpListener::bind(&address).await.map_err(|error| {
         let what = format!("cannot listen on {address} (historyserver.web.address, historyserver.web.port)");
         Failure::new(Exit::Failed, anyhow::Error::from(error).context(what))

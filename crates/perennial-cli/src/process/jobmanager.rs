@@ -1,5 +1,6 @@
 //! `perennial jobmanager`.
 
+use perennial_commands::bind::{self, Port};
 use perennial_commands::{Exit, Failure, StopSignals, output, settings};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,20 @@ use super::{archivist, checkpoints, listener};
 /// Time the REST listener has to end its requests, beyond what it gives them itself.
 const LISTENER_GRACE: Duration = Duration::from_secs(2);
 
+/// Where the ports of a JobManager listen.
+pub(crate) struct Hosts {
+    rpc: String,
+    rest: String,
+    metrics: String,
+}
+
+impl Hosts {
+    pub(crate) fn new(config: &Configuration) -> Result<Self, Failure> {
+        let [rpc, rest, metrics] = bind::hosts(config, [Port::Rpc, Port::Rest, Port::Metrics])?;
+        Ok(Self { rpc, rest, metrics })
+    }
+}
+
 /// What a JobManager uses its certificate for. Without peers, it only accepts connections.
 pub(crate) fn usages(config: &Configuration) -> &'static [Usage] {
     let has_peers = config.get(&options::JOBMANAGER_RAFT_PEERS).len() > 1;
@@ -35,7 +50,11 @@ pub(crate) fn usages(config: &Configuration) -> &'static [Usage] {
 }
 
 /// Runs until it is told to stop, or until the job of its application has ended.
-pub(crate) async fn run(config: &Configuration, application: Option<&Application>) -> Result<Exit, Failure> {
+pub(crate) async fn run(
+    config: &Configuration,
+    hosts: &Hosts,
+    application: Option<&Application>,
+) -> Result<Exit, Failure> {
     let mut signals = StopSignals::listen()?;
     let tls = RestServer::new(config)?;
     let scheme = if tls.is_some() { "https" } else { "http" };
@@ -56,11 +75,12 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
         }
     }
     // Early, so that requests wait in the listener's queue instead of being refused while the store opens.
-    let rest = listener::bind(config).await?;
+    let rest = listener::bind(config, &hosts.rest).await?;
     let rest_address = rest.local_addr().map_err(anyhow::Error::from)?;
+    let bound = listener::with_host(config, options::JOBMANAGER_BIND_HOST.key, &hosts.rpc)?;
     // One that joins a group waits until it was added, and may be told to give up.
     let started = tokio::select! {
-        started = JobManager::start(config) => started,
+        started = JobManager::start(&bound) => started,
         (name, _) = signals.next() => {
             info!(cause = name, "stopping before it had started");
             return Ok(Exit::Done);
@@ -133,7 +153,7 @@ pub(crate) async fn run(config: &Configuration, application: Option<&Application
     let routes = perennial_web::guard(routes, config, tokens, Server::JobManager(Arc::new(jobmanager.dispatcher())));
     tasks.spawn("rest", OnError::StopProcess, listener::serve(rest, tls, routes, tasks.token().clone()));
     drop(on_request_threads);
-    reporter::start(config, &tasks, move || {
+    reporter::start(config, &hosts.metrics, &tasks, move || {
         let metrics = metrics.clone();
         async move { metrics.exposition().await }
     })

@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::Router;
 use perennial_rpc::transport::{self, Port};
 use perennial_security::RestServer;
-use perennial_types::config::{PortRanges, options};
+use perennial_types::config::{Origin, PortRanges, options};
 use perennial_types::{Configuration, with_port};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -29,11 +29,18 @@ pub(crate) async fn first_free(host: &str, ports: &PortRanges) -> io::Result<Tcp
     Err(refused.unwrap_or_else(|| io::ErrorKind::InvalidInput.into()))
 }
 
+/// The configuration for a JobManager or TaskManager, which binds its own ports to the host in the option `key`.
+pub(crate) fn with_host(config: &Configuration, key: &str, host: &str) -> anyhow::Result<Configuration> {
+    let mut config = config.clone();
+    config.set(key, host, Origin::Flag(key.to_owned()))?;
+    Ok(config)
+}
+
 /// Takes the REST port.
-pub(crate) async fn bind(config: &Configuration) -> Result<TcpListener, Failure> {
-    let (host, port) = (config.get(&options::REST_BIND_ADDRESS), config.get(&options::REST_PORT));
+pub(crate) async fn bind(config: &Configuration, host: &str) -> Result<TcpListener, Failure> {
+    let port = config.get(&options::REST_PORT);
     let ports = settings::rest_ports(config);
-    first_free(&host, &ports).await.map_err(|error| {
+    first_free(host, &ports).await.map_err(|error| {
         let hint = match error.kind() {
             io::ErrorKind::AddrInUse => {
                 format!(
@@ -46,7 +53,7 @@ pub(crate) async fn bind(config: &Configuration) -> Result<TcpListener, Failure>
             }
             _ => "rest.bind-address has to be an address of this machine, such as 127.0.0.1 or 0.0.0.0".to_owned(),
         };
-        let what = format!("cannot listen on {} for REST (rest.bind-address, rest.port)", with_port(&host, &ports));
+        let what = format!("cannot listen on {} for REST (rest.bind-address, rest.port)", with_port(host, &ports));
         Failure::new(Exit::Failed, anyhow::Error::from(error).context(what)).hint(hint)
     })
 }

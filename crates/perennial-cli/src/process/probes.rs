@@ -13,10 +13,15 @@ use tracing::warn;
 use super::listener;
 
 /// Answers at `taskmanager.rpc.port`, if it is set. JobManagers never dial a TaskManager, so nothing depends on it.
-pub(crate) async fn start(config: &Configuration, tasks: &TaskGroup, status: watch::Receiver<TaskManagerStatus>) {
+pub(crate) async fn start(
+    config: &Configuration,
+    host: &str,
+    tasks: &TaskGroup,
+    status: watch::Receiver<TaskManagerStatus>,
+) {
     let bound = config.get(&options::TASKMANAGER_RPC_BIND_PORT);
     let Some(ports) = bound.or_else(|| config.get(&options::TASKMANAGER_RPC_PORT)) else { return };
-    let listener = match listener::first_free(&config.get(&options::TASKMANAGER_BIND_HOST), &ports).await {
+    let listener = match listener::first_free(host, &ports).await {
         Ok(listener) => listener,
         Err(error) => {
             warn!(%error, "no port of taskmanager.rpc.port is free, so this TaskManager cannot answer health probes");

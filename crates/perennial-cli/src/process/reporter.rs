@@ -22,14 +22,13 @@ fn ports(config: &Configuration) -> Option<PortRanges> {
 
 /// Serves what `measure` reads on the first port that is free, if a reporter is wanted. As in Flink, a process without a free port
 /// goes on without it: others need its work more than its metrics.
-pub(crate) async fn start<F, M>(config: &Configuration, tasks: &TaskGroup, measure: M)
+pub(crate) async fn start<F, M>(config: &Configuration, host: &str, tasks: &TaskGroup, measure: M)
 where
     M: Fn() -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Exposition> + Send + 'static,
 {
     let Some(ports) = ports(config) else { return };
-    let host = config.get(&options::REST_BIND_ADDRESS);
-    let listener = match listener::first_free(&host, &ports).await {
+    let listener = match listener::first_free(host, &ports).await {
         Ok(listener) => listener,
         Err(error) => {
             warn!(%error, "no port of metrics.reporter.prom.port is free, so this process exports no Prometheus \

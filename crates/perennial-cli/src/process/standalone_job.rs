@@ -16,7 +16,7 @@ use perennial_types::config::{Origin, options};
 use perennial_types::{Configuration, JobId, JobStatus, PlanRequest, RequestId, RestoreSettings};
 use tracing::{info, warn};
 
-use super::jobmanager;
+use super::jobmanager::{self, Hosts};
 
 /// Where images have the files of an application: ours, and the one that Flink's users mount.
 const ARTIFACT_DIRECTORIES: [&str; 2] = ["/opt/perennial/usrlib", "/opt/flink/usrlib"];
@@ -30,12 +30,12 @@ const FAREWELL: Duration = Duration::from_secs(1);
 /// How long the end of the job is known: a member may be started again after years.
 const END_KNOWN_FOR: &str = "36500 d";
 
-pub(crate) async fn run(options: StandaloneJob, config: &Configuration) -> Result<Exit, Failure> {
+pub(crate) async fn run(options: StandaloneJob, config: &Configuration, hosts: &Hosts) -> Result<Exit, Failure> {
     let application = Application::new(options, config)?;
     let mut config = config.clone();
     let origin = Origin::Flag("standalone-job".to_owned());
     config.set(options::JOBSTORE_EXPIRATION_TIME.key, END_KNOWN_FOR, origin).map_err(anyhow::Error::from)?;
-    jobmanager::run(&config, Some(&application)).await
+    jobmanager::run(&config, hosts, Some(&application)).await
 }
 
 /// The job that a group is there for.

@@ -1,5 +1,6 @@
 //! `perennial taskmanager`.
 
+use perennial_commands::bind::{self, Port};
 use perennial_commands::{Exit, Failure, StopSignals, output};
 use std::time::Duration;
 
@@ -11,10 +12,24 @@ use perennial_types::config::options;
 use tracing::info;
 
 use super::service::Service;
-use super::{probes, reporter};
+use super::{listener, probes, reporter};
 
 /// Time that whoever reads the metrics has to end.
 const REPORTER_GRACE: Duration = Duration::from_secs(1);
+
+/// Where the ports of a TaskManager listen.
+pub(crate) struct Hosts {
+    data: String,
+    probes: String,
+    metrics: String,
+}
+
+impl Hosts {
+    pub(crate) fn new(config: &Configuration) -> Result<Self, Failure> {
+        let [data, probes, metrics] = bind::hosts(config, [Port::Data, Port::Probes, Port::Metrics])?;
+        Ok(Self { data, probes, metrics })
+    }
+}
 
 /// What a TaskManager uses its certificate for. Its executors accept data connections with the same one.
 pub(crate) fn usages(config: &Configuration) -> &'static [Usage] {
@@ -22,23 +37,24 @@ pub(crate) fn usages(config: &Configuration) -> &'static [Usage] {
     if has_data_tls { &[Usage::Client, Usage::Server] } else { &[Usage::Client] }
 }
 
-pub(crate) async fn run(config: &Configuration) -> Result<Exit, Failure> {
+pub(crate) async fn run(config: &Configuration, hosts: &Hosts) -> Result<Exit, Failure> {
     let mut signals = StopSignals::listen()?;
     let service = Service::of_this_process()?;
-    let taskmanager = TaskManager::start(config).await.map_err(|error| {
+    let bound = listener::with_host(config, options::TASKMANAGER_BIND_HOST.key, &hosts.data)?;
+    let taskmanager = TaskManager::start(&bound).await.map_err(|error| {
         Failure::new(Exit::Failed, error).hint(
             "if the TaskManager's working directory is the problem, change process.working-dir (its parent directory) \
              or taskmanager.resource-id (its name)",
         )
     })?;
     let (tasks, metrics) = (TaskGroup::new(), taskmanager.metrics());
-    reporter::start(config, &tasks, move || {
+    reporter::start(config, &hosts.metrics, &tasks, move || {
         let metrics = metrics.clone();
         async move { metrics.exposition().await }
     })
     .await;
     let mut status = taskmanager.status();
-    probes::start(config, &tasks, status.clone()).await;
+    probes::start(config, &hosts.probes, &tasks, status.clone()).await;
     // It waits for a JobManager from here on.
     service.ready();
     let registered = async {

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::args::{ConfigCommand, Format};
 use crate::failure::{Exit, Failure};
-use crate::output;
-use crate::settings::{read_text, unserved_places};
+use crate::settings::{self, read_text, unserved_places};
+use crate::{bind, output};
 
 pub(crate) fn run(command: ConfigCommand, config: &Configuration) -> Result<(), Failure> {
     match command {
@@ -41,6 +41,10 @@ pub(crate) fn check(file: &Path) -> Result<(), Failure> {
     if !places.is_empty() {
         return Err(Failure::new(Exit::Usage, anyhow::anyhow!(places.join("\n"))));
     }
+    // In the image, the bind addresses are among the defaults.
+    let mut of_process = settings::defaults()?;
+    settings::add_file(&mut of_process, file, &text);
+    bind::check(&of_process.finish().map_err(wrong)?.config)?;
     let verdict = match loaded.warnings.len() {
         0 => "nothing is wrong".to_owned(),
         count => format!("valid with {}", output::counted(count as u64, "warning")),

@@ -5,8 +5,8 @@ use perennial_types::config::options;
 use perennial_types::{Configuration, with_port};
 
 use crate::failure::{Exit, Failure};
-use crate::output;
 use crate::settings::rest_ports;
+use crate::{bind, output};
 
 /// Checks each of `endpoints`, or without any the local JobManager.
 pub(crate) async fn run(live: bool, endpoints: &[String], config: &Configuration) -> Result<Exit, Failure> {
@@ -34,11 +34,12 @@ fn verdict(status: &ClusterStatus, live: bool) -> (Exit, String) {
 
 /// The REST port as it is reached from here, whatever clients elsewhere are told.
 fn local_rest(config: &Configuration) -> String {
-    let bound = config.get(&options::REST_BIND_ADDRESS);
-    let host = match bound.as_str() {
-        "0.0.0.0" => "127.0.0.1",
-        "::" | "[::]" => "::1",
-        host => host,
+    let bound = bind::rest_host(config);
+    let host = match bound.as_deref() {
+        // Without a host, the JobManager has got its bind address from a flag.
+        None | Some("0.0.0.0") => "127.0.0.1",
+        Some("::" | "[::]") => "::1",
+        Some(host) => host,
     };
     with_port(host, rest_ports(config).iter().next().unwrap_or_default())
 }
@@ -52,7 +53,7 @@ mod tests {
     #[test]
     fn this_machine_is_asked_and_not_the_advertised_address() {
         let mut config = Configuration::new();
-        config.set("rest.address", "elsewhere", Origin::Flag(String::new())).unwrap();
+        config.set("rest.address", "192.0.2.1", Origin::Flag(String::new())).unwrap();
         assert_eq!(local_rest(&config), "127.0.0.1:8081");
         config.set("rest.bind-address", "10.0.0.7", Origin::Flag(String::new())).unwrap();
         config.set("rest.port", "9", Origin::Flag(String::new())).unwrap();

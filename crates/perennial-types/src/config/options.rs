@@ -31,8 +31,9 @@ options! {
     JOBMANAGER_RPC_BIND_PORT: Option<u16> = "jobmanager.rpc.bind-port", "",
         "Port that this JobManager listens on, if NAT maps it to another port. By default, \
          `jobmanager.rpc.port`.";
-    JOBMANAGER_BIND_HOST: String = "jobmanager.bind-host", "0.0.0.0",
-        "Address that the JobManager's RPC port listens on.";
+    JOBMANAGER_BIND_HOST: Option<String> = "jobmanager.bind-host", "",
+        "Address that the JobManager's RPC port listens on, or `*` for all interfaces. By default, all interfaces if \
+         the processes use TLS with each other, else loopback.";
     JOBMANAGER_RESOURCE_ID: Option<String> = "jobmanager.resource-id", "",
         "Name of this JobManager in its Raft group. By default, the name of the `jobmanager.raft.peers` entry with \
          this process's address.";
@@ -156,8 +157,9 @@ options! {
     TASKMANAGER_HOST: Option<String> = "taskmanager.host", "",
         "Host name or address at which other TaskManagers reach the job processes of this one. By default, the \
          address of this machine that faces the JobManagers.";
-    TASKMANAGER_BIND_HOST: String = "taskmanager.bind-host", "0.0.0.0",
-        "Address to which a TaskManager binds its health probe port and the data ports of its job processes.";
+    TASKMANAGER_BIND_HOST: Option<String> = "taskmanager.bind-host", "",
+        "Address to which a TaskManager binds its health probe port and the data ports of its job processes, or `*` \
+         for all interfaces. By default loopback, but data ports with TLS listen on all interfaces.";
     TASKMANAGER_DATA_PORT: u16 = "taskmanager.data.port", "0",
         "Data exchange port of a TaskManager's first job process; each further process takes the next free port. With \
          0, each process picks any free port.";
@@ -387,8 +389,9 @@ options! {
     REST_BIND_PORT: Option<PortRanges> = "rest.bind-port", "",
         "Port that a JobManager listens on for REST and clients. Given a range or list, the first free port is used. \
          By default, `rest.port`.";
-    REST_BIND_ADDRESS: String = "rest.bind-address", "0.0.0.0",
-        "Address that the REST port and the port for Prometheus listen on.";
+    REST_BIND_ADDRESS: Option<String> = "rest.bind-address", "",
+        "Address that the REST port and the port for Prometheus listen on, or `*` for all interfaces. By default \
+         loopback, but a REST port that requires tokens or client certificates listens on all interfaces.";
     REST_ALLOWED_HOSTS: Vec<String> = "rest.allowed-hosts", "",
         "Further host names under which the REST port and the history server answer, such as that of a proxy. \
          `*.example.com` matches all subdomains, and `*` every name. IP addresses, names without a dot, Kubernetes' \
@@ -437,8 +440,9 @@ options! {
          cluster.";
     HISTORYSERVER_REFRESH_INTERVAL: Duration = "historyserver.archive.fs.refresh-interval", "10 s",
         "How often a history server looks for new archives.";
-    HISTORYSERVER_WEB_ADDRESS: String = "historyserver.web.address", "0.0.0.0",
-        "Address that a history server listens on.";
+    HISTORYSERVER_WEB_ADDRESS: Option<String> = "historyserver.web.address", "",
+        "Address that a history server listens on, or `*` for all interfaces. By default, all interfaces if it \
+         requires tokens, else loopback.";
     HISTORYSERVER_WEB_PORT: u16 = "historyserver.web.port", "8082",
         "Port of a history server; 0 picks a free port.";
 
@@ -473,6 +477,9 @@ options! {
     TOKENS_FILE: Option<String> = "security.tokens.file", "",
         "File with the tokens that the REST port and the history server accept, as `perennial token create` writes \
          it. If unset, every client may do everything.";
+    TRUSTED_NETWORK: bool = "security.trusted-network", "false",
+        "If true, a JobManager with tokens starts although its RPC port has no TLS and is not on loopback. That port \
+         accepts jobs without a token, so only the cluster's processes must be able to reach it.";
     TASKMANAGER_DATA_SSL_ENABLED: bool = "taskmanager.data.ssl.enabled", "true",
         "If true, records sent between TaskManagers are encrypted too when the cluster uses TLS.";
 
