@@ -13,8 +13,9 @@ services:
       --keys 100 --count 200000 --rate 20000 --out /shared/out
     restart: on-failure:5
     stop_grace_period: 30s
+    # Loopback by default: the REST API runs any executable that it is sent, and no tokens are set up here.
     ports:
-      - "${JOBMANAGER_PORT:-8081}:8081"
+      - "${JOBMANAGER_PORT:-127.0.0.1:8081}:8081"
     environment:
       - |
         FLINK_PROPERTIES=

@@ -5,7 +5,7 @@ services:
   jobmanager:
     image: flink:latest
     ports:
-      - "8081:8081"
+      - "127.0.0.1:8081:8081"
     command: >
       bash -c "echo 'parallelism.default: 2' >> $$FLINK_HOME/conf/config.yaml && exec /docker-entrypoint.sh jobmanager"
     environment:

@@ -118,6 +118,25 @@ fn compose_files_refer_to_what_is_there_and_their_options_are_known() -> Result<
     Ok(())
 }
 
+#[test]
+fn compose_files_publish_only_on_loopback() -> Result<()> {
+    let mut published = 0;
+    for entry in fs::read_dir(deploy().join("compose"))?.chain(fs::read_dir(deploy().join("test"))?) {
+        let path = entry?.path();
+        let files = if path.extension().is_some_and(|it| it == "yml") { documents(&path)? } else { Vec::new() };
+        for service in files.iter().flat_map(|file| map(file, "/services").into_values()) {
+            for port in list(&service, "/ports") {
+                let port = port.as_str().context("a port is a text")?;
+                let default = port.split_once(":-").map_or(port, |(_variable, default)| default);
+                ensure!(default.starts_with("127.0.0.1:"), "{} publishes {port}", path.display());
+                published += 1;
+            }
+        }
+    }
+    ensure!(published > 0, "no port was found");
+    Ok(())
+}
+
 /// Prometheus asks every service of those files, on the port that the image opens, and what is mounted is there.
 #[test]
 fn observability_knows_every_service_of_the_other_compose_files() -> Result<()> {
