@@ -42,20 +42,22 @@ pub(crate) fn rest_host(config: &Configuration) -> Option<String> {
     decide(Port::Rest, config, &mut look_up).ok().map(|binding| binding.host)
 }
 
-/// Fails if any kind of process would refuse to start. Notes the optional ports that stay on loopback, because no process
-/// can tell whether they are needed elsewhere.
+/// Fails if any kind of process would refuse to start. Notes the ports that stay on loopback, because no process can tell
+/// whether they are needed elsewhere.
 pub(crate) fn check(config: &Configuration) -> Result<(), Failure> {
     let has_probes =
         config.is_set(&options::TASKMANAGER_RPC_PORT) || config.is_set(&options::TASKMANAGER_RPC_BIND_PORT);
     let has_metrics = config.is_set(&options::METRICS_PROM_PORT) || config.is_set(&options::METRICS_PROM_FACTORY);
     let has_history =
         config.is_set(&options::HISTORYSERVER_ARCHIVE_DIRS) || config.is_set(&options::JOBMANAGER_ARCHIVE_DIR);
-    for (port, is_used) in [(Port::Probes, has_probes), (Port::Metrics, has_metrics), (Port::History, has_history)] {
+    hosts(config, [Port::Rpc, Port::Rest, Port::Data])?;
+    let optional = [(Port::Probes, has_probes), (Port::Metrics, has_metrics), (Port::History, has_history)];
+    for (port, is_used) in [(Port::Rpc, true), (Port::Rest, true), (Port::Data, true)].into_iter().chain(optional) {
         if is_used && port.defaults_to_loopback(config) {
             eprintln!("note: {port} listens only on loopback; for other machines, set {}", port.option().key);
         }
     }
-    hosts(config, [Port::Rpc, Port::Rest, Port::Data]).map(drop)
+    Ok(())
 }
 
 /// The addresses of a name; none if it has none in time. A lookup cannot be cancelled, so it has a thread of its own.

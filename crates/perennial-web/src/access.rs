@@ -50,13 +50,16 @@ struct Sites {
     /// `None` with HTTPS, where browsers refuse every name that the certificate lacks.
     hosts: Option<AllowedHosts>,
     origins: Vec<String>,
+    /// Paths that answer every host and origin.
+    open_paths: &'static [&'static str],
 }
 
 /// Guards all routes of a port, those of gRPC and of the web UI included.
 pub fn guard(routes: Router, config: &Configuration, tokens: Option<Tokens>, server: Server) -> Router {
     let has_tls = is_https(config) && matches!(server, Server::JobManager(_));
     let hosts = (!has_tls).then(|| AllowedHosts::new(config));
-    let sites = Sites { hosts, origins: config.get(&options::WEB_ALLOWED_ORIGINS) };
+    // Load balancers probe under any name, and an open page probes the other JobManagers.
+    let sites = Sites { hosts, origins: config.get(&options::WEB_ALLOWED_ORIGINS), open_paths: &["/livez", "/readyz"] };
     let routes = match tokens {
         Some(tokens) => routes.layer(from_fn_with_state(Arc::new(Sessions::new(tokens, server)), tokens::check)),
         None => routes,
@@ -64,9 +67,14 @@ pub fn guard(routes: Router, config: &Configuration, tokens: Option<Tokens>, ser
     routes.layer(from_fn_with_state(Arc::new(sites), check_site))
 }
 
+/// Guards a port for Prometheus, which has neither tokens nor probes.
+pub fn guard_metrics(routes: Router, config: &Configuration) -> Router {
+    let sites = Sites { hosts: Some(AllowedHosts::new(config)), origins: Vec::new(), open_paths: &[] };
+    routes.layer(from_fn_with_state(Arc::new(sites), check_site))
+}
+
 async fn check_site(State(sites): State<Arc<Sites>>, request: Request, next: Next) -> Response {
-    // Load balancers probe under any name, and an open page probes the other JobManagers.
-    if matches!(request.uri().path(), "/livez" | "/readyz") {
+    if sites.open_paths.contains(&request.uri().path()) {
         return next.run(request).await;
     }
     let (head, body) = request.into_parts();

@@ -48,7 +48,7 @@ use perennial_types::{Configuration, ProcessMetrics};
 use tokio::sync::watch;
 use tower::ServiceExt;
 
-pub use access::{Server, guard};
+pub use access::{Server, guard, guard_metrics};
 use answer::Refusal;
 pub use jars::JarStore;
 

@@ -48,5 +48,8 @@ where
     };
     // Whatever the path, as Flink's.
     let routes = Router::new().fallback(get(answer));
+    // An open port is scraped under names that only Prometheus knows.
+    let is_local = listener.local_addr().is_ok_and(|address| address.ip().is_loopback());
+    let routes = if is_local { perennial_web::guard_metrics(routes, config) } else { routes };
     tasks.spawn("metrics", OnError::Report, listener::serve(listener, None, routes, tasks.token().clone()));
 }

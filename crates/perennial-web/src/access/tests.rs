@@ -207,3 +207,13 @@ async fn a_history_server_takes_no_session_of_a_jobmanager_or_of_an_earlier_proc
         assert_eq!(send(&routes, "GET /", &[("cookie", &cookie)]).await.status(), status, "{cookie}");
     }
 }
+
+#[tokio::test]
+async fn metrics_are_not_served_to_a_rebound_name_under_any_path() {
+    let routes = guard_metrics(Router::new().fallback(async || "metrics"), &Configuration::new());
+    for (host, status) in [("localhost:9249", 200), ("example.com:9249", 403)] {
+        for request in ["GET /metrics", "GET /livez"] {
+            assert_eq!(send(&routes, request, &[("host", host)]).await.status(), status, "{request} {host}");
+        }
+    }
+}
