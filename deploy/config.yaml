@@ -143,9 +143,10 @@
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # historyserver.archive.fs.refresh-interval: 10 s
 
-# Address that a history server listens on.
+# Address that a history server listens on, or `*` for all interfaces. By default, all interfaces if it requires tokens,
+# else loopback.
 # Takes a string.
-# historyserver.web.address: 0.0.0.0
+# historyserver.web.address: ~
 
 # Port of a history server; 0 picks a free port.
 # Takes a port, 0 to 65535.
@@ -247,9 +248,10 @@
 # Takes a string.
 # jobmanager.backup.restore-from: ~
 
-# Address that the JobManager's RPC port listens on.
+# Address that the JobManager's RPC port listens on, or `*` for all interfaces. By default, all interfaces if the
+# processes use TLS with each other, else loopback.
 # Takes a string.
-# jobmanager.bind-host: 0.0.0.0
+# jobmanager.bind-host: ~
 
 # Directory where a JobManager keeps the files of checkpoints that the cluster stores itself. By default `blobs` below
 # `jobmanager.data-dir`. On a disk of its own, large checkpoints do not compete with the metadata log.
@@ -470,9 +472,16 @@
 # Takes a string.
 # rest.address: ~
 
-# Address that the REST port and the port for Prometheus listen on.
+# Further host names under which the REST port and the history server answer, such as that of a proxy. `*.example.com`
+# matches all subdomains, and `*` every name. IP addresses, names without a dot, Kubernetes' service names and the
+# JobManagers' configured addresses are always accepted.
+# Takes a list such as `a,b,c`.
+# rest.allowed-hosts: ~
+
+# Address that the REST port and the port for Prometheus listen on, or `*` for all interfaces. By default loopback, but
+# a REST port that requires tokens or client certificates listens on all interfaces.
 # Takes a string.
-# rest.bind-address: 0.0.0.0
+# rest.bind-address: ~
 
 # Port that a JobManager listens on for REST and clients. Given a range or list, the first free port is used. By
 # default, `rest.port`.
@@ -613,10 +622,15 @@
 # Takes a string.
 # security.ssl.rest.truststore-password: ~
 
-# File with the tokens that the REST port accepts, as `perennial token create` writes it. If unset, every client may do
-# everything.
+# File with the tokens that the REST port and the history server accept, as `perennial token create` writes it. If
+# unset, every client may do everything.
 # Takes a string.
 # security.tokens.file: ~
+
+# If true, a JobManager with tokens starts although its RPC port has no TLS and is not on loopback. That port accepts
+# jobs without a token, so only the cluster's processes must be able to reach it.
+# Takes `true` or `false`.
+# security.trusted-network: false
 
 # Timeout for a job's slot requests. A timeout counts as a failure, and the restart strategy decides whether the job
 # keeps waiting.
@@ -668,9 +682,10 @@
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # taskmanager.artifact-cache.max-size: 1 gb
 
-# Address to which a TaskManager binds its health probe port and the data ports of its job processes.
+# Address to which a TaskManager binds its health probe port and the data ports of its job processes, or `*` for all
+# interfaces. By default loopback, but data ports with TLS listen on all interfaces.
 # Takes a string.
-# taskmanager.bind-host: 0.0.0.0
+# taskmanager.bind-host: ~
 
 # First data port that a TaskManager's job processes listen on, if NAT maps it to another port. By default,
 # `taskmanager.data.port`.
@@ -743,6 +758,11 @@
 # Size at which the file with the output of a job's tasks is rolled. One older file is kept.
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # taskmanager.stdout.max-size: 16 mb
+
+# Origins of other sites whose pages may use the REST API, such as `https://grafana.example.com`. With `*`, every page
+# that a user visits may.
+# Takes a list such as `a,b,c`.
+# web.access-control-allow-origin: ~
 
 # If false, jobs cannot be cancelled from the web UIs. Other clients can still cancel them.
 # Takes `true` or `false`.
