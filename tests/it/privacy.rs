@@ -9,7 +9,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use flate2::read::GzDecoder;
-use perennial_tests::{Cluster, Submission, wait_for};
+use perennial_tests::{Cluster, Submission, free_ports, wait_for};
 use perennial_web::operations::OPERATIONS;
 use rustix::fs::Mode;
 use serde_json::{Value, json};
@@ -139,8 +139,7 @@ fn a_password_reaches_no_viewer_no_log_no_archive_and_no_other_user() -> Result<
         "options": {
             "execution.checkpointing.interval": "200ms",
             "execution.checkpointing.dir": path("checkpoints"),
-            "s3.endpoint": url,
-            "s3.secret-key": PASSWORD,
+            "security.ssl.rest.truststore-password": PASSWORD,
         },
     });
     let job_file = inputs.path().join("orders.yaml").display().to_string();
@@ -154,13 +153,26 @@ fn a_password_reaches_no_viewer_no_log_no_archive_and_no_other_user() -> Result<
     let archived =
         |job: &str| wait_for("an archive", LIMIT, || Ok(fs::metadata(directory.join("archives").join(job))?));
     archived(&failed)?;
+    // No database listens there, so the connector's own error is stored too.
+    let script = format!(
+        "SET 'restart-strategy.type' = 'none';
+         CREATE TABLE stored (n INT) WITH ('connector' = 'jdbc', 'table-name' = 't', 'username' = 'me', 'password' = '{PASSWORD}',
+             'url' = 'jdbc:postgresql://127.0.0.1:{}/db?password={PASSWORD}');
+         CREATE TABLE numbers (n INT) WITH ('connector' = 'blackhole');
+         INSERT INTO numbers SELECT n FROM stored",
+        free_ports(1)?[0]
+    );
+    let submitted = run(&["sql", "--execute", &script])?;
+    let refused = job_id(&submitted)?;
+    archived(&refused)?;
+    said += &submitted;
 
     let exceptions = run(&["exceptions", &failed])?;
     ensure!(exceptions.contains("http://me:******@localhost/rows?token=******"), "{exceptions}");
     said += &run(&["config", "show", "-D", &format!("s3.endpoint={url}")])?;
     said += &run(&["list", "-a"])?;
     ensure!(!said.contains(PASSWORD), "{said}");
-    [&deployed, &failed].into_iter().try_for_each(|job| walk_operations(&cluster, &viewer, job))?;
+    [&deployed, &failed, &refused].into_iter().try_for_each(|job| walk_operations(&cluster, &viewer, job))?;
     ensure!(walk_pages(&cluster, &viewer)?.contains("--db.password=******"), "no page shows the job's arguments");
 
     run(&["debug", "bundle", "-o", &path("bundle.tar.gz")])?;
@@ -173,8 +185,9 @@ fn a_password_reaches_no_viewer_no_log_no_archive_and_no_other_user() -> Result<
     // Processes still remove files of the ended job.
     let all = wait_for("a listing of all files", LIMIT, || files(&directory, true))?;
     ensure!(all.iter().any(|(file, is_readable)| file.starts_with(&out) && *is_readable), "the output is private");
-    for (file, is_readable) in all.iter().filter(|(file, _)| !file.starts_with(&out)) {
-        ensure!(!is_readable, "other users can read {}", file.display());
+    let readable = Vec::from_iter(all.iter().filter(|(file, is_readable)| *is_readable && !file.starts_with(&out)));
+    ensure!(readable.is_empty(), "other users can read {readable:?}");
+    for (file, _) in &all {
         if file.starts_with(path("archives")) || file.extension().is_some_and(|end| end == "log" || end == "out") {
             ensure!(
                 !String::from_utf8_lossy(&fs::read(file)?).contains(PASSWORD),

@@ -17,7 +17,7 @@ use perennial_rpc::dispatcher::DispatcherClient;
 use perennial_rpc::dispatcher::query::LeaderContact;
 use perennial_rpc::dispatcher::request::{LastContact, SendRequest};
 use perennial_rpc::transport;
-use perennial_types::{LeaderEpoch, lock, sync_directory};
+use perennial_types::{LeaderEpoch, lock, private, sync_directory};
 use tracing::{debug, warn};
 
 const FILE_NAME: &str = "last-leader-contact";
@@ -52,7 +52,7 @@ impl Contacts {
     /// Reads the file in `data_dir`, and keeps it up to date until the group of tasks stops.
     pub(crate) fn spawn(tasks: &TaskGroup, data_dir: &Path, meta: MetaStore) -> Self {
         let path = data_dir.join(FILE_NAME);
-        let file = File::options().read(true).write(true).create(true).truncate(false).open(&path);
+        let file = private::file().read(true).write(true).create(true).truncate(false).open(&path);
         let file = file.and_then(|file| sync_directory(data_dir).map(|()| file));
         let file = file.inspect_err(|error| warn!(path = %path.display(), %error, "cannot open a file")).ok();
         let mut bytes = Encoded::default();
