@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::Key;
-use crate::config::secret::MASK;
+use crate::config::secret::{MASK, shown_text};
 use crate::deployment::{DeploymentSpec, DeploymentState};
 
 /// The name of the catalog in SQL.
@@ -176,6 +176,8 @@ impl Catalog {
         for entry in self.entries.iter_mut().chain(&mut self.pending) {
             entry.options.clear();
             for text in entry.table.iter_mut().chain([&mut entry.statement]) {
+                // The rule for stored definitions leaves some secrets of URLs in the statement.
+                text.sql = shown_text(&text.sql).into_owned();
                 for secret in &mut text.secrets {
                     let scheme = SCHEMES.iter().find(|scheme| secret.starts_with(**scheme));
                     *secret = scheme.map_or_else(|| MASK.to_owned(), |scheme| format!("{scheme}{MASK}/{MASK}"));

@@ -131,6 +131,18 @@ fn repeated_statements_give_the_same_entries_and_keep_secrets_apart() {
 }
 
 #[test]
+fn a_viewer_gets_no_key_from_the_url_of_a_stored_definition() {
+    let mut catalog = shop();
+    run(
+        &mut Session::new(),
+        &mut catalog,
+        "USE CATALOG cluster; CREATE VIEW links AS SELECT 'https://host/a?api_key=hunter3' AS link",
+    );
+    assert!(format!("{catalog:?}").contains("hunter3"));
+    assert!(!format!("{:?}", catalog.masked()).contains("hunter3"));
+}
+
+#[test]
 fn a_script_with_its_own_catalog_named_cluster_needs_no_cluster() {
     let script = "CREATE CATALOG cluster WITH ('type' = 'generic_in_memory'); USE CATALOG cluster; CREATE TABLE t (a INT); SHOW TABLES";
     let mut catalog = shop();
