@@ -111,8 +111,7 @@ pub fn router(
 ) -> Router {
     let ui = Ui::new(gateway, group, rest, config, true);
     perennial_base::spawn(history::keep(Arc::downgrade(&ui)));
-    let routes =
-        pages_and_assets().merge(actions::routes()).merge(faults::routes()).with_state(ui);
+    let routes = pages_and_assets().merge(actions::routes()).merge(faults::routes()).with_state(ui);
     protect::guard(routes, config)
 }
 
