@@ -74,7 +74,8 @@ fn every_port_is_on_loopback_without_options() -> Result<()> {
     ensure!(submitted.status.success(), "{submitted:?}");
     let data_ports = wait_for("an executor to listen", LIMIT, || {
         let ports = descendants(taskmanager.pid()).into_iter().map(listening).collect::<Result<Vec<_>>>()?.concat();
-        ensure!(!ports.is_empty(), "none does");
+        // Between fork and exec, a child still has the TaskManager's sockets.
+        ensure!(ports.len() == 1, "its children listen on {ports:?}");
         Ok(ports)
     })?;
 
