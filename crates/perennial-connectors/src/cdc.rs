@@ -8,6 +8,7 @@
 
 mod error;
 mod feed;
+mod integrity;
 mod pacer;
 mod ranges;
 mod reader;
@@ -15,11 +16,13 @@ mod row;
 mod source;
 mod stored;
 mod table;
+mod verification;
 
 pub(crate) use error::{CdcError, InTable};
 pub(crate) use feed::Feed;
 #[cfg(feature = "postgres-cdc")]
 pub(crate) use feed::Tables;
+pub(crate) use integrity::Integrity;
 pub(crate) use pacer::Pacer;
 pub(crate) use ranges::{Filter, Ranges, update_kinds};
 #[cfg(feature = "postgres-cdc")]

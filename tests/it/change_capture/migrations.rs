@@ -149,5 +149,11 @@ pub(super) fn are_followed(mut database: impl Database, dialect: &Dialect) -> Re
     database().discard_log();
     cluster.set_config(RESTORE_FROM, &backups);
     cluster.start_all()?;
+    let has_refused = || cluster.processes().any(|process| process.log().contains("restored from an older state"));
+    wait_for("the refusal of the repair", LIMIT, || has_refused().then_some(()).context("no log has it"))?;
+
+    destroy(&mut cluster)?;
+    cluster.set_config("execution.state-recovery.accept-inexact-output", "true");
+    cluster.start_all()?;
     await_equality()
 }

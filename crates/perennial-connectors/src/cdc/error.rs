@@ -31,14 +31,12 @@ pub(crate) enum CdcError {
          state, or keep those rows in the results with 'debezium.skipped.operations' = 't' (in Rust, `skip_truncates`)"
     )]
     Truncated(String),
-    /// Rows were added or changed without a change for each. The job fails permanently.
-    #[cfg(feature = "postgres-cdc")]
-    #[error(
-        "{0}, and the database's log does not have the affected rows; empty the job's sinks and start it without \
-         state, or accept the difference with 'debezium.skipped.operations' = 't' and allow-non-restored-state (in \
-         Rust, `skip_truncates`)"
-    )]
-    Unlogged(String),
+    /// A statement may have added or changed rows without a change for each. The table is verified, or in upsert mode repaired.
+    #[error("{0}")]
+    Doubt(String),
+    /// The sinks would differ from the table, and the job does not accept that. It fails permanently, but its state stays valid.
+    #[error(transparent)]
+    Inexact(UserError),
     /// The error concerns only one of the reader's tables.
     #[error("{1}")]
     InTable(Box<TableId>, Box<CdcError>),
@@ -82,9 +80,7 @@ impl CdcError {
     /// Why changes are missing, without the remedy.
     pub(super) fn gap(&self) -> Option<&str> {
         match self {
-            Self::Gap(problem) | Self::Truncated(problem) => Some(problem),
-            #[cfg(feature = "postgres-cdc")]
-            Self::Unlogged(problem) => Some(problem),
+            Self::Gap(problem) | Self::Truncated(problem) | Self::Doubt(problem) => Some(problem),
             _ => None,
         }
     }

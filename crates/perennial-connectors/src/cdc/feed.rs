@@ -8,7 +8,7 @@ use perennial::{RuntimeContext, UserError};
 use tokio::sync::{mpsc, watch};
 
 use super::row::Rows;
-use super::{ChangeKind, Progress, ReaderState};
+use super::{CdcError, ChangeKind, Progress, ReaderState};
 
 /// All tables of a reader.
 pub(crate) type Tables<S> = Arc<Vec<Progress<S>>>;
@@ -34,6 +34,8 @@ pub(crate) struct Feed<S> {
     pub(crate) tables: Tables<S>,
     /// Set by a reader that has created a replication slot, and whose next start would do without it.
     pub(crate) has_created_slot: bool,
+    /// Whether it only verifies one table, so that the reader must not look for new ones.
+    pub(crate) is_detached: bool,
     /// Whether a checkpoint may have a position in the log.
     pub(super) is_checkpointed: Arc<AtomicBool>,
     pub(super) queue: mpsc::Sender<Message<S>>,
@@ -54,6 +56,57 @@ pub(crate) struct Feed<S> {
 }
 
 impl<S: ReaderState> Feed<S> {
+    /// A feed whose batches go to `queue` instead of the task. The log stays retained for the task.
+    pub(super) fn detach(&self, queue: mpsc::Sender<Message<S>>, tables: Vec<Progress<S>>) -> Self {
+        Self {
+            context: self.context.clone(),
+            committed: self.committed.clone(),
+            tables: Tables::default(),
+            has_created_slot: false,
+            is_detached: true,
+            is_checkpointed: Arc::default(),
+            queue,
+            rows: Rows::default(),
+            sent: Arc::new(tables),
+            latest_state: None,
+            has_started: true,
+            has_sent_rows: false,
+            has_split_transaction: false,
+            resumed: None,
+            must_resume: Arc::default(),
+        }
+    }
+
+    /// Discards all since the last batch.
+    pub(super) fn rewind(&mut self) {
+        (self.rows, self.tables) = (Rows::default(), Arc::clone(&self.sent));
+    }
+
+    /// Fails unless the job accepts inexact output.
+    pub(super) fn refuse_inexact(&self, problem: &str) -> Result<(), CdcError> {
+        self.context.on_inexact_output(problem).map_err(CdcError::Inexact)
+    }
+
+    /// Whether a repair has to wait until the reader has [caught up](Self::catch_up).
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.tables.iter().any(|it| it.integrity.is_outdated)
+    }
+
+    /// Says that another job has read beyond the restored state.
+    #[cfg(feature = "postgres-cdc")]
+    pub(crate) fn mark_outdated(&mut self) {
+        for tables in [&mut self.tables, &mut self.sent] {
+            Arc::make_mut(tables)
+                .iter_mut()
+                .for_each(|it| it.integrity.is_outdated = it.table.is_upsert && it.has_rows());
+        }
+    }
+
+    /// Says that the log has been read as far as any earlier job can have read it.
+    pub(crate) fn catch_up(&mut self) {
+        Arc::make_mut(&mut self.tables).iter_mut().for_each(|it| it.integrity.is_outdated = false);
+    }
+
     /// Adds a row of one of the [`tables`](Self::tables) to the current batch. Both rows of an update belong in one batch.
     pub(crate) fn push<V: AsRef<[u8]>>(
         &mut self,
@@ -97,6 +150,7 @@ impl<S: ReaderState> Feed<S> {
     pub(crate) async fn send(&mut self) {
         // The queue closes when the task ends, which also cancels the reader.
         let Ok(permit) = self.queue.reserve().await else { return std::future::pending().await };
+        self.rows.add_to_checksums(Arc::make_mut(&mut self.tables).as_mut_slice());
         self.has_started = true;
         self.has_sent_rows |= !self.rows.is_empty();
         self.has_split_transaction = self.tables.iter().flat_map(|it| &it.state).any(S::is_in_transaction);

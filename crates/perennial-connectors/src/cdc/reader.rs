@@ -10,9 +10,8 @@ use perennial_types::{JobGraph, error_chain};
 use tokio::time::{sleep, timeout};
 
 use super::feed::Message;
-use super::row::Rows;
 use super::table::{self, Shards};
-use super::{CdcError, Feed, InTable, NameFilter, Progress, Selection, TableId};
+use super::{CdcError, Feed, InTable, NameFilter, Progress, Selection, TableId, verification};
 use crate::pauses::PAUSES;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,6 +38,9 @@ pub(crate) trait ReaderState: Record {
 
     /// Whether both tables have been read up to the same point of the log.
     fn has_position_of(&self, other: &Self) -> bool;
+
+    /// Records that no statement before the later state `verified` needs a [`CdcError::Doubt`].
+    fn trust(&mut self, verified: &Self);
 }
 
 /// How a connection attempt ends without an error.
@@ -185,7 +187,7 @@ fn recovery<S>(
         _ if !has_started => Recovery::FailJob,
         CdcError::Refused(_) => Recovery::RestartTask,
         // A repair from a wrong address would overwrite the sinks.
-        CdcError::OtherServer(_) => Recovery::FailJob,
+        CdcError::OtherServer(_) | CdcError::Inexact(_) => Recovery::FailJob,
         CdcError::NoTable(_) if shard.is_some() || sent.iter().any(may_return) => Recovery::Retry,
         // The statements that prepare a new shard or a replaced table may still be running.
         _ if begun.peek().is_none() && (shard.is_some_and(|it| it.table.is_late) || is_being_repaired) => {
@@ -212,12 +214,43 @@ async fn check_server<R: Reader>(reader: &R, state: Option<&R::State>) -> Result
     }
 }
 
+/// A repair compares with the job's rows, so it cannot retract what a later job has added to the sinks.
+fn check_repairs<S: ReaderState>(feed: &mut Feed<S>) -> Result<(), CdcError> {
+    let is_repaired = |it: &Progress<S>| {
+        it.table.is_being_repaired() || feed.rows.ended.iter().any(|dropped| dropped.id == it.table.id)
+    };
+    let Some(progress) = feed.sent.iter().find(|it| it.integrity.is_outdated && is_repaired(it)) else { return Ok(()) };
+    let problem = format!(
+        "the job was restored from an older state and has to repair the table, which would leave later rows in its \
+         sinks; {}, or empty the sinks and start it without state (for a materialized table, use REBUILD)",
+        feed.context.where_to_start()
+    );
+    feed.refuse_inexact(&problem).in_table(&progress.table.id)?;
+    feed.catch_up();
+    Ok(())
+}
+
 async fn attempt<R: Reader>(reader: &R, feed: &mut Feed<R::State>) -> Result<Attempt, CdcError> {
-    (feed.rows, feed.tables) = (Rows::default(), Arc::clone(&feed.sent));
+    feed.rewind();
     check_server(reader, feed.latest_state.as_ref()).await?;
     let shards = expand(reader.selections(), async |filters| reader.find_tables(filters).await).await?;
     feed.tables = Arc::new(table::select(reader.selections(), &shards, &feed.sent, &mut feed.rows.ended)?);
-    reader.read(feed).await
+    check_repairs(feed)?;
+    let error = match reader.read(feed).await {
+        Ok(attempt) => return Ok(attempt),
+        Err(error) => error,
+    };
+    let CdcError::InTable(id, cause) = &error else { return Err(error) };
+    let CdcError::Doubt(problem) = &**cause else { return Err(error) };
+    match feed.sent.iter().enumerate().find(|(_, it)| it.table.id == **id && it.state.is_some()) {
+        Some((_, progress)) if progress.table.is_upsert => Err(error),
+        Some((index, _)) => {
+            // Like a new source, the verification may have to wait for open transactions.
+            feed.must_resume.store(false, Ordering::Relaxed);
+            Box::pin(verification::settle(reader, feed, index, problem)).await.in_table(id).map(|()| Attempt::Reconnect)
+        }
+        None => Err(CdcError::unavailable(problem.clone())).in_table(id),
+    }
 }
 
 async fn read_with_retries<R: Reader>(reader: &R, feed: &mut Feed<R::State>) -> Result<(), UserError> {
@@ -296,7 +329,7 @@ pub(super) fn run<R: Reader>(reader: &R, mut feed: Feed<R::State>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cdc::CapturedTable;
+    use crate::cdc::{CapturedTable, Integrity};
 
     #[test]
     fn only_tables_in_upsert_mode_are_repaired() {
@@ -304,7 +337,7 @@ mod tests {
             let id = TableId { output, schema: String::new(), name: String::new() };
             let table =
                 CapturedTable { id, is_shard: false, is_late: false, is_upsert, generation: 0, obsolete: Vec::new() };
-            Progress { table: Arc::new(table), state }
+            Progress { table: Arc::new(table), state, integrity: Integrity::default() }
         };
         let tables = [table(0, true, Some(())), table(1, false, Some(())), table(2, true, None), table(3, false, None)];
         let errors = [CdcError::Gap(String::new()), CdcError::setup("", ""), CdcError::NoTable(String::new())];

@@ -191,6 +191,14 @@ impl Rows {
         self.headers.len() >= Self::ROWS_MAX * 3 / 4 || self.bytes.len() >= Self::BYTES_MAX * 3 / 4
     }
 
+    pub(super) fn add_to_checksums<S>(&self, tables: &mut [Progress<S>]) {
+        for header in &self.headers {
+            let Some(progress) = header.table.and_then(|index| tables.get_mut(index)) else { continue };
+            let values = self.values.get(header.values.clone()).unwrap_or_default();
+            progress.integrity.add(header.kind, values.iter().map(|range| self.bytes.get(range.clone()?)));
+        }
+    }
+
     pub(super) fn iter<'a, S>(&'a self, tables: &'a [Progress<S>]) -> impl Iterator<Item = CapturedRow<'a>> {
         const MARKER: &Header = &Header { table: None, kind: ChangeKind::Delete, commit_ms: None, values: 0..0 };
         let rows = self.headers.iter().filter_map(|header| {

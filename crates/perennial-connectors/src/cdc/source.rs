@@ -216,6 +216,10 @@ impl<T, R: Reader, M: Record + Copy> Source<(u32, T)> for CdcSource<T, R, M> {
             let refuse = |error| SuppressRestarts(failure(&*self.reader, Some(&selection.id(output)), error));
             tables.extend(stored::restore(selection, output, split).map_err(refuse)?);
         }
+        // A job has its own checkpoint as its origin after the restore of a backup.
+        if context.origin().is_some_and(|origin| origin.newer.is_some() || origin.job == Some(context.task().job)) {
+            tables.iter_mut().for_each(|it| it.integrity.is_outdated = it.table.is_upsert);
+        }
         self.buffer = TransactionBuffer::new(is_consistent(&tables));
         self.tables = Arc::new(tables);
         let has_state = !self.tables.is_empty();
@@ -225,6 +229,7 @@ impl<T, R: Reader, M: Record + Copy> Source<(u32, T)> for CdcSource<T, R, M> {
         let is_checkpointed = Arc::new(AtomicBool::new(has_state));
         let feed = Feed {
             has_created_slot: false,
+            is_detached: false,
             is_checkpointed: Arc::clone(&is_checkpointed),
             context: context.clone(),
             committed: self.committed.subscribe(),
@@ -276,6 +281,10 @@ impl<T, R: Reader, M: Record + Copy> Source<(u32, T)> for CdcSource<T, R, M> {
 
     fn backlog(&self) -> Vec<u64> {
         if self.holds_watermark == Some(false) { Vec::new() } else { vec![ROWS, WATERMARK_HOLD] }
+    }
+
+    fn has_stable_split_numbers(&self) -> bool {
+        true
     }
 
     fn has_initial_input(&self) -> bool {

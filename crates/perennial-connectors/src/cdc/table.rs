@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use super::{CdcError, InTable, StartupMode};
+use super::{CdcError, InTable, Integrity, StartupMode};
 
 /// What a table of a SQL job needs beyond the options of its database.
 #[doc(hidden)]
@@ -28,6 +28,10 @@ pub struct OutputOptions {
 pub(crate) struct Selection {
     pub(crate) schema: String,
     pub(crate) table: String,
+    pub(crate) columns: Vec<String>,
+    pub(crate) mode: StartupMode,
+    /// False if the job's rows may differ from the table by design, or if the log cannot be read a second time.
+    pub(crate) is_verifiable: bool,
     pub(crate) options: OutputOptions,
 }
 
@@ -52,6 +56,10 @@ impl<'a> NameFilter<'a> {
 impl Selection {
     pub(crate) fn is_upsert(&self) -> bool {
         self.options.upsert_columns.is_some()
+    }
+
+    pub(super) fn keeps_checksum(&self) -> bool {
+        self.is_verifiable && self.mode == StartupMode::Initial && !self.is_upsert()
     }
 
     /// For the schema and for the table.
@@ -129,6 +137,7 @@ pub(crate) struct Progress<S> {
     pub(crate) table: Arc<CapturedTable>,
     /// `None` before its snapshot has begun.
     pub(crate) state: Option<S>,
+    pub(crate) integrity: Integrity,
 }
 
 impl<S> Progress<S> {
@@ -180,7 +189,12 @@ pub(super) fn select<S: Clone>(
                 None => {
                     let generation = if is_upsert { new_generation() } else { 0 };
                     let table = CapturedTable { id, is_shard, is_late, is_upsert, generation, obsolete: Vec::new() };
-                    Progress { table: Arc::new(table), state: None }
+                    let integrity = Integrity {
+                        checksum: selection.keeps_checksum().then_some(0),
+                        has_skipped_rows: table.startup_mode(selection.mode) == StartupMode::LatestOffset,
+                        ..Integrity::default()
+                    };
+                    Progress { table: Arc::new(table), state: None, integrity }
                 }
             });
         }
@@ -203,7 +217,14 @@ mod tests {
 
     fn selection(table: &str, is_upsert: bool) -> [Selection; 1] {
         let options = OutputOptions { upsert_columns: is_upsert.then(Vec::new), ..OutputOptions::default() };
-        [Selection { schema: "shop".to_owned(), table: table.to_owned(), options }]
+        [Selection {
+            schema: "shop".to_owned(),
+            table: table.to_owned(),
+            columns: Vec::new(),
+            mode: StartupMode::Initial,
+            is_verifiable: true,
+            options,
+        }]
     }
 
     fn shards(names: &[&str]) -> Shards {

@@ -26,7 +26,7 @@ use postgres_protocol::escape::escape_identifier;
 
 use self::reader::PostgresReader;
 use super::address;
-use crate::cdc::{CapturedRow, Decode, OutputOptions, Selection, StartupMode, add_source, block_on};
+use crate::cdc::{CapturedRow, Decode, Integrity, OutputOptions, Selection, StartupMode, add_source, block_on};
 
 /// The operator, unless the program names it.
 const NAME: &str = "PostgreSQL CDC";
@@ -64,6 +64,7 @@ struct Settings {
     mode: StartupMode,
     skips_truncates: bool,
     is_upsert: bool,
+    integrity: Integrity,
 }
 
 impl Settings {
@@ -111,7 +112,7 @@ impl<T> PostgresCdcSource<T> {
         self
     }
 
-    /// Creates the slot so that standbys synchronize it. Needs PostgreSQL 17.
+    /// Creates or alters the slot so that standbys synchronize it. Needs PostgreSQL 17.
     pub fn with_slot_failover(mut self) -> Self {
         self.slot.is_failover = true;
         self
@@ -123,7 +124,7 @@ impl<T> PostgresCdcSource<T> {
         self
     }
 
-    /// Chooses what a job without state reads.
+    /// Chooses what a job without state reads. State that began with [`StartupMode::LatestOffset`] is refused in the other modes.
     pub fn with_startup_mode(mut self, mode: StartupMode) -> Self {
         self.settings.mode = mode;
         self
@@ -143,7 +144,7 @@ impl<T> PostgresCdcSource<T> {
 
     /// Continues after `TRUNCATE` and after the removal of a partition. Their rows are never retracted.
     ///
-    /// Other DDL that changes rows without logging them, such as attaching a partition with rows, then only gives a warning.
+    /// The source then keeps no checksum of the table, and fails at other DDL that may have changed rows without logging them.
     pub fn skip_truncates(mut self) -> Self {
         self.settings.skips_truncates = true;
         self
@@ -207,6 +208,9 @@ impl<T: Record> PostgresCdcSource<T> {
             reader.selections.push(Selection {
                 schema: settings.schema.clone(),
                 table: settings.table.clone(),
+                columns: settings.columns.clone(),
+                mode: settings.mode,
+                is_verifiable: !settings.skips_truncates && reader.slot.name.is_some(),
                 options,
             });
             reader.outputs.push(settings);

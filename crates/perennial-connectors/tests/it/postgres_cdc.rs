@@ -4,6 +4,7 @@ mod exactness;
 mod failures;
 mod slots;
 mod tables;
+mod upgrades;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -104,10 +105,13 @@ impl Replica {
         (savepoint, self.rows)
     }
 
-    fn restore((savepoint, rows): &(Savepoint, Rows), source: Source) -> Self {
-        let env = env();
+    fn restore(saved: &(Savepoint, Rows), source: Source) -> Self {
+        Self::restore_in(&env(), saved, source)
+    }
+
+    fn restore_in(env: &StreamExecutionEnvironment, (savepoint, rows): &(Savepoint, Rows), source: Source) -> Self {
         let changes = env.read_postgres_changes(source).uid("source").collect();
-        Self { job: TestJob::start_from(savepoint, &env).unwrap(), changes, rows: rows.clone() }
+        Self { job: TestJob::start_from(savepoint, env).unwrap(), changes, rows: rows.clone() }
     }
 
     #[track_caller]

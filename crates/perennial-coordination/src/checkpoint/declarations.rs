@@ -13,6 +13,7 @@ pub(super) fn changes(old: &Definition, new: &Definition, has_consumer: impl Fn(
     let is_source = new.sources.is_empty();
     let (severity, consequence) = match is_source {
         true => (Severity::NeedsFlag, "but keeps the rows and the position that it has read"),
+        false if new.is_materialized => (Severity::NeedsFlag, "so the table would not have the result of its query"),
         false => (Severity::Warning, "which applies only to later rows"),
     };
     let mut found = Vec::new();
@@ -22,10 +23,19 @@ pub(super) fn changes(old: &Definition, new: &Definition, has_consumer: impl Fn(
         found.push((format!("changes its table from {from} to {to}, {consequence}"), severity));
     }
     for key in BTreeSet::from_iter(before.options.keys().chain(now.options.keys())) {
+        // The default has changed with release 0.2.0, so it may stand for either declared level.
+        let is_isolation = DefinitionPart::decode(key) == DefinitionPart::TableOption("properties.isolation.level");
+        if is_isolation && [before, now].iter().any(|it| !it.options.contains_key(key)) {
+            continue;
+        }
         let [from, to] =
             [before, now].map(|it| it.options.get(key).map_or("the default".to_owned(), |it| format!("`{it}`")));
-        // A start position may be meant for the first run only.
         let severity = match DefinitionPart::decode(key) {
+            // The default mode of change capture promises the whole table, and a restore takes no snapshot.
+            DefinitionPart::TableOption("scan.startup.mode") if is_captured(new) && !now.options.contains_key(key) => {
+                severity
+            }
+            // A start position may be meant for the first run only.
             DefinitionPart::TableOption(option) if option.starts_with("scan.startup.") => Severity::Warning,
             _ => severity,
         };
@@ -47,6 +57,11 @@ pub(super) fn changes(old: &Definition, new: &Definition, has_consumer: impl Fn(
     found
 }
 
+fn is_captured(definition: &Definition) -> bool {
+    let connector = definition.parts.get(&DefinitionPart::TableOption("connector").to_string());
+    connector.is_some_and(|name| name.to_ascii_lowercase().ends_with("-cdc"))
+}
+
 #[cfg(test)]
 mod tests {
     use perennial_types::layout::TableDeclaration;
@@ -61,6 +76,35 @@ mod tests {
         definition.sources.extend((!is_source).then(|| "source/orders".to_owned()));
         definition.table = Some(table);
         definition
+    }
+
+    #[test]
+    fn the_default_isolation_level_continues_any_other() {
+        let reading = |level: Option<&str>| {
+            let mut source = definition(true, ["orders", "a", "", ""]);
+            let option = level.map(|level| ("option 'properties.isolation.level'".to_owned(), level.to_owned()));
+            source.table.as_mut().unwrap().options.extend(option);
+            source
+        };
+        let [default, committed, uncommitted] = [None, Some("read_committed"), Some("read_uncommitted")].map(reading);
+        for declared in [&committed, &uncommitted] {
+            assert_eq!(changes(&default, declared, || true), []);
+            assert_eq!(changes(declared, &default, || true), []);
+        }
+        assert_eq!(changes(&committed, &uncommitted, || true)[0].1, Severity::NeedsFlag);
+    }
+
+    #[test]
+    fn a_materialized_table_keeps_its_output_and_its_options() {
+        let before = definition(false, ["totals", "a", "", ""]);
+        for (now, is_refused) in
+            [(["totals", "a", "", ""], false), (["totals", "b", "", ""], true), (["totals", "a", "other", ""], true)]
+        {
+            let mut now = definition(false, now);
+            now.is_materialized = true;
+            let found = changes(&before, &now, || false);
+            assert_eq!(found.iter().any(|(_, severity)| *severity == Severity::NeedsFlag), is_refused, "{found:?}");
+        }
     }
 
     #[test]
@@ -87,5 +131,9 @@ mod tests {
         let mut hinted = definition(true, before);
         hinted.table.as_mut().unwrap().options.insert("option 'scan.startup.mode'".to_owned(), "timestamp".to_owned());
         assert_eq!(changes(&hinted, &definition(true, before), || true)[0].1, Warning);
+        let mut captured = definition(true, before);
+        captured.parts.insert("option 'connector'".to_owned(), "mysql-cdc".to_owned());
+        assert_eq!(changes(&hinted, &captured, || true)[0].1, NeedsFlag);
+        assert_eq!(changes(&captured, &hinted, || true)[0].1, Warning);
     }
 }

@@ -4,8 +4,6 @@ pub(super) mod debezium;
 mod exact;
 mod readers;
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-
 use perennial::UserError;
 use perennial_connectors::{CapturedRow, ChangeKind, OutputOptions, StartupMode};
 use perennial_sql_expr::{DataType, Evaluator, Expr, Row, RowKind, Timestamp, Value, Zone};
@@ -47,7 +45,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "debezium.skipped.operations",
         "none",
-        "Set it to `t` to ignore `TRUNCATE` statements, which otherwise fail the job",
+        "Set it to `t` to ignore `TRUNCATE` statements and removed partitions, which otherwise fail the job",
     ),
     OptionSpec::new(
         "scan.changed-server",
@@ -137,9 +135,6 @@ pub(super) enum Metadata {
     CommitTime,
 }
 
-/// One in so many rows is searched for rounded values outside the key. Searching all would slow the source down.
-const SAMPLE_INTERVAL: u32 = 128;
-
 /// A physical column that the query uses.
 struct DecodedColumn {
     index: usize,
@@ -147,7 +142,6 @@ struct DecodedColumn {
     ty: DataType,
     /// Whether the plan may rely on its values to tell rows apart.
     is_key: bool,
-    has_warned: AtomicBool,
 }
 
 /// Converts captured rows to rows of the table.
@@ -161,7 +155,6 @@ pub(super) struct Decoder {
     pub(super) options: OutputOptions,
     dialect: Dialect,
     zone: Zone,
-    row_count: AtomicU32,
 }
 
 impl Decoder {
@@ -182,7 +175,7 @@ impl Decoder {
                 return Err(error.hint("declare the column as STRING"));
             }
             let (name, ty, is_key) = (column.name.clone(), column.ty.clone(), uses_key && key.contains(&index));
-            columns.push(DecodedColumn { index, name, ty, is_key, has_warned: AtomicBool::new(false) });
+            columns.push(DecodedColumn { index, name, ty, is_key });
         }
         let mut filled = Vec::new();
         for (index, column, key) in metadata(scan.table).filter(|(index, ..)| uses(*index)) {
@@ -220,7 +213,7 @@ impl Decoder {
         options.accepts_other_server = table.is_upsert && on_change == Some(true);
         options.key_lacks_schema = key_lacks(|value| matches!(value, Metadata::Schema));
         options.key_lacks_table = key_lacks(|value| matches!(value, Metadata::Table));
-        Ok(Self { width, columns, metadata: filled, copy, options, dialect, zone, row_count: AtomicU32::new(0) })
+        Ok(Self { width, columns, metadata: filled, copy, options, dialect, zone })
     }
 
     /// The columns that the source has to read.
@@ -234,10 +227,6 @@ impl Decoder {
         }
         let mut values = Vec::with_capacity(self.width + usize::from(self.copy.is_some()));
         values.extend((0..self.width).map(|_| Value::Null));
-        // Only the source's thread decodes, so the count needs no atomic increment.
-        let count = self.row_count.load(Ordering::Relaxed);
-        self.row_count.store(count.wrapping_add(1), Ordering::Relaxed);
-        let is_sample = count.is_multiple_of(SAMPLE_INTERVAL);
         for (position, column @ DecodedColumn { index, name, ty, .. }) in self.columns.iter().enumerate() {
             let Some(bytes) = row.bytes(position) else { continue };
             let value = (self.dialect.parse)(bytes, ty, &self.zone).ok_or_else(|| {
@@ -247,8 +236,8 @@ impl Decoder {
                      wider type, or STRING"
                 )
             })?;
-            if (column.is_key || is_sample) && !exact::is_plainly_exact(bytes, ty) {
-                self.check_exact(column, str::from_utf8(bytes)?, &value)?;
+            if column.is_key && !exact::is_plainly_exact(bytes, ty) {
+                self.check_key(column, str::from_utf8(bytes)?, &value)?;
             }
             set(&mut values, *index, value);
         }
@@ -274,26 +263,21 @@ impl Decoder {
         Ok(Row::new(kind, values))
     }
 
-    /// A rounded key would merge rows, so it is an error. Any other column gives one warning.
-    fn check_exact(&self, column: &DecodedColumn, text: &str, value: &Value) -> Result<(), UserError> {
-        let DecodedColumn { name, ty, is_key, has_warned, .. } = column;
+    /// A rounded key would merge rows. Any other column is converted as by `CAST`.
+    fn check_key(
+        &self,
+        DecodedColumn { name, ty, .. }: &DecodedColumn,
+        text: &str,
+        value: &Value,
+    ) -> Result<(), UserError> {
         if exact::is_exact(text, value, ty, &self.zone) {
             return Ok(());
         }
-        if *is_key {
-            return Err(format!(
-                "the key column `{name}` has the value `{text:.60}`, which {ty} cannot represent exactly, so different \
-                 rows could get the same key; declare the column with the database's type and precision, and define a \
-                 watermark on a computed column"
-            )
-            .into());
-        }
-        if !has_warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                "the captured column `{name}` has values that {ty} cannot represent exactly; to keep them unchanged, \
-                 declare the column with the database's type and precision"
-            );
-        }
-        Ok(())
+        Err(format!(
+            "the key column `{name}` has the value `{text:.60}`, which {ty} cannot represent exactly, so different rows \
+             could get the same key; declare the column with the database's type and precision, and define a watermark \
+             on a computed column"
+        )
+        .into())
     }
 }

@@ -1,11 +1,12 @@
 //! The columns of the table at a position of the log.
 //!
 //! By default the log has neither the names of columns nor the labels of `ENUM` and `SET`. The server's catalog may be several
-//! `ALTER TABLE` statements ahead of the source, so the source applies each statement to a list of its own.
+//! `ALTER TABLE` statements ahead of the source, so the source applies each statement to a list of its own. It
+//! checks the result against the catalog in `stream/lookahead.rs`.
 
 use perennial::Record;
 
-use super::statement::{STRING, Token, keywords, skip, tokenize};
+use super::statement::{STRING, Token, keywords, skip, split, tokenize};
 use crate::mysql::table::is_same_name;
 
 /// What `ADD` and `DROP` can name instead of a column. These words are reserved.
@@ -46,10 +47,19 @@ impl Definition {
         self.columns.iter().find(|column| is_same_name(&column.name, name)).map_or(&[], |column| &column.labels)
     }
 
+    /// Whether both find these columns in the same places of a row, and with the same labels as far as both know them.
+    pub(super) fn agrees_with(&self, other: &Self, names: &[String]) -> bool {
+        let agrees = |name: &String| {
+            let [own, others] = [self, other].map(|it| it.columns.iter().position(|it| is_same_name(&it.name, name)));
+            let labels = [self, other].map(|it| it.labels_of(name));
+            own == others && (labels.iter().any(|it| it.is_empty()) || labels.first() == labels.last())
+        };
+        self.columns.len() == other.columns.len() && names.iter().all(agrees)
+    }
+
     /// The definition after a statement on the table. None if the statement does not fit. `latest` is the server's present definition.
-    pub(super) fn altered(&self, statement: &str, latest: &Self) -> Option<Self> {
-        let tokens = tokenize(statement);
-        let clauses = match keywords(&tokens).as_slice() {
+    pub(super) fn altered(&self, tokens: &[Token], latest: &Self) -> Option<Self> {
+        let clauses = match keywords(tokens).as_slice() {
             ["ALTER", "TABLE", _, ".", ..] => tokens.get(5..)?,
             ["ALTER", "TABLE", ..] => tokens.get(3..)?,
             _ => &[],
@@ -118,15 +128,6 @@ fn labels(ty: &[Token]) -> Option<Vec<String>> {
     split(list).map(label).collect()
 }
 
-/// Splits at the commas outside parentheses.
-fn split(tokens: &[Token]) -> impl Iterator<Item = &[Token]> {
-    let mut depth = 0;
-    tokens.split(move |token| {
-        depth += i32::from(token.keyword == "(") - i32::from(token.keyword == ")");
-        depth == 0 && token.keyword == ","
-    })
-}
-
 /// Options of partitions follow the last clause without a comma.
 fn without_partitioning(tokens: &[Token]) -> &[Token] {
     let words = keywords(tokens);
@@ -136,7 +137,10 @@ fn without_partitioning(tokens: &[Token]) -> &[Token] {
 
 #[cfg(test)]
 mod tests {
+    use mysql_async::consts::SqlMode;
+
     use super::*;
+    use crate::mysql::cdc::statement::Statement;
 
     #[test]
     fn statements_change_names_and_labels() {
@@ -153,13 +157,30 @@ mod tests {
             ("MODIFY e ENUM('y', \"x \", 'it''s') NOT NULL FIRST", "e:y:x:it's a b"),
             ("MODIFY e ENUM('y', 'unknown')", "a b e"),
             ("MODIFY e ENUM(x'78')", "a b e"),
+            ("ADD c int AFTER a; -- ticket", "a c b e:x:y"),
+            ("ADD c int FIRST --", "c a b e:x:y"),
+            ("ADD c int FIRST /*/ ; */ ;# x", "c a b e:x:y"),
             ("DROP missing", ""),
         ] {
-            let after = before.altered(&format!("alter table shop.t {clauses}"), &latest);
+            let after = before.altered(&tokenize(&format!("alter table shop.t {clauses}")), &latest);
             let columns = after.into_iter().flat_map(|after| after.columns);
             let shown = columns.map(|column| [vec![column.name], column.labels].concat().join(":"));
             assert_eq!(Vec::from_iter(shown).join(" "), expected, "{clauses}");
         }
         assert!(of("enum('?')").labels_of("e").is_empty());
+    }
+
+    #[test]
+    fn the_mode_of_a_statement_decides_where_its_quotes_end() {
+        let before = Definition::new(vec![["a".to_owned(), "int".to_owned()]]);
+        for (mode, clauses, expected) in [
+            (SqlMode::empty(), r"ADD b int COMMENT 'C:\' FIRST'", "a b"),
+            (SqlMode::MODE_NO_BACKSLASH_ESCAPES, r"ADD b int COMMENT 'C:\' FIRST", "b a"),
+            (SqlMode::MODE_ANSI_QUOTES, r#"ADD "b\" int FIRST"#, r"b\ a"),
+        ] {
+            let statement = Statement::new("shop", &format!("ALTER TABLE t {clauses}"), mode);
+            let after = before.altered(&statement.tokens, &before).unwrap();
+            assert_eq!(Vec::from_iter(after.columns.into_iter().map(|column| column.name)).join(" "), expected);
+        }
     }
 }

@@ -112,7 +112,7 @@ async fn read_changes(
     // Waits until all transactions before `start` are committed. With ordered commits, the uncommitted ones are the last of the log.
     while position::committing(connection).await? > if catalog.orders_commits { changes.transactions } else { 0 } {
         sleep(COMMIT_POLL_INTERVAL).await;
-        log.read_to(position::log_end(connection, catalog).await?.0, &mut changes).await?;
+        log.read_to(&position::log_end(connection, catalog).await?.0.earlier(), &mut changes).await?;
     }
     // After an interruption, the source reads the log from the first position, and meets each transaction that was prepared since.
     let is_first = state.passed.is_none();
@@ -125,7 +125,7 @@ async fn read_changes(
     }
     connection.execute(START_SNAPSHOT).await?;
     let (end, _) = position::log_end(connection, catalog).await?;
-    log.read_to(end, &mut changes).await?;
+    log.read_to(&end.earlier(), &mut changes).await?;
     if is_first && changes.has_two_phases {
         connection.execute("ROLLBACK").await?;
         return Ok(None);

@@ -37,9 +37,12 @@ fn name_of(id: &TableId) -> TableName {
 impl MySqlReader {
     /// None without any source.
     pub(super) fn new(outputs: Vec<CdcSource>) -> Option<Self> {
-        let select = |CdcSource { table, options, .. }: &CdcSource| Selection {
+        let select = |CdcSource { table, mode, skips_truncates, options, .. }: &CdcSource| Selection {
             schema: table.name.database.clone().unwrap_or_default(),
             table: table.name.table.clone(),
+            columns: table.columns.clone(),
+            mode: *mode,
+            is_verifiable: !skips_truncates,
             options: options.clone(),
         };
         Some(Self { first: outputs.first()?.clone(), selections: outputs.iter().map(select).collect(), outputs })
@@ -72,7 +75,7 @@ impl MySqlReader {
     /// Reads the catalog, and checks the rights for new tables: a missing one should not be noticed only after a long snapshot.
     async fn load(&self, tables: &[Progress<State>], connection: &mut Connection) -> Result<Vec<Capture>, CdcError> {
         let mut captures: Vec<Capture> = Vec::new();
-        for (index, Progress { table, state }) in tables.iter().enumerate() {
+        for (index, Progress { table, state, .. }) in tables.iter().enumerate() {
             let (id, source) = (table.id.clone(), self.source(table));
             let catalog = Catalog::read(&source, connection).await.in_table(&id)?;
             if state.is_none() {
@@ -92,11 +95,7 @@ impl MySqlReader {
         if source.mode != StartupMode::LatestOffset {
             return Ok(State::new(catalog, Ranges::unread(), None));
         }
-        tracing::warn!(
-            "the CDC source for {} has no stored position in the binary log and starts at the latest offset, so all \
-             changes until now are skipped",
-            self.describe(id)
-        );
+        tracing::info!("the CDC source for {} starts at the latest offset", self.describe(id));
         let position = position::current(connection, catalog, catalog.naming).await?;
         catalog.confirm(source, connection).await?;
         Ok(State::new(catalog, Ranges::skipped(), Some(position)))
@@ -141,7 +140,15 @@ impl Reader for MySqlReader {
             capture.catalog.naming = naming.unwrap_or(capture.catalog.naming);
             let mut state = match state {
                 Some(state) => state.clone(),
-                None => self.initial_state(capture, &mut connection).await.in_table(&capture.id)?,
+                None => {
+                    let state = self.initial_state(capture, &mut connection).await.in_table(&capture.id)?;
+                    // A verification reads a table a second time, and compares the text of its values.
+                    let mut readings = tables.iter().filter(|it| it.table.id == capture.id);
+                    match readings.find_map(|it| it.state.as_ref()) {
+                        Some(first) => state.with_types_of(first),
+                        None => state,
+                    }
+                }
             };
             state.adopt(&capture.catalog).in_table(&capture.id)?;
             if state.ranges.is_complete() {

@@ -42,11 +42,15 @@ pub(crate) struct State {
     widened: Arc<BTreeMap<String, StoredType>>,
     /// Name and collation of each column of the primary key.
     key: Arc<Vec<(String, String)>>,
-    /// At `passed`. None in states of releases that needed the log's own names, and after a statement that did not fit.
+    /// At `passed`. None in states of releases that needed the log's own names, and after a statement that could not be followed.
     pub(super) definition: Option<Arc<Definition>>,
     /// The ids of the XA transactions that were prepared after a snapshot began without a lock, and have not ended at `passed`. The
     /// snapshot may have missed any other. None after another kind of start.
     pub(super) prepared: Option<Vec<String>>,
+    /// The transactions whose statements are known to lead from `definition` to the server's catalog.
+    pub(super) confirmed: Option<Arc<GtidSet>>,
+    /// The transactions whose statements are known not to have changed rows.
+    pub(super) verified: Option<Arc<GtidSet>>,
 }
 
 impl ReaderState for State {
@@ -64,6 +68,10 @@ impl ReaderState for State {
 
     fn has_position_of(&self, other: &Self) -> bool {
         self.passed == other.passed
+    }
+
+    fn trust(&mut self, verified: &Self) {
+        self.verified.clone_from(&verified.passed);
     }
 }
 
@@ -96,6 +104,8 @@ impl State {
             key: Arc::new(key_of(catalog)),
             definition: Some(Arc::clone(&catalog.definition)),
             prepared: None,
+            confirmed: None,
+            verified: None,
         }
     }
 
@@ -110,8 +120,17 @@ impl State {
 
     /// The state of a reader that enters the log at a point where the table is as in `catalog`. Its values have the same text.
     pub(super) fn at(&self, start: FileOffset, catalog: &Catalog) -> Self {
-        let (columns, widened) = (self.columns.clone(), self.widened.clone());
-        Self { columns, widened, ..Self::new(catalog, Ranges::skipped(), Some(start.earlier())) }
+        Self::new(catalog, Ranges::skipped(), Some(start.earlier())).with_types_of(self)
+    }
+
+    /// Gives values the text that they have in `other`.
+    pub(super) fn with_types_of(self, other: &Self) -> Self {
+        Self { columns: Arc::clone(&other.columns), widened: Arc::clone(&other.widened), ..self }
+    }
+
+    /// Whether `definition` finds the captured columns where the catalog has them.
+    pub(super) fn agrees_with(&self, catalog: &Catalog) -> bool {
+        self.definition.as_ref().is_some_and(|own| own.agrees_with(&catalog.definition, &catalog.watched.columns))
     }
 
     pub(super) fn naming(&self, catalog: &Catalog) -> Naming {
@@ -135,12 +154,6 @@ impl State {
         }
         prepared.retain(|known| known != xid);
         Ok(())
-    }
-
-    /// Follows a statement that has altered the table.
-    pub(super) fn alter(&mut self, statement: &str, latest: &Catalog) {
-        self.definition =
-            self.definition.as_ref().and_then(|it| it.altered(statement, &latest.definition)).map(Arc::new);
     }
 
     pub(super) fn forget_passed_ranges(&mut self) {

@@ -2,6 +2,8 @@
 //!
 //! The log has any DDL of any client, which no available parser accepts completely. Keywords and names are enough here.
 
+use mysql_async::consts::SqlMode;
+
 use crate::mysql::table::is_same_name;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -9,6 +11,8 @@ pub(super) enum Effect {
     None,
     /// The definition has to be checked again.
     Altered,
+    /// Another table has taken its name, as at the end of an online schema change.
+    Replaced,
     Truncated,
     /// A new foreign key changes what is captured.
     Cascades,
@@ -28,26 +32,54 @@ pub(super) struct Watched {
 /// The keyword of a string in single quotes.
 pub(super) const STRING: &str = "'";
 
+#[derive(Clone)]
 pub(super) struct Token {
     /// In upper case. Empty for a quoted name.
     pub(super) keyword: String,
     pub(super) text: String,
 }
 
-/// Drops comments. The server executes the content of `/*!80000 … */`.
-pub(super) fn tokenize(mut rest: &str) -> Vec<Token> {
+/// A statement of the log.
+pub(super) struct Statement<'a> {
+    /// The default of its session.
+    database: &'a str,
+    pub(super) tokens: Vec<Token>,
+    /// Whether the server refuses to cut or replace a value that does not fit a column.
+    pub(super) is_strict: bool,
+}
+
+impl<'a> Statement<'a> {
+    pub(super) fn new(database: &'a str, text: &str, mode: SqlMode) -> Self {
+        let is_strict = mode.intersects(SqlMode::MODE_STRICT_TRANS_TABLES | SqlMode::MODE_STRICT_ALL_TABLES);
+        Self { database, tokens: tokenize_in(text, mode), is_strict }
+    }
+}
+
+/// For the text of the catalog, which the source reads with an empty `sql_mode`.
+pub(super) fn tokenize(text: &str) -> Vec<Token> {
+    tokenize_in(text, SqlMode::empty())
+}
+
+/// Drops comments, and all after a semicolon. The server executes the content of `/*!80000 … */`.
+fn tokenize_in(mut rest: &str, mode: SqlMode) -> Vec<Token> {
+    let has_escapes = |quote| {
+        let is_name = quote == '`' || quote == '"' && mode.contains(SqlMode::MODE_ANSI_QUOTES);
+        !is_name && !mode.contains(SqlMode::MODE_NO_BACKSLASH_ESCAPES)
+    };
+    let ends_dashes = |text: &str| text.chars().next().is_none_or(|it| it == ' ' || it.is_ascii_control());
     let is_word = |it: char| it.is_ascii_alphanumeric() || !it.is_ascii() || it == '_' || it == '$';
     let mut tokens = Vec::new();
-    while let Some(first) = rest.chars().next() {
-        let after = |end| rest.split_once(end).map_or("", |(_, after)| after);
+    while let Some(first) = rest.chars().next().filter(|it| *it != ';') {
         rest = if let Some(content) = rest.strip_prefix("/*!") {
             content.trim_start_matches(|it: char| it.is_ascii_digit())
-        } else if rest.starts_with("/*") || rest.starts_with("*/") {
-            after("*/")
-        } else if first == '#' || rest.strip_prefix("--").is_some_and(|it| it.starts_with(char::is_whitespace)) {
-            after("\n")
+        } else if let Some(comment) = rest.strip_prefix("/*") {
+            comment.split_once("*/").map_or("", |(_, after)| after)
+        } else if let Some(after) = rest.strip_prefix("*/") {
+            after
+        } else if first == '#' || rest.strip_prefix("--").is_some_and(ends_dashes) {
+            rest.split_once('\n').map_or("", |(_, after)| after)
         } else if matches!(first, '`' | '"' | '\'') {
-            let (text, after) = unquote(rest, first);
+            let (text, after) = unquote(rest, first, has_escapes(first));
             tokens.push(Token { keyword: if first == '\'' { STRING } else { "" }.to_owned(), text });
             after
         } else {
@@ -60,11 +92,11 @@ pub(super) fn tokenize(mut rest: &str) -> Vec<Token> {
 }
 
 /// The content of the quotes at the start of `text`, and what follows them.
-fn unquote(text: &str, quote: char) -> (String, &str) {
+fn unquote(text: &str, quote: char, has_escapes: bool) -> (String, &str) {
     let (mut content, mut rest) = (String::new(), text.chars());
     rest.next();
     while let Some(character) = rest.next().filter(|it| *it != quote || rest.as_str().starts_with(quote)) {
-        let is_escape = character == quote || character == '\\' && quote != '`';
+        let is_escape = character == quote || character == '\\' && has_escapes;
         content.extend(if is_escape { rest.next() } else { Some(character) });
     }
     (content, rest.as_str())
@@ -76,6 +108,15 @@ pub(super) fn keywords(tokens: &[Token]) -> Vec<&str> {
 
 pub(super) fn skip<'a>(tokens: &'a [Token], keywords: &[&str]) -> &'a [Token] {
     tokens.split_at(tokens.iter().take_while(|token| keywords.contains(&token.keyword.as_str())).count()).1
+}
+
+/// Splits at the commas outside parentheses.
+pub(super) fn split(tokens: &[Token]) -> impl Iterator<Item = &[Token]> {
+    let mut depth = 0;
+    tokens.split(move |token| {
+        depth += i32::from(token.keyword == "(") - i32::from(token.keyword == ")");
+        depth == 0 && token.keyword == ","
+    })
 }
 
 /// Whether the tokens declare a foreign key that deletes rows of its own table, or changes one of these columns.
@@ -116,10 +157,8 @@ impl Watched {
         definition.lines().find(|line| !self.ignores_cascades && has_cascade(&tokenize(line), &columns))
     }
 
-    /// `database` is the default of the statement's session.
-    pub(super) fn effect(&self, database: &str, statement: &str) -> Effect {
-        let mut tokens = tokenize(statement);
-        tokens.retain(|token| token.keyword != STRING);
+    pub(super) fn effect(&self, Statement { database, tokens, .. }: &Statement<'_>) -> Effect {
+        let tokens = Vec::from_iter(tokens.iter().filter(|token| token.keyword != STRING).cloned());
         let words = keywords(&tokens);
         let from = |index: usize| tokens.get(index..).unwrap_or_default();
         let is_named = |tokens: &[Token]| match tokens {
@@ -131,6 +170,11 @@ impl Watched {
             (1..).zip(&words).any(|(next, word)| accepts(word) && is_named(from(next)))
         };
         let is_mentioned = || follows(&|word| word != ".");
+        // `RENAME TABLE` lists old and new names in turn, and applies the pairs in their order.
+        let is_last_target = || {
+            let names = from(2).split(|token| matches!(token.keyword.as_str(), "," | "TO"));
+            names.enumerate().filter(|(_, name)| is_named(name)).last().is_some_and(|(index, _)| index % 2 == 1)
+        };
         let unlogged = |what: &str| Effect::Unlogged(what.to_owned());
         let as_statement = || {
             unlogged(
@@ -140,6 +184,7 @@ impl Watched {
         };
         match words.as_slice() {
             ["TRUNCATE", ..] if is_mentioned() => Effect::Truncated,
+            ["RENAME", "TABLE" | "TABLES", ..] if is_last_target() => Effect::Replaced,
             ["DROP" | "RENAME", "TABLE" | "TABLES", ..] if is_mentioned() => {
                 unlogged("the table was dropped or renamed")
             }
@@ -168,15 +213,25 @@ impl Watched {
         }
     }
 
+    /// The captured columns to which an `ALTER TABLE` gives a new definition, each with the keywords from its type on.
+    pub(super) fn redefinitions<'a>(&self, tokens: &'a [Token]) -> Vec<(&'a str, Vec<&'a str>)> {
+        let redefinition = |(index, token): (usize, &Token)| {
+            let name_count = match token.keyword.as_str() {
+                "MODIFY" => 1,
+                "CHANGE" => 2,
+                _ => return None,
+            };
+            let clause = split(skip(tokens.get(index + 1..)?, &["COLUMN"])).next()?;
+            let name = clause.first().filter(|name| self.columns.iter().any(|it| is_same_name(it, &name.text)))?;
+            Some((name.text.as_str(), keywords(clause.get(name_count..)?)))
+        };
+        tokens.iter().enumerate().filter_map(redefinition).collect()
+    }
+
     /// Whether an `ALTER TABLE` gives a captured column or the key a new definition, which can change rows without changing a type.
-    pub(super) fn redefines_column(&self, statement: &str) -> bool {
-        let tokens = tokenize(statement);
-        tokens.iter().enumerate().any(|(index, token)| match token.keyword.as_str() {
-            "MODIFY" | "CHANGE" => skip(tokens.get(index + 1..).unwrap_or_default(), &["COLUMN"])
-                .first()
-                .is_some_and(|name| self.columns.iter().any(|column| is_same_name(column, &name.text))),
-            keyword => keyword == "CONVERT" || token.text.eq_ignore_ascii_case("PRIMARY"),
-        })
+    pub(super) fn redefines_column(&self, tokens: &[Token]) -> bool {
+        !self.redefinitions(tokens).is_empty()
+            || tokens.iter().any(|token| token.keyword == "CONVERT" || token.text.eq_ignore_ascii_case("PRIMARY"))
     }
 
     /// `clauses` follow the table's name in `ALTER TABLE`.
@@ -241,7 +296,11 @@ mod tests {
                 "Altered",
             ),
             ("shop", "DROP TABLE IF EXISTS `u`,`t` /* generated by server */", "dropped"),
-            ("shop", "RENAME TABLE t TO old, new TO t", "renamed"),
+            ("shop", "RENAME TABLE t TO old, new TO t", "Replaced"),
+            ("", "rename /* gh-ost */ table `shop`.`t` to `shop`.`_t_del`, `shop`.`_t_gho` to `shop`.`t`", "Replaced"),
+            ("shop", "RENAME TABLE new TO t, t TO old", "renamed"),
+            ("shop", "RENAME TABLE t TO other.t", "renamed"),
+            ("shop", "/*/ DROP */ TRUNCATE t; --", "Truncated"),
             ("shop", "ALTER TABLE t RENAME u", "renamed"),
             ("", "DROP SCHEMA IF EXISTS shop", "database"),
             ("", "ALTER TABLE shop.t DROP V, ADD v int", "`v`"),
@@ -259,7 +318,7 @@ mod tests {
             ("shop", "INSERT IGNORE t VALUES (1)", "binlog_format"),
             ("shop", "UPDATE u JOIN t SET v = '", "binlog_format"),
         ] {
-            let effect = format!("{:?}", watched.effect(database, statement));
+            let effect = format!("{:?}", watched.effect(&Statement::new(database, statement, SqlMode::empty())));
             assert!(effect.contains(expected), "{statement}: {effect}");
         }
         let clauses = [
@@ -270,7 +329,7 @@ mod tests {
             "DROP INDEX `PRIMARY`",
         ];
         assert_eq!(
-            clauses.map(|it| watched.redefines_column(&format!("ALTER TABLE t {it}"))),
+            clauses.map(|it| watched.redefines_column(&tokenize(&format!("ALTER TABLE t {it}")))),
             [true, true, true, false, true]
         );
     }

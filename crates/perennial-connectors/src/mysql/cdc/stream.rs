@@ -1,5 +1,6 @@
 //! Reads the binary log as a replica does. The log has only committed transactions, so only XA transactions are buffered.
 
+mod lookahead;
 mod table;
 
 use std::hash::{BuildHasher, RandomState};
@@ -9,17 +10,21 @@ use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt, TryStreamExt};
 use mysql_async::binlog::EventFlags;
-use mysql_async::binlog::events::{Event, EventData, GtidEvent, RowsEventData, TableMapEvent};
+use mysql_async::binlog::events::{
+    Event, EventData, GtidEvent, RowsEventData, StatusVarVal, StatusVars, TableMapEvent,
+};
+use mysql_async::consts::SqlMode;
 use mysql_async::{BinlogStream, BinlogStreamRequest};
 
 pub(super) use self::table::TableLog;
 use super::gtid::{FileOffset, Gtid, GtidSet};
 use super::layout::Images;
-use super::position::Request;
+use super::position::{self, Request};
 use super::reader::MySqlReader;
 use super::state::{State, Transaction};
+use super::statement::Statement;
 use super::unreadable;
-use crate::cdc::{Attempt, CdcError, ChangeKind, Feed, InTable, Pacer};
+use crate::cdc::{Attempt, CdcError, ChangeKind, Feed, InTable, Integrity, Pacer};
 use crate::mysql::connection::{ANSWER_TIMEOUT, Connection, wait};
 use crate::mysql::error::Failure;
 
@@ -62,6 +67,16 @@ pub(super) trait Output {
         Ok(())
     }
 
+    /// False if only the statements of the log matter.
+    fn takes_rows(&self) -> bool {
+        true
+    }
+
+    /// Of one of the tables of the log. None if its rows do not reach the job.
+    fn integrity(&self, _: usize) -> Option<Integrity> {
+        None
+    }
+
     /// `table` is an index into the tables of the log.
     fn add(
         &mut self,
@@ -77,6 +92,10 @@ pub(super) trait Output {
 }
 
 impl Output for Feed<State> {
+    fn integrity(&self, table: usize) -> Option<Integrity> {
+        self.tables.get(table).map(|it| it.integrity)
+    }
+
     fn add(
         &mut self,
         table: usize,
@@ -104,15 +123,28 @@ pub(super) async fn read(
     feed: &mut Feed<State>,
 ) -> Result<Attempt, CdcError> {
     let request = check_history(tables.iter().map(|table| &table.state), &mut connection).await?;
+    // For an outdated feed, the end of the log when the stream began.
+    let mut replay_end = None;
+    if let Some(TableLog { catalog, state, .. }) = tables.first().filter(|_| feed.is_outdated()) {
+        replay_end = Some(position::current(&mut connection, catalog, state.naming(catalog)).await?);
+    }
     let mut log = Log::open(tables, connection, &request).await?;
+    if log.tables.iter().any(TableLog::is_unconfirmed) {
+        // Reading ahead may take longer than an upgrade waits for the first batch.
+        log.send(feed).await;
+        log.confirm_definitions(feed, TableLog::is_unconfirmed).await?;
+    }
     let (mut sent, mut pacer) = (Instant::now(), Pacer::new(Pacer::TCP_INTERVAL));
     let (mut discovered, mut discovery) = (Instant::now(), None);
     loop {
         let ready = log.events.try_next().now_or_never();
         if ready.is_none() || feed.is_due(log.open.is_some()) || sent.elapsed() > SEND_INTERVAL {
+            if replay_end.take_if(|end| log.passed.contains_all(end)).is_some() {
+                feed.catch_up();
+            }
             log.send(feed).await;
             sent = Instant::now();
-            if sent.duration_since(discovered) > DISCOVERY_INTERVAL {
+            if !feed.is_detached && sent.duration_since(discovered) > DISCOVERY_INTERVAL {
                 if Box::pin(reader.has_new_shard(&feed.tables, &mut discovery)).await? {
                     return Ok(Attempt::Reconnect);
                 }
@@ -127,7 +159,12 @@ pub(super) async fn read(
             }
         };
         match event {
-            Ok(Some(event)) => log.apply(&event, feed).await?,
+            Ok(Some(event)) => {
+                log.apply(&event, feed).await?;
+                if log.open.is_none() && log.tables.iter().any(|table| table.is_altered) {
+                    log.confirm_definitions(feed, |table| table.is_altered).await?;
+                }
+            }
             Ok(None) => return Err(closed()),
             Err(Failure::Refused { code: 1236, message, .. })
                 if message.contains("anonymous") && log.cursor.is_none() =>
@@ -183,6 +220,15 @@ fn without_gtid() -> CdcError {
 /// The id in a statement such as `XA START X'78',X'',1`, which the server writes itself.
 fn xid(statement: &str) -> &str {
     statement.split(' ').nth(2).unwrap_or_default()
+}
+
+/// The `sql_mode` under which the server has parsed a statement.
+fn sql_mode(variables: &StatusVars<'_>) -> SqlMode {
+    let mode = variables.iter().find_map(|variable| match variable.get_value() {
+        Ok(StatusVarVal::SqlMode(mode)) => Some(mode.get()),
+        _ => None,
+    });
+    mode.unwrap_or(SqlMode::empty())
 }
 
 #[derive(PartialEq, Eq)]
@@ -246,10 +292,9 @@ impl<'a> Log<'a> {
         })
     }
 
-    /// Reads all transactions before `end`, in a log that was opened at an offset.
-    pub(super) async fn read_to(&mut self, end: FileOffset, out: &mut impl Output) -> Result<(), CdcError> {
-        let earlier = end.earlier();
-        while !self.passed.contains_all(&earlier) {
+    /// Reads until all these transactions are passed.
+    pub(super) async fn read_to(&mut self, end: &GtidSet, out: &mut impl Output) -> Result<(), CdcError> {
+        while !self.passed.contains_all(end) {
             let event = wait(ANSWER_TIMEOUT, self.events.try_next()).await.map_err(CdcError::unavailable)?;
             self.apply(&event.ok_or_else(closed)?, out).await?;
         }
@@ -264,6 +309,20 @@ impl<'a> Log<'a> {
     async fn send(&mut self, feed: &mut Feed<State>) {
         self.update_states().enumerate().for_each(|(index, state)| feed.update(index, state.clone()));
         feed.send().await;
+    }
+
+    /// Sends the result at once, because the server may have dropped this log's connection in the meantime.
+    async fn confirm_definitions(
+        &mut self,
+        feed: &mut Feed<State>,
+        is_due: fn(&TableLog<'a>) -> bool,
+    ) -> Result<(), CdcError> {
+        for table in self.tables.iter_mut().filter(|table| is_due(table)) {
+            table.follow(&self.passed, self.last.as_ref());
+            Box::pin(lookahead::confirm_definition(table)).await.in_table(table.id)?;
+        }
+        self.send(feed).await;
+        Ok(())
     }
 
     async fn apply(&mut self, event: &Event, out: &mut impl Output) -> Result<(), CdcError> {
@@ -284,14 +343,16 @@ impl<'a> Log<'a> {
             Some(EventData::XidEvent(_)) => self.commit(),
             // The first byte is the flag of `ONE PHASE`.
             Some(EventData::XaPrepareLogEvent(data)) => self.end_xa(data.first() == Some(&1), out).await?,
-            Some(EventData::QueryEvent(event)) => self.statement(&event.schema(), &event.query(), out).await?,
+            Some(EventData::QueryEvent(event)) => {
+                self.statement(&event.schema(), &event.query(), event.status_vars(), out).await?
+            }
             Some(EventData::ExecuteLoadQueryEvent(event)) => {
-                self.statement(&event.schema(), &event.query(), out).await?
+                self.statement(&event.schema(), &event.query(), event.status_vars(), out).await?
             }
             Some(EventData::TableMapEvent(_) | EventData::RowsEvent(_)) if self.open.is_none() => {
                 return Err(unreadable("it has rows outside a transaction"));
             }
-            Some(EventData::TableMapEvent(map)) if is_new => self.map(&map, event.data())?,
+            Some(EventData::TableMapEvent(map)) if is_new && out.takes_rows() => self.map(&map, event.data())?,
             Some(EventData::RowsEvent(rows)) => self.rows(&rows, event.data().len(), out).await?,
             Some(EventData::IncidentEvent(_)) if is_new || self.open.is_none() => {
                 return Err(CdcError::Gap(
@@ -418,7 +479,13 @@ impl<'a> Log<'a> {
         Ok(())
     }
 
-    async fn statement(&mut self, database: &str, text: &str, out: &mut impl Output) -> Result<(), CdcError> {
+    async fn statement(
+        &mut self,
+        database: &str,
+        text: &str,
+        variables: &StatusVars<'_>,
+        out: &mut impl Output,
+    ) -> Result<(), CdcError> {
         let open = self.open.as_mut().ok_or_else(|| unreadable("it has a statement outside a transaction"))?;
         match text {
             "BEGIN" => open.boundary = Boundary::Begin,
@@ -436,10 +503,11 @@ impl<'a> Log<'a> {
                 if is_xa_end {
                     out.note_two_phases();
                 }
-                for table in self.tables.iter_mut().filter(|table| !table.state.has_passed(&open.id.gtid)) {
+                let (statement, gtid) = (Statement::new(database, text, sql_mode(variables)), &open.id.gtid);
+                for (index, table) in self.tables.iter_mut().enumerate().filter(|(_, it)| !it.state.has_passed(gtid)) {
                     let applied = match is_xa_end {
                         true => table.state.end_prepared(xid(text), text.starts_with("XA COMMIT")),
-                        false => table.statement(database, text, out).await,
+                        false => table.statement(index, gtid, &statement, out).await,
                     };
                     applied.in_table(table.id)?;
                 }

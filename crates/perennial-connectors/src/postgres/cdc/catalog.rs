@@ -9,7 +9,7 @@ use super::Settings;
 use super::connection::Connection;
 use super::state::{TableIdentity, changed_column};
 use super::unlogged::Versions;
-use crate::cdc::{CdcError, NameFilter};
+use crate::cdc::{CdcError, NameFilter, Selection, find_shards};
 
 #[derive(Deserialize)]
 pub(super) struct Table {
@@ -25,6 +25,8 @@ pub(super) struct Table {
     without_full_identity: Vec<String>,
     without_key_identity: Vec<String>,
     unlogged: Vec<String>,
+    /// The schemas and names of the tables that inherit directly from it.
+    children: Vec<(String, String)>,
     /// Whether it has been rewritten since the transaction's snapshot, to which it then appears empty.
     pub(super) is_rewritten: bool,
     pub(super) is_partitioned: bool,
@@ -115,6 +117,29 @@ impl Table {
         Ok(())
     }
 
+    /// Refuses an inheritance child that the reader does not read too. The server logs its changes under its own name, and the
+    /// parent's key does not hold across it, so its rows cannot count as the parent's.
+    pub(super) async fn check_children(
+        &self,
+        connection: &mut Connection,
+        selections: &[Selection],
+    ) -> Result<(), CdcError> {
+        if self.children.is_empty() {
+            return Ok(());
+        }
+        let shards = find_shards(selections, async |filters| find_tables(connection, filters).await).await?;
+        let named = selections.iter().map(|it| (&it.schema, &it.table));
+        let read = BTreeSet::from_iter(named.chain(shards.iter().map(|it| (&it.schema, &it.name))));
+        let Some((schema, name)) = self.children.iter().find(|(schema, name)| !read.contains(&(schema, name))) else {
+            return Ok(());
+        };
+        Err(CdcError::setup(
+            format!("the table has the inheritance child {schema}.{name}, whose rows the job would miss"),
+            "match the table and all its children with a pattern as the table's name, read each child through the same \
+             replication slot, or detach the child with ALTER TABLE … NO INHERIT",
+        ))
+    }
+
     /// Checks that the log has the columns that are read, and that publishing the table breaks no `UPDATE`.
     pub(super) fn check_logged(&self) -> Result<(), CdcError> {
         if let Some(name) = self.unlogged.first() {
@@ -175,7 +200,7 @@ impl Table {
     /// The query for the rows after a key, in key order.
     pub(super) fn select(&self, settings: &Settings, after: Option<&[String]>) -> String {
         let columns = Vec::from_iter(self.identity.columns.iter().map(|it| escape_identifier(&it.name))).join(", ");
-        // The changes of inheritance children are not published as those of their parent.
+        // Inheritance children are read as tables of their own.
         let only = if self.is_partitioned { "" } else { "ONLY" };
         let key = self.key_list();
         let filter = after.map(|after| format!("WHERE ({key}) > ({})", self.key_literals(after))).unwrap_or_default();

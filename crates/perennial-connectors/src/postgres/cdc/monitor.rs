@@ -20,13 +20,14 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// Bounds the load that many tables put on the server.
 const TABLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns when a pattern matches a new table.
+/// Returns when a pattern matches a new table, if it `discovers_shards`.
 pub(super) async fn run(
     reader: &PostgresReader,
     captures: &[Capture],
     control: &Mutex<Connection>,
     slot: &str,
     mut retention: Retention,
+    discovers_shards: bool,
 ) -> Result<Attempt, CdcError> {
     let mut has_warned = vec![false; captures.len()];
     loop {
@@ -35,13 +36,14 @@ pub(super) async fn run(
         sleep(ROUND_INTERVAL - TABLE_INTERVAL).await;
         for ((capture, known), has_warned) in captures.iter().zip(&known).zip(&mut has_warned) {
             sleep(TABLE_INTERVAL).await;
-            check_table(capture, known, &mut *control.lock().await, has_warned).await.in_table(&capture.source.id)?;
+            check_table(reader, capture, known, &mut *control.lock().await, has_warned)
+                .await
+                .in_table(&capture.source.id)?;
         }
         let control = &mut *control.lock().await;
         retention.report(&Slot::require(control, slot, Lsn(u64::MAX)).await?);
         publication::check_partitions(control, captures).await?;
-        // A temporary slot would not survive the reconnection.
-        if reader.slot.name.is_some() {
+        if discovers_shards {
             let shards = find_shards(&reader.selections, async |filters| catalog::find_tables(control, filters).await);
             if shards.await?.iter().any(|shard| captures.iter().all(|capture| capture.source.id != *shard)) {
                 return Ok(Attempt::Reconnect);
@@ -51,6 +53,7 @@ pub(super) async fn run(
 }
 
 async fn check_table(
+    reader: &PostgresReader,
     Capture { settings, state, .. }: &Capture,
     known: &State,
     control: &mut Connection,
@@ -58,13 +61,14 @@ async fn check_table(
 ) -> Result<(), CdcError> {
     let table = Table::load(control, settings, Some(&known.table)).await?;
     table.check_logged()?;
+    table.check_children(control, &reader.selections).await?;
     unlogged::check(control, settings, &known.table, &known.versions, &table).await?;
     if let Some(log) = &known.log {
         publication::check_version(control, settings, known.table.oid, &log.publication).await?;
     }
     let identity = table.check_replica_identity(settings);
     if let Some(problem) = identity.as_ref().err().filter(|_| !*has_warned) {
-        tracing::warn!("{problem}");
+        tracing::warn!("the source will stop at the next update or deletion, because {problem}");
     }
     *has_warned = identity.is_err();
     let state = &mut *state.borrow_mut();

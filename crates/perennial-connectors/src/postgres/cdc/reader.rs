@@ -12,9 +12,7 @@ use super::slot::{self, Retention, ServerLog, Slot};
 use super::start::{self, Start};
 use super::state::State;
 use super::{Settings, SlotSettings, monitor, publication, snapshot, stream};
-use crate::cdc::{
-    Attempt, CapturedTable, CdcError, Feed, InTable, NameFilter, Progress, Reader, Selection, StartupMode, TableId,
-};
+use crate::cdc::{Attempt, CdcError, Feed, InTable, NameFilter, Progress, Reader, Selection, StartupMode, TableId};
 use crate::postgres::address;
 
 pub(super) struct PostgresReader {
@@ -39,11 +37,18 @@ impl PostgresReader {
         self.selections.iter().all(Selection::is_upsert)
     }
 
-    pub(super) fn settings(&self, table: &CapturedTable) -> Settings {
+    pub(super) fn settings(&self, Progress { table, integrity, .. }: &Progress<State>) -> Settings {
         let TableId { output, schema, name } = table.id.clone();
         let settings = self.outputs.get(output).cloned().unwrap_or_default();
         let is_upsert = self.selections.get(output).is_some_and(Selection::is_upsert);
-        Settings { schema, table: name, mode: table.startup_mode(settings.mode), is_upsert, ..settings }
+        Settings {
+            schema,
+            table: name,
+            mode: table.startup_mode(settings.mode),
+            is_upsert,
+            integrity: *integrity,
+            ..settings
+        }
     }
 
     /// Connects to the first host that is a primary. A snapshot alone can also be read from a standby.
@@ -87,10 +92,12 @@ impl PostgresReader {
         let (host, control) = self.find_server().await?;
         let mut connection = connect(&host, Purpose::Queries).await?;
         let mut captures = Vec::new();
-        for Progress { table: source, state } in feed.tables.iter() {
-            let settings = self.settings(source);
+        for progress @ Progress { table: source, state, .. } in feed.tables.iter() {
+            let settings = self.settings(progress);
             let table = Table::load(&mut connection, &settings, state.as_ref().map(|state| &*state.table)).await;
-            captures.push(Capture::new(source, settings, table.in_table(&source.id)?, state.as_ref()));
+            let table = table.in_table(&source.id)?;
+            table.check_children(&mut connection, &self.selections).await.in_table(&source.id)?;
+            captures.push(Capture::new(source, settings, table, state.as_ref()));
         }
         capture::send(&captures, feed).await;
         snapshot::read(&captures, &mut connection, &Mutex::new(control), feed).await
@@ -133,8 +140,8 @@ impl Reader for PostgresReader {
     async fn check(&self, tables: &[Progress<State>], graph: &JobGraph) -> Result<(), CdcError> {
         let (host, mut control) = self.find_server().await?;
         let mut captures = Vec::new();
-        for Progress { table: source, .. } in tables {
-            let settings = self.settings(source);
+        for progress @ Progress { table: source, .. } in tables {
+            let settings = self.settings(progress);
             let table = start::validate(self, &mut control, &settings).await.in_table(&source.id)?;
             captures.push(Capture::new(source, settings, table, None));
         }
@@ -179,7 +186,15 @@ impl Reader for PostgresReader {
             slot::drop_if_invalid(&mut control, &name).await?;
         }
         let mut retention = Retention::new(&feed.context);
-        Slot::find(&mut control, &name).await?.inspect(|slot| retention.report(slot));
+        if let Some(slot) = Slot::find(&mut control, &name).await? {
+            retention.report(&slot);
+            let earliest = feed.tables.iter().flat_map(|it| &it.state).map(|state| state.position.lsn).min();
+            let is_ahead = earliest.zip(slot.confirmed().ok()).is_some_and(|(own, confirmed)| confirmed > own);
+            // Unlike the job's origin, the slot also shows a successor in another cluster.
+            if is_ahead && feed.context.origin().is_some() {
+                feed.mark_outdated();
+            }
+        }
         let claim = slot::Claim::take(&mut control, &name, &feed.context).await?;
         slot::await_release(&mut control, &name).await?;
         let (tables, has_created_slot) = (feed.tables.clone(), &mut feed.has_created_slot);
@@ -195,6 +210,8 @@ impl Reader for PostgresReader {
         }
         Table::use_key_operators(captures.iter().map(|it| &it.table), &mut control).await?;
         let control = Mutex::new(control);
+        // A temporary slot would not survive the reconnection.
+        let discovers_shards = self.slot.name.is_some() && !feed.is_detached;
         let read = async {
             if is_resuming {
                 capture::send(&captures, feed).await;
@@ -206,7 +223,7 @@ impl Reader for PostgresReader {
         };
         tokio::select! {
             result = read => result,
-            result = monitor::run(self, &captures, &control, &name, retention) => result,
+            result = monitor::run(self, &captures, &control, &name, retention, discovers_shards) => result,
         }
     }
 

@@ -6,14 +6,17 @@ use std::sync::Arc;
 use perennial_types::layout::decoded;
 use serde::Deserialize;
 
-use super::state::{LogIdentity, Lsn, Position, State, TableIdentity};
+use super::state::{LogIdentity, Lsn, Position, TableIdentity};
 use crate::cdc::Ranges;
 
-/// The fields of [`State`] in release 0.1.4. A restore adds the later ones.
+/// The fields of [`State`](super::state::State) in release 0.1.4. A restore adds the later ones.
 type FirstState = (Arc<TableIdentity>, Option<Arc<LogIdentity>>, Position, Ranges<Lsn>);
 
+/// The field `versions` in release 0.1.5.
+type SecondVersions = (u32, u32, Vec<(i32, u32, i64, Vec<i64>)>, u32);
+
 /// A later split, which is of no shard and not in upsert mode.
-type Split = (u32, u32, Option<State>, Option<u8>, Option<u8>);
+type Split = (u32, u32, Option<(FirstState, SecondVersions)>, Option<u8>, Option<u8>);
 
 #[derive(Deserialize)]
 struct Fixture {
@@ -35,9 +38,8 @@ fn the_position_of_a_release_is_decoded() {
     assert!(!paths.is_empty());
     for path in paths {
         let fixture: Fixture = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
-        let fields = |State { table, log, position, ranges, .. }| (table, log, position, ranges);
         let (version, _startup_mode, state) = decoded::<(u32, u32, Option<FirstState>)>(&fixture.state)
-            .or_else(|_| decoded::<Split>(&fixture.state).map(|it| (it.0, it.1, it.2.map(fields))))
+            .or_else(|_| decoded::<Split>(&fixture.state).map(|it| (it.0, it.1, it.2.map(|(fields, _)| fields))))
             .unwrap();
         assert_eq!(version, 1);
         let (table, log, position, ranges) = state.unwrap();

@@ -38,6 +38,18 @@ pub(super) async fn create(replication: &mut Connection, name: &str, options: &s
     }
 }
 
+/// Makes standbys synchronize a slot that was created without that option.
+pub(super) async fn enable_failover(
+    control: &mut Connection,
+    replication: &mut Connection,
+    name: &str,
+) -> Result<(), CdcError> {
+    if Slot::find(control, name).await?.is_some_and(|slot| slot.failover == Some(false)) {
+        replication.execute(&format!("ALTER_REPLICATION_SLOT \"{name}\" (FAILOVER)")).await?;
+    }
+    Ok(())
+}
+
 /// Drops a slot that the server has invalidated, so that it can be created again. Nobody can read such a slot.
 pub(super) async fn drop_if_invalid(connection: &mut Connection, name: &str) -> Result<(), CdcError> {
     match Slot::find(connection, name).await {
@@ -218,6 +230,8 @@ pub(super) struct Slot {
     slot_name: String,
     is_suitable: Option<bool>,
     active_pid: Option<i32>,
+    /// `None` before PostgreSQL 17.
+    failover: Option<bool>,
     confirmed_flush_lsn: Option<String>,
     wal_status: Option<String>,
     invalidation_reason: Option<String>,

@@ -32,10 +32,10 @@ impl Start<'_> {
             self.check_log(&server, &states).await?;
         }
         let mut captures = Vec::new();
-        for Progress { table: source, state } in tables {
-            let settings = self.reader.settings(source);
+        for progress @ Progress { table: source, state, .. } in tables {
+            let settings = self.reader.settings(progress);
             let table = match state {
-                Some(state) => resume(self.control, &settings, state).await,
+                Some(state) => resume(self.reader, self.control, &settings, state).await,
                 None => validate(self.reader, self.control, &settings).await,
             };
             captures.push(Capture::new(source, settings, table.in_table(&source.id)?, state.as_ref()));
@@ -44,6 +44,9 @@ impl Start<'_> {
         let new = Vec::from_iter(captures.iter().filter(|capture| !capture.has_begun()));
         if !new.is_empty() {
             self.create(&new, states.is_empty()).await?;
+        }
+        if self.reader.slot.is_failover && self.reader.slot.name.is_some() {
+            slot::enable_failover(self.control, self.replication, self.slot).await?;
         }
         for Capture { settings, table, state, .. } in &captures {
             let known = state.borrow().log.as_ref().map(|log| log.publication.clone());
@@ -127,6 +130,7 @@ pub(super) async fn validate(
     settings: &Settings,
 ) -> Result<Table, CdcError> {
     let table = Table::load(control, settings, None).await?;
+    table.check_children(control, &reader.selections).await?;
     if settings.mode != StartupMode::LatestOffset {
         control.execute(&format!("{} LIMIT 0", table.select(settings, None))).await?;
     }
@@ -144,9 +148,15 @@ pub(super) async fn validate(
 }
 
 /// Checks that no change of the table after `state` is missing from the log. Creates nothing.
-async fn resume(control: &mut Connection, settings: &Settings, state: &State) -> Result<Table, CdcError> {
+async fn resume(
+    reader: &PostgresReader,
+    control: &mut Connection,
+    settings: &Settings,
+    state: &State,
+) -> Result<Table, CdcError> {
     let table = Table::load(control, settings, Some(&state.table)).await?;
     table.check_logged()?;
+    table.check_children(control, &reader.selections).await?;
     if let Some(log) = &state.log {
         publication::check_version(control, settings, state.table.oid, &log.publication).await?;
     }

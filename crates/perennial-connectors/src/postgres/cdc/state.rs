@@ -65,6 +65,10 @@ impl ReaderState for State {
     fn has_position_of(&self, other: &Self) -> bool {
         self.position == other.position
     }
+
+    fn trust(&mut self, verified: &Self) {
+        (self.table, self.versions) = (Arc::clone(&verified.table), Arc::clone(&verified.versions));
+    }
 }
 
 impl State {
@@ -139,8 +143,13 @@ pub(super) fn changed_column(name: &str) -> CdcError {
 
 impl TableIdentity {
     /// Whether the catalog has shown this partition before.
-    pub(super) fn knows(&self, partition: &Partition) -> bool {
+    fn knows(&self, partition: &Partition) -> bool {
         self.partitions.iter().any(|it| it.oid == partition.oid && it.version.is_some())
+    }
+
+    /// The same, unless it has been detached and attached again since.
+    pub(super) fn knows_attachment(&self, partition: &Partition) -> bool {
+        self.partitions.iter().any(|it| it.oid == partition.oid && it.attachments() == partition.attachments())
     }
 
     /// Checks that the table is still the one whose rows were emitted.

@@ -59,7 +59,13 @@ pub(super) async fn read(
     while replication.input.next().await?.0 != b'W' {}
     Slot::require(&mut *control.lock().await, slot.name, start).await?;
     let (committed, received) = (slot.is_permanent.then(|| feed.committed.clone()), &Cell::new(start));
-    let mut stream = Stream { captures, tables, control, feed, received, end, transaction: None, described: None };
+    let mut replay_end = None;
+    if feed.is_outdated() {
+        let row = control.lock().await.execute("SELECT pg_current_wal_flush_lsn()").await?;
+        replay_end = Some(Lsn::parse(&row.concat()).ok_or_else(malformed)?);
+    }
+    let mut stream =
+        Stream { captures, tables, control, feed, received, end, replay_end, transaction: None, described: None };
     let is_tcp = matches!(host.get_hosts(), [] | [Host::Tcp(_)]);
     let pacer = Pacer::new(if is_tcp { Pacer::TCP_INTERVAL } else { UNIX_READ_INTERVAL });
     tokio::select! {
@@ -70,7 +76,7 @@ pub(super) async fn read(
 
 /// The position before which a checkpoint needs no log. After a repair of all its tables, its positions may be of another server.
 fn releasable(committed: &[Progress<State>], captures: &[Capture]) -> Option<Lsn> {
-    let is_current = |Progress { table, state }: &Progress<State>| {
+    let is_current = |Progress { table, state, .. }: &Progress<State>| {
         state.is_some() && captures.iter().any(|it| it.source.generation == table.generation)
     };
     let earliest = committed.iter().flat_map(|it| &it.state).map(|state| state.position.lsn).min();
@@ -110,6 +116,8 @@ struct Stream<'a> {
     received: &'a Cell<Lsn>,
     /// Where the next table joins.
     end: Option<Lsn>,
+    /// For an outdated feed, the end of the log when the stream began.
+    replay_end: Option<Lsn>,
     transaction: Option<Transaction>,
     /// The table that the previous message has described. A partition is described right after its root.
     described: Option<u32>,
@@ -149,6 +157,9 @@ impl Stream<'_> {
 
     async fn send(&mut self) {
         self.tables.iter().for_each(|table| table.capture.state.borrow_mut().reach(self.received.get()));
+        if self.replay_end.take_if(|end| self.received.get() >= *end).is_some() {
+            self.feed.catch_up();
+        }
         capture::send(self.captures, self.feed).await;
     }
 

@@ -28,15 +28,10 @@ SELECT
   json_build_object(
     'file', relfilenode::int8,
     'key_index', coalesce((SELECT indexrelid::int8 FROM pg_index WHERE indrelid = root.oid AND indisprimary), 0),
-    'horizon', txid_snapshot_xmin(txid_current_snapshot()) % 4294967296,
     'columns', ARRAY(
       SELECT json_build_object(
         'number', attnum,
         'transaction', (SELECT xmin::text::int8 FROM pg_attribute WHERE (attrelid, attnum) = (a.attrelid, a.attnum)),
-        'settings', hashtextextended(ROW(atttypid, atttypmod, attnotnull, atthasmissing, attidentity, attstattarget, attacl, attoptions,
-          attstorage, attcollation, to_jsonb(a) -> 'attcompression', (
-          SELECT regexp_replace(adbin::text, ':location -?[0-9]+', '', 'g') FROM pg_attrdef
-          WHERE (adrelid, adnum) = (attrelid, attnum) AND attgenerated = ''))::text, 0),
         'labels', ARRAY(
           SELECT hashtextextended(enumlabel::text, e.oid::int8) FROM pg_enum e, pg_type t
           WHERE t.oid = atttypid AND enumtypid = ANY (ARRAY[t.oid, typelem, typbasetype])))
@@ -52,6 +47,10 @@ SELECT
   ARRAY(SELECT oid::regclass FROM members WHERE relreplident NOT IN ('d', 'f')) AS without_key_identity,
   ARRAY(SELECT oid::regclass FROM members WHERE relpersistence <> 'p') AS unlogged,
   EXISTS (SELECT FROM members WHERE relfilenode <> pg_relation_filenode(oid)) AS is_rewritten,
+  ARRAY(
+    SELECT json_build_array(nspname, c.relname)
+    FROM pg_inherits JOIN pg_class c ON c.oid = inhrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE inhparent = root.oid AND NOT c.relispartition AND c.relpersistence <> 't' ORDER BY nspname, c.relname) AS children,
   relkind = 'p' AS is_partitioned,
   pg_has_role(relowner, 'USAGE') AND has_database_privilege(current_database(), 'CREATE') AS may_publish,
   has_table_privilege(oid, 'SELECT') AND NOT row_security_active(oid) AS may_select,

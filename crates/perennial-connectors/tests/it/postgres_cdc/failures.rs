@@ -14,6 +14,7 @@ fn an_unsuitable_table_is_refused_before_anything_is_created() {
         (PLAIN, "ALTER TABLE @ DROP CONSTRAINT @_pkey, ADD PRIMARY KEY (k) DEFERRABLE", "NOT DEFERRABLE"),
         (PLAIN, "ALTER TABLE @ REPLICA IDENTITY NOTHING", "run ALTER TABLE @ REPLICA IDENTITY FULL"),
         (PARTITIONED, "ALTER TABLE @_1 REPLICA IDENTITY DEFAULT", "run ALTER TABLE @_1 REPLICA IDENTITY FULL"),
+        (PLAIN, "CREATE TABLE @_child () INHERITS (@)", "inheritance child public.@_child"),
         (PLAIN, "ALTER TABLE @ SET UNLOGGED", "SET LOGGED"),
         (PLAIN, "ALTER TABLE @ DROP v, ADD v int GENERATED ALWAYS AS (k) STORED", "generated"),
         (PLAIN, "ALTER TABLE @ ENABLE ROW LEVEL SECURITY", "row-level security"),
@@ -96,6 +97,18 @@ fn ddl_that_hides_changes_fails_a_running_and_a_restored_job() {
             "ALTER TABLE @ ALTER v TYPE text USING upper(v)",
             "the column `v` was rewritten",
         ),
+        (PLAIN, "ALTER TABLE @ ALTER v TYPE varchar USING upper(v)", "the table's rows now differ"),
+        (
+            &format!("{PLAIN} ALTER TABLE @ DROP v, ADD v text DEFAULT 'a'"),
+            "ALTER TABLE @ ALTER v TYPE text USING upper(v)",
+            "the column `v` was rewritten",
+        ),
+        (
+            PARTITIONED,
+            &format!("{standalone} ALTER TABLE @_2 REPLICA IDENTITY FULL; {attach}; DELETE FROM @_2"),
+            "_2 was attached with rows",
+        ),
+        (PLAIN, "CREATE TABLE @_child () INHERITS (@)", "inheritance child"),
         (&with_enum, "ALTER TYPE @_v RENAME VALUE 'running' TO 'b'", "enum of the column `v` was renamed"),
     ];
     thread::scope(|scope| {

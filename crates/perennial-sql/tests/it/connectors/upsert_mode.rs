@@ -154,3 +154,32 @@ fn shards_come_and_go() {
     log.expect(&job, &format!("{} DROP TABLE t1", create("t3")), "+t3 -t1");
     log.expect(&job, &format!("{} DELETE FROM t2", create("t1")), "+t1 -t2");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn a_repair_from_an_older_state_is_refused() {
+    let (server, directory) = (&Server::start_logical(), tempfile::tempdir().unwrap());
+    let mut log = Changelog { server, directory: directory.path(), seen: Vec::new() };
+    server
+        .sql("CREATE SCHEMA shop; CREATE TABLE shop.t (k int PRIMARY KEY, v text); INSERT INTO shop.t VALUES (1, 'a')");
+    let columns = "k INT PRIMARY KEY NOT ENFORCED, v STRING";
+    let job = log.start("t", columns, "v", "upsert", None);
+    log.expect(&job, "", "+a");
+    let older = job.stop().unwrap();
+    let job = log.start("t", columns, "v", "upsert", Some(&older));
+    log.expect(&job, "INSERT INTO t VALUES (2, 'b')", "+b");
+    let end = server.sql("SELECT pg_current_wal_lsn()");
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while server.sql(&format!("SELECT confirmed_flush_lsn >= '{end}' FROM pg_replication_slots")) != "t" {
+        assert!(Instant::now() < deadline);
+        job.checkpoint().unwrap();
+    }
+    job.stop().unwrap();
+    server.sql("DELETE FROM shop.t WHERE k = 2");
+
+    // The file sink would refuse its own later output.
+    let other = tempfile::tempdir().unwrap();
+    log.directory = other.path();
+    let error = failure(log.start("t", columns, "v", "upsert", Some(&older)));
+    assert!(error.contains("would leave later rows in its sinks") && error.contains("REBUILD"), "{error}");
+}

@@ -5,20 +5,25 @@ use std::sync::Arc;
 use mysql_async::binlog::events::{RowsEventData, TableMapEvent};
 
 use super::Output;
-use crate::cdc::{CdcError, ChangeKind, Filter, TableId, update_kinds};
+use crate::cdc::{CdcError, ChangeKind, Filter, Integrity, TableId, update_kinds};
 use crate::mysql::cdc::CdcSource;
 use crate::mysql::cdc::catalog::{Catalog, IGNORE_CASCADES};
-use crate::mysql::cdc::gtid::GtidSet;
+use crate::mysql::cdc::definition::Definition;
+use crate::mysql::cdc::gtid::{Gtid, GtidSet};
 use crate::mysql::cdc::key::Comparer;
 use crate::mysql::cdc::layout::{Images, Layout};
 use crate::mysql::cdc::state::{State, Transaction};
-use crate::mysql::cdc::statement::Effect;
+use crate::mysql::cdc::statement::{Effect, Statement};
 
 pub(in crate::mysql::cdc) struct TableLog<'a> {
     pub(super) id: &'a TableId,
-    source: &'a CdcSource,
+    pub(super) source: &'a CdcSource,
     pub(super) catalog: &'a Catalog,
     pub(super) state: State,
+    /// Whether a statement has changed its definition, which has not been confirmed since.
+    pub(super) is_altered: bool,
+    /// Whether another table has taken its name since the log was opened.
+    pub(super) is_replaced: bool,
     /// The row images of the open transaction so far.
     image_count: u64,
     /// The event from which `layout` was made. Each statement repeats it.
@@ -41,6 +46,8 @@ impl<'a> TableLog<'a> {
             source,
             catalog,
             state,
+            is_altered: false,
+            is_replaced: false,
             image_count: 0,
             table_map: Vec::new(),
             layout: Layout::default(),
@@ -70,10 +77,25 @@ impl<'a> TableLog<'a> {
         self.state.partial.take_if(|(partial, _)| partial == transaction);
     }
 
-    /// `database` is the default of the statement's session.
-    pub(super) async fn statement(&mut self, database: &str, text: &str, out: &impl Output) -> Result<(), CdcError> {
+    /// Whether its definition differs from the catalog at the start of the attempt.
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        self.state.definition.is_some() && !self.state.agrees_with(self.catalog)
+    }
+
+    pub(super) fn forget_layout(&mut self) {
+        self.table_map.clear();
+    }
+
+    /// `index` is the table's among those of the log.
+    pub(super) async fn statement(
+        &mut self,
+        index: usize,
+        gtid: &Gtid,
+        statement: &Statement<'_>,
+        out: &impl Output,
+    ) -> Result<(), CdcError> {
         let watched = &self.catalog.watched;
-        let effect = watched.effect(database, text);
+        let effect = watched.effect(statement);
         if effect != Effect::None {
             out.accept_ddl()?;
         }
@@ -89,19 +111,65 @@ impl<'a> TableLog<'a> {
                 Err(CdcError::setup(problem, remedy))
             }
             // In upsert mode a false alarm costs only a repair.
-            Effect::Altered if self.source.options.upsert_columns.is_some() && watched.redefines_column(text) => {
+            Effect::Altered
+                if self.source.options.upsert_columns.is_some() && watched.redefines_column(&statement.tokens) =>
+            {
                 Err(CdcError::Gap("ALTER TABLE may have changed the values of a column".to_owned()))
             }
-            Effect::Altered => {
-                let read = async { Catalog::read(self.source, &mut self.source.connect().await?).await };
-                let altered = Box::pin(read).await?;
-                self.state.adopt(&altered)?;
-                self.state.alter(text, &altered);
-                self.table_map.clear();
-                Ok(())
+            Effect::Altered | Effect::Replaced => {
+                let is_verified = self.state.verified.as_ref().is_some_and(|verified| verified.contains(gtid));
+                let integrity = out.integrity(index).filter(|_| !is_verified);
+                Box::pin(self.alter((effect == Effect::Altered).then_some(statement), integrity)).await
             }
             Effect::None | Effect::Truncated => Ok(()),
         }
+    }
+
+    /// Follows a statement on the table, or with `None` its replacement by another table.
+    async fn alter(&mut self, statement: Option<&Statement<'_>>, integrity: Option<Integrity>) -> Result<(), CdcError> {
+        let latest = Catalog::read(self.source, &mut self.source.connect().await?).await?;
+        self.state.adopt(&latest)?;
+        let before = self.state.definition.take();
+        let after = before.as_ref().zip(statement).and_then(|(it, by)| it.altered(&by.tokens, &latest.definition));
+        match (statement, integrity) {
+            (None, Some(integrity)) => integrity.doubt("another table was renamed to the table's name")?,
+            (Some(statement), Some(integrity))
+                if self.may_change_values(statement, [before.as_deref(), after.as_ref()], integrity) =>
+            {
+                integrity.doubt("ALTER TABLE has redefined a column that the job reads")?;
+            }
+            _ => {}
+        }
+        self.state.definition = after.map(Arc::new);
+        self.is_altered = true;
+        self.is_replaced |= statement.is_none();
+        self.forget_layout();
+        Ok(())
+    }
+
+    /// Whether a statement may have changed captured values although their types allow that they stay. `definitions` are the table's
+    /// before and after it.
+    fn may_change_values(
+        &self,
+        statement: &Statement<'_>,
+        definitions: [Option<&Definition>; 2],
+        integrity: Integrity,
+    ) -> bool {
+        let is_suspect = |(name, words): &(&str, Vec<&str>)| {
+            let [old, new] = definitions.map(|it| it.map(|it| it.labels_of(name)).unwrap_or_default());
+            let may_convert = match words.first().copied().unwrap_or_default() {
+                // These lose trailing spaces, or round to the declared digits.
+                "CHAR" | "CHARACTER" | "NCHAR" | "NATIONAL" | "FLOAT" | "DOUBLE" | "REAL" => true,
+                "ENUM" => old.is_empty() || old.iter().any(|label| !new.contains(label)),
+                "SET" => old.is_empty() || !new.starts_with(old),
+                _ => false,
+            };
+            // `AUTO_INCREMENT` numbers the rows with 0, but nearly always is only repeated, which must not fail a job.
+            may_convert || words.contains(&"AS") || integrity.has_checksum() && words.contains(&"AUTO_INCREMENT")
+        };
+        let watched = &self.catalog.watched;
+        watched.redefinitions(&statement.tokens).iter().any(is_suspect)
+            || !statement.is_strict && watched.redefines_column(&statement.tokens)
     }
 
     /// `index` is the table's among those of the log.

@@ -71,3 +71,24 @@ fn a_source_without_a_snapshot_starts_at_the_end_of_the_log() {
     job.cancel().unwrap();
     assert!(!mirror.rows.lock().unwrap().contains("1"));
 }
+
+#[test]
+#[ignore = "needs MySQL; tests/run runs it"]
+fn a_misread_statement_never_shifts_columns() {
+    let (server, mirror) = (Server::mysql_with_defaults(), Mirror::default());
+    server.sql("CREATE TABLE first (k int PRIMARY KEY); CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1)");
+    let source = || source(&server, "k, v");
+    let savepoint = mirror.await_rows(mirror.start(source(), None), "1|1").stop().unwrap();
+    // The later statement keeps the catalog from showing the result of the first.
+    server.sql(
+        r"SET sql_mode = 'NO_BACKSLASH_ESCAPES'; ALTER TABLE t ADD a int COMMENT 'C:\' AFTER k; UPDATE t SET v = 2;
+        ALTER TABLE t ADD b int",
+    );
+    let job = mirror.await_rows(mirror.start(source(), Some(&savepoint)), "1|2");
+
+    // The parser takes this name for the keyword.
+    server.sql("ALTER TABLE t ADD c int REFERENCES first; UPDATE t SET v = 3");
+    let savepoint = mirror.await_rows(job, "1|3").stop().unwrap();
+    server.sql("ALTER TABLE t ADD d int REFERENCES first; UPDATE t SET v = 4; ALTER TABLE t ADD e int");
+    assert_fails(mirror.start(source(), Some(&savepoint)), "cannot tell the names of the table's columns");
+}

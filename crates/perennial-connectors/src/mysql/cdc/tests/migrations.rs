@@ -1,3 +1,4 @@
+use super::failures::assert_fails;
 use super::*;
 
 #[test]
@@ -40,4 +41,52 @@ fn foreign_keys_that_change_other_columns_are_accepted() {
     assert!(error.contains("'scan.cascading-foreign-keys'") && error.matches("MySQL at").count() == 1, "{error}");
     let job = mirror.start(CdcSource { ignores_cascades: true, ..source(&server, "k") }, Some(&savepoint));
     mirror.await_rows(job, "").cancel().unwrap();
+}
+
+#[test]
+#[ignore = "needs MySQL; tests/run runs it"]
+fn an_online_schema_change_is_verified() {
+    for server in [&Server::mysql(), &Server::mysql_with_defaults()] {
+        server.sql("CREATE TABLE t (k int PRIMARY KEY, v decimal(5, 1)); INSERT INTO t VALUES (1, 1), (2, 2)");
+        let swap = |clauses: &str, copied: &str, then: &str| {
+            server.sql(&format!(
+                "CREATE TABLE _t_gho LIKE t; ALTER TABLE _t_gho {clauses}; INSERT INTO _t_gho (k, v) SELECT k, v FROM t WHERE {copied};
+                RENAME /* gh-ost */ TABLE shop.t TO shop._t_del, shop._t_gho TO shop.t; DROP TABLE _t_del; {then}"
+            ))
+        };
+        let (mirror, source) = (Mirror::default(), || source(server, "k, v"));
+        let job = mirror.await_rows(mirror.start(source(), None), "1|1.0\n2|2.0");
+        swap("ADD a int DEFAULT 7 AFTER k, MODIFY v decimal(9, 3)", "true", "UPDATE t SET v = 3 WHERE k = 1");
+        let savepoint = mirror.await_rows(job, "1|3.0\n2|2.0").stop().unwrap();
+
+        server.sql("UPDATE t SET v = 4 WHERE k = 2");
+        swap("MODIFY a int FIRST", "true", "UPDATE t SET v = v + 1");
+        let job = mirror.await_rows(mirror.start(source(), Some(&savepoint)), "1|4.0\n2|5.0");
+
+        // A new unique index makes these tools leave rows out.
+        swap("ADD UNIQUE (a)", "k = 1", "UPDATE t SET v = 9");
+        assert_fails(job, "the table's rows now differ");
+        assert!(mirror.rows.lock().unwrap().iter().eq(["1|4.0", "2|5.0"]));
+    }
+}
+
+#[test]
+#[ignore = "needs MySQL; tests/run runs it"]
+fn a_statement_that_keeps_a_type_fails_the_job_only_if_it_changes_values() {
+    let server = Server::mysql();
+    for (column, value, keeping, changing) in [
+        ("varchar(9)", "a", "char(9)", "char(9) AS ('b') STORED"),
+        ("enum('a', 'b')", "a", "enum('a')", "enum('A')"),
+        ("varchar(9)", "abc", "varchar(3)", "varchar(2)"),
+    ] {
+        server.sql(&format!(
+            "DROP TABLE IF EXISTS t; CREATE TABLE t (k int PRIMARY KEY, v {column}); INSERT INTO t VALUES (1, '{value}')"
+        ));
+        let mirror = Mirror::default();
+        let job = mirror.await_rows(mirror.start(source(&server, "k, v"), None), &format!("1|{value}"));
+        server.sql(&format!("SET sql_mode = ''; ALTER TABLE t MODIFY v {keeping}; UPDATE t SET k = 2"));
+        let job = mirror.await_rows(job, &format!("2|{value}"));
+        server.sql(&format!("SET sql_mode = ''; ALTER TABLE t MODIFY v {changing}"));
+        assert_fails(job, "the table's rows now differ");
+    }
 }
