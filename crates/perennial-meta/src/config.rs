@@ -6,6 +6,8 @@ use std::time::Duration;
 use perennial_types::config::options;
 use perennial_types::{ClusterId, Configuration, JobManagerId, with_port};
 
+use crate::data_dir::{self, Host};
+
 /// A member of the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
@@ -43,9 +45,12 @@ pub struct MetaConfig {
     pub log_entries_kept: u64,
 }
 
-/// Why a configuration does not say who the members are.
+/// Why a configuration does not say who the members are, or where the metadata is.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
+    /// No default applies.
+    #[error("this user has no home directory in which to keep the cluster's metadata; set `jobmanager.data-dir`")]
+    NoDataDir,
     /// No peer is this process.
     #[error(
         "this JobManager is not one of the members in `jobmanager.raft.peers` ({peers}): no member has the address \
@@ -122,7 +127,7 @@ impl MetaConfig {
             return Err(ConfigError::Timers { heartbeat, min, max });
         }
         Ok(Self {
-            data_dir: data_dir(config, rpc_port),
+            data_dir: data_dir::choose(config, rpc_port, &Host::of_process()).ok_or(ConfigError::NoDataDir)?,
             name,
             address,
             peers,
@@ -168,19 +173,6 @@ pub fn rpc_port(config: &Configuration) -> u16 {
         }
     };
     own.and_then(|(_, port)| port).unwrap_or(port)
-}
-
-/// `jobmanager.data-dir`, else below `process.working-dir`, else below `io.tmp.dirs`; the latter two by port, so that
-/// several JobManagers of one machine do not meet.
-fn data_dir(config: &Configuration, rpc_port: u16) -> PathBuf {
-    if let Some(dir) = config.get(&options::JOBMANAGER_DATA_DIR) {
-        return PathBuf::from(dir);
-    }
-    let below = match config.get(&options::PROCESS_WORKING_DIR) {
-        Some(dir) => PathBuf::from(dir),
-        None => PathBuf::from(config.get(&options::IO_TMP_DIRS)).join("perennial"),
-    };
-    below.join(format!("jobmanager-{rpc_port}"))
 }
 
 /// Members in order of name, numbered from 1.
@@ -247,7 +239,7 @@ mod tests {
         assert_eq!(meta.founder().unwrap().id, JobManagerId(1));
         assert_eq!(meta.peers.len(), 1);
         assert_eq!(meta.address, "localhost:7001");
-        assert_eq!(meta.data_dir, PathBuf::from("/tmp/perennial/jobmanager-7001"));
+        assert!(meta.data_dir.ends_with("perennial/jobmanager-7001"), "{}", meta.data_dir.display());
     }
 
     /// The names of the members are what a data directory belongs to.

@@ -31,6 +31,7 @@ mod change;
 mod command;
 mod config;
 mod contact;
+mod data_dir;
 mod detector;
 mod election;
 mod error;
