@@ -8,7 +8,7 @@ mod unavailable;
 use serde::{Deserialize, Serialize};
 
 pub use row_kind::RowKind;
-pub(crate) use unavailable::look_for_unavailable;
+pub use unavailable::UnavailableValue;
 
 /// A change of a row: what Debezium puts into a message. `Json<Debezium<Order>>` reads it, whether its schema is in the message or not.
 ///

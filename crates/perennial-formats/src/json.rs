@@ -65,6 +65,17 @@ impl<T: DeserializeOwned> Json<T> {
         }
     }
 
+    /// Rejects a change of Debezium that lacks a value which `T` reads.
+    #[cfg(feature = "debezium")]
+    fn check_available(&self, message: &[u8]) -> Result<(), FormatError> {
+        use crate::UnavailableValue;
+        if UnavailableValue::may_be_in::<T>(message) {
+            let check = if self.has_lists { UnavailableValue::check::<Vec<T>> } else { UnavailableValue::check::<T> };
+            respelled::values(text(envelope::open::<T>(content(message)))?)?.into_iter().try_for_each(check)?;
+        }
+        Ok(())
+    }
+
     /// Appends the records of a message that serde_json has rejected.
     fn read_respelled(
         &self,
@@ -108,7 +119,7 @@ impl<T: DeserializeOwned + 'static> DeserializationSchema<T> for Json<T> {
 
     fn deserialize(&mut self, message: &[u8], out: &mut Vec<T>) -> Result<(), FormatError> {
         #[cfg(feature = "debezium")]
-        crate::debezium::look_for_unavailable::<T>(message);
+        self.check_available(message)?;
         let (message, before) = (envelope::open::<T>(content(message)), out.len());
         // It is quicker to check the whole message than each of its texts. Fields that nobody reads need not be UTF-8.
         let read = match str::from_utf8(message) {
@@ -127,6 +138,8 @@ impl<T: DeserializeOwned + 'static> DeserializationSchema<T> for Json<T> {
         partition: &Partition,
         out: &mut Vec<T>,
     ) -> Result<(), FormatError> {
+        #[cfg(feature = "debezium")]
+        self.check_available(message)?;
         let message = text(envelope::open::<T>(content(message)))?;
         let before = out.len();
         let Err(error) = self.read_partitioned(message, partition, out) else { return Ok(()) };

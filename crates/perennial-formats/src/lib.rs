@@ -52,6 +52,9 @@ pub use csv::{Csv, CsvError};
 pub use csv::{CsvFile, CsvFormat, CsvReader, CsvRow, CsvRowError, CsvWriter, Quotes, RowEnd, write_row, write_row_as};
 pub use dates::DateOrder;
 #[cfg(feature = "debezium")]
+#[doc(hidden)] // for Perennial's SQL
+pub use debezium::UnavailableValue;
+#[cfg(feature = "debezium")]
 pub use debezium::{Debezium, DebeziumOp, DebeziumSource, RowKind};
 pub use error::FormatError;
 #[doc(hidden)] // for the connectors of Perennial

@@ -99,6 +99,25 @@ pub(crate) fn loose_matches<'f, C>(
     Ok(matches)
 }
 
+/// Whether a key of a message may stand for a field that has no key with exactly its name.
+#[doc(hidden)] // for Perennial's SQL
+#[inline]
+pub fn may_match_key(field: &str, key: &str) -> bool {
+    are_similar(key, field) && !is_metadata(key)
+}
+
+/// The fields that a message spells differently, each with the index of its key.
+#[doc(hidden)] // for Perennial's SQL
+pub fn respelled_keys<'f>(
+    fields: &[&'f str],
+    keys: &[impl AsRef<str>],
+) -> Result<Vec<(&'f str, usize)>, AmbiguousName> {
+    let keys = keys.iter().map(AsRef::as_ref).enumerate();
+    let keys = Vec::from_iter(keys.filter(|(_, key)| !is_metadata(key) || fields.contains(key)));
+    let matches = loose_matches(fields, &keys, |(_, key)| key)?;
+    Ok(matches.iter().filter_map(|found| Some((found.field, keys.get(found.column)?.0))).collect())
+}
+
 /// Whether two names have the same letters and digits. `%` and `#` have none, and are not similar.
 #[inline]
 pub(crate) fn are_similar(left: &str, right: &str) -> bool {

@@ -116,9 +116,11 @@ impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for AvroCon
         partition: &Partition,
         out: &mut Vec<T>,
     ) -> Result<(), FormatError> {
-        #[cfg(feature = "debezium")]
-        crate::debezium::look_for_unavailable::<T>(message);
         let (written, datum) = self.split(message)?;
+        #[cfg(feature = "debezium")]
+        if crate::UnavailableValue::may_be_in::<T>(datum) {
+            crate::UnavailableValue::check::<T>(written.value(datum)?)?;
+        }
         out.push(match written.types.schema {
             // Confluent's serializers leave out the length of bytes that are the whole value.
             Schema::Bytes => T::deserialize(Value::Bytes(datum.to_vec()))?,

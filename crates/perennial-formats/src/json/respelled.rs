@@ -33,6 +33,13 @@ pub(super) fn read<T: DeserializeOwned>(
     Ok(records)
 }
 
+/// The values of a message, before anybody asks for a type.
+#[cfg(feature = "debezium")]
+pub(super) fn values(message: &str) -> serde_json::Result<Vec<Value<'static>>> {
+    let json = as_serde_reads(message);
+    serde_json::Deserializer::from_str(&json).into_iter::<&RawValue>().map(|json| value(json?, DEPTH_MAX)).collect()
+}
+
 fn record<T: DeserializeOwned>(json: &RawValue, partition: &Partition) -> Result<T, FormatError> {
     let mut value = value(json, DEPTH_MAX)?;
     value.add_partition(partition);

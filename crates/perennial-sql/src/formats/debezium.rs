@@ -1,5 +1,6 @@
 //! Debezium's changes, in an envelope of `before`, `after` and `op`, and the format `debezium-json`.
 
+use perennial_formats::UnavailableValue;
 use perennial_sql_expr::{DataType, Field, Row, RowKind, Value};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::session::options::REPEATED_CHANGES;
@@ -114,6 +115,9 @@ impl Envelope {
         let [before, after, Value::String(op), source, time] = fields else {
             return Err(Problem::Incomplete("op").into());
         };
+        if op.as_str() == "u" && has_placeholder(after) {
+            return Err(Problem::Unavailable(UnavailableValue).into());
+        }
         let changes_key = match (&*before, &*after) {
             (Value::List(old), Value::List(new)) => self.key.iter().any(|at| old.get(*at) != new.get(*at)),
             _ => false,
@@ -132,6 +136,15 @@ impl Envelope {
             "d" => emit(RowKind::Delete, before),
             other => Err(RowError::invalid(other, "`op`").hint("expected c, r, u or d")),
         }
+    }
+}
+
+/// Columns that the query does not read are null here.
+fn has_placeholder(value: &Value) -> bool {
+    match value {
+        Value::List(values) => values.iter().any(has_placeholder),
+        Value::Bytes(bytes) => bytes == UnavailableValue::PLACEHOLDER.as_bytes(),
+        _ => value.as_str() == Some(UnavailableValue::PLACEHOLDER),
     }
 }
 

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use perennial_formats::{ColumnError, FormatError};
+use perennial_formats::names::AmbiguousName;
+use perennial_formats::{ColumnError, FormatError, UnavailableValue};
 
 /// The most characters of the input that a message quotes.
 const EXCERPT_CHARS: usize = 60;
@@ -17,6 +18,10 @@ pub(super) enum Problem {
     NotUtf8(usize),
     #[error("the field is missing")]
     Missing,
+    #[error(transparent)]
+    Ambiguous(AmbiguousName),
+    #[error(transparent)]
+    Unavailable(UnavailableValue),
     #[error("expected {expected} fields, found {found}")]
     FieldCount { expected: usize, found: usize },
     #[error("a quote is not closed, or text follows the closing quote")]

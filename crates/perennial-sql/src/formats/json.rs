@@ -19,7 +19,8 @@ pub(super) use encode::Encoder;
 
 pub(super) const SPEC: FormatSpec = FormatSpec {
     name: "json",
-    description: "A JSON object per message or line. Reading also accepts an array of objects.",
+    description: "A JSON object per message or line. Reading also accepts an array of objects. A column without a key of \
+                  exactly its name takes the key with the same letters and digits, such as `userId` for `user_id`.",
     options: &[
         FAIL_ON_MISSING,
         IGNORE_PARSE_ERRORS,

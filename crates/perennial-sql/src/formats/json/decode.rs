@@ -1,13 +1,11 @@
 //! Reads JSON into values, in one pass and without a tree in between.
 
-use std::sync::Arc;
-
+use perennial_formats::names::may_match_key;
 use perennial_sql_expr::{DataType, Value, decimal, text};
 use perennial_sql_planner::SqlError;
 
 use super::scanner::Scanner;
-use super::spelling::SpellingCheck;
-use super::{FAIL_ON_MISSING, MULTI_LINE, TIMESTAMPS};
+use super::{FAIL_ON_MISSING, MULTI_LINE, TIMESTAMPS, spelling};
 use crate::formats::error::{Problem, RowError, utf8};
 use crate::formats::node::{self, Member, Node};
 use crate::formats::{Format, Kind, NulledFields, Transport, debezium, scalar};
@@ -26,7 +24,6 @@ pub(in crate::formats) struct Decoder {
     reads_lines: bool,
     is_debezium: bool,
     fails_on_missing: bool,
-    spelling: Arc<SpellingCheck>,
 }
 
 impl Decoder {
@@ -46,7 +43,6 @@ impl Decoder {
             reads_lines: format.transport == Transport::Files && !is_multi_line,
             is_debezium: format.spec.kind == Kind::Debezium,
             fails_on_missing,
-            spelling: Arc::new(SpellingCheck::new(&format.table.name)),
         })
     }
 
@@ -85,16 +81,13 @@ impl Decoder {
     fn object(&self, json: &mut Scanner<'_>, members: &[Member], capacity: usize) -> Result<Vec<Value>, RowError> {
         let start = *json;
         let mut values = node::nulls(members.len(), capacity);
-        let (mut next, mut local, mut has_unknown_key) = (0, start, false);
+        let (mut next, mut local, mut has_similar_key) = (0, start, false);
         local.items(b'}', |json| {
             let found = match members.get(next) {
                 Some(member) if json.eat_key(&member.key) => Some((next, member)),
-                _ => json.with_copy(|json| other_key(json, members, next))?,
+                _ => json.with_copy(|json| other_key(json, members, next, &mut has_similar_key))?,
             };
-            let Some((index, member)) = found else {
-                has_unknown_key = true;
-                return json.skip();
-            };
+            let Some((index, member)) = found else { return json.skip() };
             next = index + 1;
             match values.get_mut(index).filter(|_| member.is_used()) {
                 Some(slot) => self.value(json, &member.node, slot),
@@ -103,13 +96,25 @@ impl Decoder {
             .map_err(|error| error.within(&member.name))
         })?;
         json.advance_to(local);
-        if has_unknown_key && self.spelling.is_active() {
-            self.spelling.examine(start, members);
+        if has_similar_key {
+            self.fill_respelled(start, members, &mut values)?;
         }
         if self.fails_on_missing {
             check_complete(start, members, &values)?;
         }
         Ok(values)
+    }
+
+    #[cold]
+    fn fill_respelled(&self, object: Scanner<'_>, members: &[Member], values: &mut [Value]) -> Result<(), RowError> {
+        for (name, mut json) in spelling::respelled(object, members)? {
+            if let Some((member, slot)) = members.iter().zip(&mut *values).find(|(member, _)| member.name == name)
+                && member.is_used()
+            {
+                self.any_value(&mut json, &member.node, slot).map_err(|error| error.within(name))?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes to `slot`, because returning the value would copy it at each level.
@@ -220,6 +225,7 @@ fn other_key<'m>(
     json: &mut Scanner<'_>,
     members: &'m [Member],
     next: usize,
+    has_similar_key: &mut bool,
 ) -> Result<Option<(usize, &'m Member)>, RowError> {
     /// Writers often leave out the fields that are null.
     const LOOKAHEAD: usize = 4;
@@ -229,7 +235,9 @@ fn other_key<'m>(
     {
         return Ok(Some(found));
     }
-    let found = node::find(members, &json.string()?, next);
+    let key = json.string()?;
+    let found = node::find(members, &key, next);
+    *has_similar_key |= found.is_none() && spelling::is_similar(members, &key);
     json.colon()?;
     Ok(found)
 }
@@ -241,7 +249,8 @@ fn check_complete(mut json: Scanner<'_>, members: &[Member], values: &[Value]) -
     if !missing.is_empty() {
         json.items(b'}', |json| {
             let key = json.string()?;
-            missing.retain(|name| *name != key);
+            let is_own = members.iter().any(|member| member.name == key);
+            missing.retain(|name| *name != key && (is_own || !may_match_key(name, &key)));
             json.colon()?;
             json.skip()
         })?;

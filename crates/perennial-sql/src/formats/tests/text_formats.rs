@@ -137,3 +137,26 @@ fn fields_that_are_read_as_null_are_counted() {
         assert_eq!(nulled.take_unreported(), 2, "{name}");
     }
 }
+
+#[test]
+fn json_keys_match_by_their_letters_unless_one_matches_exactly() {
+    let types = [T::Int, T::Row(fields(&[T::Int]))];
+    for (options, json, expected) in [
+        ("", r#"{"A": 1, "b_": {"A": 2}}"#, "(1, (2))"),
+        ("", r#"{"A": "x", "a": 1} {"a": null, "A": 1}"#, "(1, NULL)(NULL, NULL)"),
+        ("", r#"{"_a": 1, "@b": 2} {"_a": 1, "A": 2}"#, "(NULL, NULL)(2, NULL)"),
+        ("", r#"{"A": 1, "a-": 2}"#, "!`A` and `a-` both match"),
+        ("", r#"{"A": "x"}"#, "!column `a`"),
+        ("fail-on-missing-field=true", r#"{"A": null, "B": null}"#, "(NULL, NULL)"),
+    ] {
+        check(&show(&table(&format!("json {options}"), &types), &[], json.as_bytes()), expected);
+    }
+}
+
+#[test]
+fn a_value_that_debezium_does_not_know_is_refused_if_the_query_reads_it() {
+    let table = table("debezium-json", &[T::Int, T::String]);
+    let change = br#"{"op":"u","before":{"a":1},"after":{"a":2,"b":"__debezium_unavailable_value"}}"#;
+    check(&show(&table, &[], change), "!REPLICA IDENTITY FULL");
+    check(&show(&table, &[Usage::Whole, Usage::Unused], change), "-U(1, NULL)+U(2, NULL)");
+}
