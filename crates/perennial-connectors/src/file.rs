@@ -11,6 +11,7 @@ mod charset;
 mod compression;
 mod error;
 mod find;
+mod growth;
 mod inexact;
 mod input;
 mod monitor;
@@ -31,7 +32,7 @@ mod sync;
 mod two_phase;
 mod whole;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use perennial::{
@@ -126,44 +127,48 @@ fn read<S: Sort<Bad = BadRow>>(
         env.fail(JobError::Operator { operator, problem, remedy });
     }
     (form.store, form.path) = std::mem::take(&mut form.store).of(env, "File Source", &form.path);
-    let (store, path) = (form.store.clone(), form.path.clone());
+    let files = form.clone();
     let reader = move |store| {
         FileReader::new(Parts::new(parts::Form { store, ..form.clone() }, Vec::new()), decode(), sort.clone())
             .annotating(annotate.as_ref().map(|make| make()))
     };
     #[cfg(feature = "s3")]
-    if store.is_far() {
-        return read_by(env, store, path, monitor, sharing, move |store| ReadAhead::new(reader(store)));
+    if files.store.is_far() {
+        return read_by(env, files, monitor, sharing, move |store| ReadAhead::new(reader(store)));
     }
-    read_by(env, store, path, monitor, sharing, reader)
+    read_by(env, files, monitor, sharing, reader)
 }
 
 /// Reads the files that are there, or those that are found at intervals: `reader` makes a reader without splits.
 fn read_by<O: Record, R: Source<O, Split = Split> + 'static>(
     env: &StreamExecutionEnvironment,
-    store: Store,
-    path: PathBuf,
+    form: parts::Form,
     monitor: Option<Duration>,
     sharing: Sharing,
     reader: impl Fn(Store) -> R + Send + Sync + 'static,
 ) -> DataStream<O> {
+    let (store, path) = (form.store.clone(), form.path.clone());
     let Some(interval) = monitor else {
-        return env.add_source("File Source", move |context| {
+        let files = env.add_source("File Source", move |context| {
             let store = store.in_task(context);
             let splits = store.splits(&path, context.attempt.subtask, context.parallelism, sharing.block_bytes);
             splits.map(|splits| ShareReader::new(reader(store), splits, sharing)).map_err(FileError::for_task)
         });
+        return files.declare_bounded();
     };
-    let found = found(env, store.clone(), path, interval);
-    found.read_with(move |context| Ok::<_, UserError>(reader(store.in_task(context))))
+    let found = found(env, form, interval);
+    found.read_with(move |context| Ok::<_, UserError>(ShareReader::enumerated(reader(store.in_task(context)))))
 }
 
 /// Files as they appear.
-fn found(env: &StreamExecutionEnvironment, store: Store, path: PathBuf, interval: Duration) -> Splits<Split> {
+fn found(env: &StreamExecutionEnvironment, form: parts::Form, interval: Duration) -> Splits<Split> {
     env.add_enumerator(
         "File Source",
-        move |context| Ok::<_, FileError>(FileEnumerator::new(store.in_task(context), path.clone(), interval)),
-        |split: &Split| split.end - split.start,
+        move |context| {
+            let form = parts::Form { store: form.store.in_task(context), ..form.clone() };
+            Ok::<_, FileError>(FileEnumerator::new(form, interval))
+        },
+        Split::weight,
     )
 }
 

@@ -5,6 +5,7 @@ use std::fs::Metadata;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
 use std::{fs, io};
 
 use perennial::Record;
@@ -12,6 +13,12 @@ use wildmatch::WildMatch;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::FileError;
+
+/// The end of a part that is the whole text of a file, however long that is.
+pub(super) const WHOLE: u64 = u64::MAX;
+
+/// Marks the end of a part whose start counts the text or the records of a file. The other bits say how many bytes of the file have them.
+const OF_TEXT: u64 = 1 << 63;
 
 /// A part of a file. The lines that begin in it are read.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
@@ -24,6 +31,25 @@ pub(super) struct Split {
 }
 
 impl Split {
+    /// What the first `bytes` of a file decode to, from `start` on.
+    pub(super) fn of_prefix(path: Vec<u8>, start: u64, bytes: u64) -> Self {
+        Self { path, start, end: OF_TEXT | bytes }
+    }
+
+    pub(super) fn is_of_text(&self) -> bool {
+        self.end & OF_TEXT != 0
+    }
+
+    /// The bytes of the file that may be read, if not all.
+    pub(super) fn prefix_bytes(&self) -> Option<u64> {
+        (self.is_of_text() && self.end != WHOLE).then_some(self.end & !OF_TEXT)
+    }
+
+    /// About how many bytes it takes to read.
+    pub(super) fn weight(&self) -> u64 {
+        self.prefix_bytes().unwrap_or_else(|| self.end - self.start)
+    }
+
     pub(super) fn path(&self) -> &Path {
         Path::new(OsStr::from_bytes(&self.path))
     }
@@ -36,12 +62,22 @@ pub(super) struct FoundFile {
     pub(super) bytes: u64,
     /// Changes with its content.
     pub(super) fingerprint: u32,
+    /// The time since its last change. The maximum for an object in S3, which is whole as soon as it is there.
+    pub(super) age: Duration,
 }
 
 impl FoundFile {
     /// `version` is its modification time or ETag. Checkpoints store the fingerprint, so the hash must not change.
     pub(super) fn new(path: Vec<u8>, bytes: u64, version: &[u8]) -> Self {
-        Self { path, bytes, fingerprint: xxh3_64_with_seed(version, bytes) as u32 }
+        Self { path, bytes, fingerprint: xxh3_64_with_seed(version, bytes) as u32, age: Duration::MAX }
+    }
+
+    pub(super) fn aged(self, age: Duration) -> Self {
+        Self { age, ..self }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        Path::new(OsStr::from_bytes(&self.path))
     }
 }
 
@@ -105,7 +141,8 @@ fn collect(
     let identity = identity(&metadata);
     if metadata.is_file() {
         let modified = [metadata.mtime(), metadata.mtime_nsec()].map(i64::to_le_bytes);
-        files.push(FoundFile::new(path.as_os_str().as_bytes().to_owned(), metadata.len(), modified.as_flattened()));
+        let file = FoundFile::new(path.as_os_str().as_bytes().to_owned(), metadata.len(), modified.as_flattened());
+        files.push(file.aged(metadata.modified().ok().and_then(|time| time.elapsed().ok()).unwrap_or_default()));
     }
     if !metadata.is_dir() || above.contains(&identity) {
         return Ok(());

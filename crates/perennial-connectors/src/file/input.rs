@@ -10,7 +10,6 @@ use perennial_formats::{Partition, SeekRead};
 use super::FileError;
 use super::charset::{self, Transcoded};
 use super::packing::{self, Packing};
-use super::store::Store;
 use super::whole::Open;
 
 /// Size of a read buffer: large enough that reads are few, small enough for the cache.
@@ -53,10 +52,9 @@ enum Bytes {
 
 impl Input {
     /// Opens a file: at this byte if that is possible, else at its beginning.
-    pub(super) fn open(store: &Store, path: &Path, content: Content, at: u64) -> Result<Self, FileError> {
+    pub(super) fn open(mut file: Box<dyn SeekRead>, path: &Path, content: Content, at: u64) -> Result<Self, FileError> {
         let refused = |problem: String| FileError::Content { path: path.to_owned(), problem };
         let reading = |error| FileError::reading(path, error);
-        let mut file = store.open(path)?;
         let mut head = head(&mut file).map_err(reading)?;
         file.seek(SeekFrom::Start(0)).map_err(reading)?;
         let mut bytes = match Packing::of(&head, path) {
@@ -118,12 +116,12 @@ impl Input {
 
     /// Opens a file that is a message as a whole.
     pub(super) fn of_records(
-        store: &Store,
+        file: Box<dyn SeekRead>,
         path: &Path,
         open: &Open,
         partition: &Partition,
     ) -> Result<Self, FileError> {
-        let records = open(store.open(path)?, partition).map_err(|error| FileError::reading(path, error))?;
+        let records = open(file, partition).map_err(|error| FileError::reading(path, error))?;
         let text = BufReader::with_capacity(BUFFER_BYTES, records);
         Ok(Self { text, newline: b'\n', is_text: false, transcoded: None, is_plain: false, has_records: true })
     }

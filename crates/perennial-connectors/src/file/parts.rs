@@ -16,7 +16,7 @@ use perennial_formats::{CsvFile, CsvFormat, FieldNames, Framing, NotUtf8, Partit
 
 use super::bad_row::explain;
 use super::charset::MALFORMED;
-use super::find::{Changing, Split};
+use super::find::{Changing, Split, WHOLE};
 use super::input::{Content, Input};
 use super::rows::Rows;
 use super::store::Store;
@@ -24,9 +24,6 @@ use super::whole::Open;
 use super::{BadRow, FileError};
 use crate::abbreviate::abbreviate;
 use crate::lines::{LINE_BYTES_MAX, LineTooLong, NextLineError};
-
-/// The end of a part that is the whole text of a file, however long that is.
-const WHOLE: u64 = u64::MAX;
 
 /// Longest piece in front of a bad line whose lines are counted for its number.
 const COUNTED_BYTES_MAX: u64 = 1 << 30;
@@ -228,7 +225,7 @@ fn header_fits(form: &Form) -> Result<bool, FileError> {
 
 /// What a row is to the job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Role {
+pub(super) enum Role {
     Record,
     /// The first row of a file whose columns are read in their order.
     Header,
@@ -237,9 +234,9 @@ enum Role {
 }
 
 /// A part that is being read.
-struct OpenPart {
+pub(super) struct OpenPart {
     split: Split,
-    rows: Rows,
+    pub(super) rows: Rows,
     partition: Partition,
     /// Lines in front of the first that was read, once they are counted.
     lines_before: Option<u64>,
@@ -249,18 +246,19 @@ struct OpenPart {
 
 impl OpenPart {
     /// Opens a part in front of its first row. `None` if it is read with the beginning of its file.
-    fn open(form: &Form, split: Split) -> Result<Option<Self>, FileError> {
+    pub(super) fn open(form: &Form, split: Split) -> Result<Option<Self>, FileError> {
         // One byte back: a line that ends there is the last of the part before, and the next begins exactly here.
         let at = if form.framing == Framing::Lines { split.start.saturating_sub(1) } else { 0 };
-        let (is_single, is_rest) = (form.framing == Framing::Whole, split.start > 0 && split.end != WHOLE);
+        let (is_single, is_rest) = (form.framing == Framing::Whole, split.start > 0 && !split.is_of_text());
         if is_single && is_rest {
             return Ok(None);
         }
         let partition = Partition::of_file(split.path(), &form.path, &form.fields);
         let partition = partition.map_err(|error| FileError::columns(split.path(), &error.into()))?;
+        let file = form.store.open_split(&split)?;
         let (input, framing) = match &form.open {
-            Some(open) => (Input::of_records(&form.store, split.path(), open, &partition)?, Framing::LengthPrefixed),
-            None => (Input::open(&form.store, split.path(), form.content, at)?, form.framing),
+            Some(open) => (Input::of_records(file, split.path(), open, &partition)?, Framing::LengthPrefixed),
+            None => (Input::open(file, split.path(), form.content, at)?, form.framing),
         };
         let csv = form.csv.clone().filter(|_| form.framing == Framing::Rows);
         let csv = csv.map(|format| CsvFile::in_partition(format, &partition));
@@ -277,7 +275,7 @@ impl OpenPart {
         if is_rest {
             return Ok(None);
         }
-        let split = Split { end: WHOLE, ..split };
+        let split = if split.is_of_text() { split } else { Split { end: WHOLE, ..split } };
         Ok(Some(Self {
             split,
             rows: Rows::new(input, framing, csv, 0),
@@ -294,7 +292,7 @@ impl OpenPart {
     }
 
     /// Reads a row and returns the bytes it takes, 0 at the end of the file.
-    fn next(&mut self, row: &mut Vec<u8>) -> Result<usize, FileError> {
+    pub(super) fn next(&mut self, row: &mut Vec<u8>) -> Result<usize, FileError> {
         self.rows.next(row).map_err(|error| match error {
             NextLineError::Read(source) => FileError::reading(self.split.path(), source),
             NextLineError::TooLong => self.refused(match self.rows.framing {
@@ -308,7 +306,7 @@ impl OpenPart {
         })
     }
 
-    fn role(&mut self, row: &[u8]) -> Result<Role, FileError> {
+    pub(super) fn role(&mut self, row: &[u8]) -> Result<Role, FileError> {
         let Some(csv) = &mut self.rows.csv else { return Ok(Role::Record) };
         let awaited = csv.awaits_header();
         let (is_record, is_header) = (csv.has_record(row), awaited && !csv.awaits_header());

@@ -20,6 +20,8 @@ pub(super) struct Rows {
     pub(super) at: u64,
     /// Lines that were read, or messages.
     pub(super) lines: u64,
+    /// Whether a row has ended with the input, without a line break or within quotes.
+    pub(super) is_cut: bool,
     /// Lines behind a quote that is not closed. They are rows of their own and read once more.
     again: Cursor<Vec<u8>>,
 }
@@ -27,7 +29,7 @@ pub(super) struct Rows {
 impl Rows {
     /// Rows from `at` on, where the input is.
     pub(super) fn new(input: Input, framing: Framing, csv: Option<CsvFile>, at: u64) -> Self {
-        Self { input, framing, csv, at, lines: 0, again: Cursor::default() }
+        Self { input, framing, csv, at, lines: 0, is_cut: false, again: Cursor::default() }
     }
 
     /// Reads the next row into `row`, without the line break at its end. Returns the bytes it takes; 0 is the end.
@@ -64,6 +66,7 @@ impl Rows {
                     row.append(&mut next);
                 } else {
                     // Its quotes are wrong. Whoever reads the first line alone finds that, and loses no other row.
+                    self.is_cut |= end == RowEnd::Later;
                     self.again = Cursor::new(row.split_off(first));
                     (taken, lines) = (first_taken, 1);
                     break;
@@ -72,6 +75,8 @@ impl Rows {
         }
         if row.last() == Some(&self.input.newline) {
             row.pop();
+        } else {
+            self.is_cut |= taken > 0;
         }
         // Windows has one in front of `\n`, and programs that add one to each line leave several.
         while self.input.is_text && row.last() == Some(&b'\r') {

@@ -271,9 +271,8 @@ impl<T> FileSource<T> {
 
     /// Looks for new files so often, at most a hundred times a second, and never ends.
     ///
-    /// Each file is read once, as far as it goes when it is found, whoever fails meanwhile: files are to be written elsewhere or under a
-    /// hidden name, and renamed. What is written to a file later, or under its name, is not read. One task looks, and remembers
-    /// the names of all files it has given out.
+    /// Each row is read once, also one that is appended to a file later. A last row without a line break is read when its file has been
+    /// unchanged for 10 s. Any other change of a file fails the job. One task looks, and remembers the names of all files it has given out.
     pub fn monitor_continuously(mut self, interval: Duration) -> Self {
         self.form.is_watched = true;
         Self { monitor: Some(interval), ..self }

@@ -1,6 +1,7 @@
 //! Where files are: on disks that this machine sees, or in S3.
 
 use std::fs::{self, File};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use super::find::{self, Changing, FoundFile, Split};
 use super::s3;
 
 /// How long after its last change a file may still be written.
-const FRESH: Duration = Duration::from_secs(60);
+pub(super) const FRESH: Duration = Duration::from_secs(60);
 
 /// Where the files of a source or a sink are.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -95,6 +96,15 @@ impl Store {
             Self::Disk => Box::new(File::open(path).map_err(FileError::io("open", path))?),
             #[cfg(feature = "s3")]
             Self::S3(settings) => Box::new(s3::Reader::open(settings.as_ref(), path)?),
+        })
+    }
+
+    /// Opens the file of a split, without the bytes that a later split of its text has.
+    pub(super) fn open_split(&self, split: &Split) -> Result<Box<dyn SeekRead>, FileError> {
+        let file = self.open(split.path())?;
+        Ok(match split.prefix_bytes() {
+            Some(bytes) => Box::new(file.take(bytes)),
+            None => file,
         })
     }
 

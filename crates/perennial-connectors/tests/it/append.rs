@@ -24,7 +24,7 @@ fn a_new_job_appends_and_a_restored_one_writes_nothing_twice() {
     let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [input, output] = directories.each_ref().map(|directory| directory.path());
     let add_and_await = |job: &TestJob, line: &str, expected: &str| {
-        fs::write(input.join(line), line).unwrap();
+        fs::write(input.join(line), format!("{line}\n")).unwrap();
         let deadline = Instant::now() + Duration::from_secs(120);
         loop {
             job.checkpoint().unwrap();

@@ -9,6 +9,7 @@ mod columns;
 mod connectors;
 #[cfg(all(feature = "http", feature = "json", feature = "kafka", feature = "s3"))]
 mod formats;
+mod growing;
 #[cfg(all(feature = "iceberg", feature = "s3"))]
 mod iceberg;
 #[cfg(feature = "json")]
@@ -20,6 +21,7 @@ mod limits;
 mod people;
 #[cfg(feature = "postgres-cdc")]
 mod postgres_cdc;
+mod restored_time;
 mod round_trip;
 #[cfg(feature = "s3")]
 mod s3;

@@ -114,6 +114,20 @@ fn wait_copied(server: &Server, job: &TestJob, expect: &[String]) {
     wait_for("all lines", || lines() == expect, || format!("{} lines of {}", lines().len(), expect.len()));
 }
 
+#[test]
+#[ignore = "needs an S3 server; tests/run runs it"]
+fn an_object_that_is_replaced_is_continued_only_if_it_has_grown() {
+    let server = Server::start();
+    server.add("in/1", b"a\nb");
+    let job = TestJob::start(&copy(&server, 2, false)).unwrap();
+    wait_copied(&server, &job, &["a", "b"].map(str::to_owned));
+    server.add("in/1", b"a\nb\nc\n");
+    wait_copied(&server, &job, &["a", "b", "c"].map(str::to_owned));
+    server.add("in/1", b"d\n");
+    let text = text_of(&job.wait().unwrap_err());
+    assert!(text.contains("s3://bucket/in/1 was replaced"), "{text}");
+}
+
 /// Tasks fail with parts that are half sent, with others that wait for their checkpoint, and between jobs: each line is finished once, and nothing
 /// that was begun is left on the server.
 #[test]
