@@ -11,6 +11,7 @@ mod commit_client;
 mod committer;
 mod compatibility;
 mod data_file;
+mod delete_scope;
 mod error;
 mod layout;
 mod manifest;
@@ -30,6 +31,7 @@ mod storage;
 mod table;
 mod table_writer;
 mod value;
+mod vended;
 mod writer;
 
 use std::sync::Arc;

@@ -114,7 +114,7 @@ fn script(server: &Server, catalog: &Catalog) -> String {
         CREATE TABLE items {columns} WITH ('connector' = 'postgres-cdc', 'hostname' = '{}', 'username' = 'postgres',
             'database-name' = 'postgres', 'table-name' = 'items', 'slot.name' = 'items');
         {}
-        CREATE TABLE lake.db.by_group {columns} PARTITIONED BY (grp);
+        CREATE TABLE lake.db.by_group {columns} PARTITIONED BY (grp) WITH ('write.upsert.table-wide-deletes' = 'true');
         CREATE TABLE lake.db.by_bucket {columns} WITH ('partitioning' = 'bucket(4, id)', 'format-version' = '3');
         EXECUTE STATEMENT SET BEGIN
             INSERT INTO lake.db.by_group SELECT * FROM items;

@@ -179,7 +179,8 @@ impl Model {
         match written.first().filter(|_| self.upserts) {
             None => format!("CREATE TABLE lake.db.t ({columns}); INSERT INTO lake.db.t SELECT {values} FROM input;"),
             Some((key, _)) => format!(
-                "CREATE TABLE lake.db.t ({columns}, PRIMARY KEY (`{key}`) NOT ENFORCED) WITH ('partitioning' = 'bucket(2, {key})');
+                "CREATE TABLE lake.db.t ({columns}, PRIMARY KEY (`{key}`) NOT ENFORCED)
+                WITH ('partitioning' = 'bucket(2, {key})', 'write.upsert.table-wide-deletes' = 'true');
                 INSERT INTO lake.db.t SELECT {values}
                 FROM (SELECT id, MAX(n) AS n, COUNT(*) AS uses FROM input GROUP BY id) WHERE MOD(uses, 3) <> 0;"
             ),

@@ -1,5 +1,6 @@
 //! Applies the transactions of a sink to its table, each exactly once.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use perennial::{Gauge, RuntimeContext, UserError};
@@ -16,7 +17,7 @@ use super::partition::PartitionSpec;
 use super::progress::{CommitId, Progress, Relation, Transaction};
 use super::schema::{Schema, Type};
 use super::storage::Storage;
-use super::{IcebergTable, snapshot};
+use super::{IcebergTable, delete_scope, snapshot};
 
 pub(super) struct CommitClient {
     pub(super) context: RuntimeContext,
@@ -41,6 +42,7 @@ impl CommitClient {
         let table = self.catalog.load(&progress.table).ok().flatten();
         let Some(table) = table.filter(|table| table.table_uuid == progress.table_uuid) else { return Ok(()) };
         let outdated = |problem: String| IcebergError::Outdated { table: table.name.to_string(), problem };
+        delete_scope::check(&self.table, &table, true).map_err(|error| outdated(error.to_string()))?;
         let files = assess(&table, transaction, &transaction.files, Stage::Prepare)
             .map_err(|error| outdated(error.to_string()))?;
         files.into_iter().try_for_each(|(_, verdict)| verdict).map_err(|problem| outdated(problem.to_string()))
@@ -96,12 +98,7 @@ impl CommitClient {
                      savepoint, so committing that state's pending files may duplicate rows"
                 ))?;
             }
-            // The table keeps only the newest commit of a chain, so it cannot tell whether that job has applied the pending ones.
-            Relation::Ahead if !pending.is_empty() => tracing::warn!(
-                "the Iceberg table `{name}` has later commits than the restored state; the sink assumes that the \
-                 state's pending files are already committed and skips them. If they were not committed, their rows \
-                 are missing from the table"
-            ),
+            // The job that made the later commits has applied the pending ones, or has read their rows again from an earlier state.
             Relation::Ahead => {}
         }
         self.commit_after(name, applied, pending).map(drop)
@@ -136,7 +133,8 @@ impl CommitClient {
         let mut existing = None;
         let columns =
             Some(transaction.columns()).filter(|columns| !columns.is_empty()).map(|columns| json!(columns).to_string());
-        let result = retry(&context, &mut || {
+        let has_vended_keys = Cell::new(false);
+        let mut attempt = || {
             let table = self
                 .catalog
                 .load(name)?
@@ -147,6 +145,7 @@ impl CommitClient {
                 applied if applied == *parent => {}
                 _ => return Err(diverged()),
             }
+            has_vended_keys.set(table.vended.has_keys());
             let storage = self.table.storage(&table, &context);
             let files = match &existing {
                 Some(files) => files,
@@ -156,10 +155,16 @@ impl CommitClient {
             let (mut commit, delete_files) = snapshot::build(&storage, &table, &files)?;
             commit.properties.insert(progress.property(), progress.commit.to_string());
             commit.properties.extend(progress.commit.columns_property().zip(columns.clone()));
+            commit.properties.extend(delete_scope::marker(&self.table, &table));
             self.catalog.commit(&table, &commit)?;
             self.delete_files.set(delete_files as f64);
             Ok(())
-        });
+        };
+        let result = match retry(&context, &mut attempt) {
+            // The credentials may have expired during the attempt. The next one gets new ones.
+            Err(IcebergError::Storage { .. }) if has_vended_keys.get() => retry(&context, &mut attempt),
+            result => result,
+        };
         match result {
             // A restart would not help. The checkpoint keeps the files until the table is fixed or the user gives them up.
             Err(error @ IcebergError::Invalid { .. }) => context.on_inexact_output(&format!(

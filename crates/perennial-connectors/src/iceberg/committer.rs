@@ -5,13 +5,13 @@ use std::sync::Arc;
 use perennial::{CheckpointId, Prepared, RuntimeContext, SinkInit, SuppressRestarts, TwoPhaseSink, UserError};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::IcebergTable;
 use super::columns::{self, ColumnNames, Mismatch};
 use super::commit_client::CommitClient;
 use super::data_file::WrittenFile;
 use super::error::IcebergError;
 use super::pending::PendingFiles;
 use super::progress::{CommitId, Progress, Transaction};
+use super::{IcebergTable, delete_scope};
 use crate::turn::Turn;
 
 pub(super) struct Committer {
@@ -50,6 +50,7 @@ impl TwoPhaseSink<WrittenFile> for Committer {
 
         let mut client = CommitClient::new(&self.table, context);
         let table = client.open().map_err(IcebergError::for_task)?;
+        delete_scope::check(&self.table, &table, restored.is_some()).map_err(IcebergError::for_task)?;
         let mut progress =
             state.as_ref().map_or_else(|| Progress::new(writer_id(context), &table), |state| state.moved_to(&table));
         progress.commit = match state {

@@ -13,7 +13,7 @@ use super::layout::Layout;
 use super::partition::PartitionSpec;
 use super::progress::COLUMNS_PROPERTY_PREFIX;
 use super::schema::Schema;
-use super::storage::Vended;
+use super::vended::Vended;
 
 /// Format version 1 may lack the fields that have defaults.
 #[derive(Deserialize)]
@@ -24,6 +24,9 @@ pub(super) struct Metadata {
     /// What a REST catalog says about the table's storage.
     #[serde(skip)]
     pub(super) vended: Vended,
+    /// The bearer token that a REST catalog has issued for requests about this table.
+    #[serde(skip)]
+    pub(super) token: Option<String>,
     /// The number of the metadata file in a Hadoop catalog.
     #[serde(skip)]
     pub(super) version: u64,
@@ -39,6 +42,7 @@ pub(super) struct Metadata {
     /// Parsed on demand, because later format versions may have another form.
     pub(super) schemas: Vec<Value>,
     pub(super) default_spec_id: i32,
+    pub(super) last_partition_id: Option<i32>,
     pub(super) partition_specs: Vec<PartitionSpec>,
     #[serde(default)]
     pub(super) properties: BTreeMap<String, String>,

@@ -34,6 +34,11 @@ impl PartitionSpec {
         let meaning = |field: &PartitionField| (field.source_id, field.transform.clone());
         self.fields.iter().map(meaning).eq(other.fields.iter().map(meaning))
     }
+
+    /// Whether rows with equal values in these fields are in the same partition.
+    pub(super) fn is_determined_by(&self, key: &[i32]) -> bool {
+        self.fields.iter().all(|field| key.contains(&field.source_id))
+    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]

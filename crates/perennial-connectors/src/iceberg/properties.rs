@@ -8,8 +8,11 @@ use super::value;
 
 pub(super) const UPSERT_ENABLED: &str = "write.upsert.enabled";
 
+/// Says that the table's maintenance keeps equality deletes under an unpartitioned spec for as long as rows need them.
+pub(super) const TABLE_WIDE_DELETES: &str = "write.upsert.table-wide-deletes";
+
 /// The properties that the sink or its table in SQL reads.
-pub(super) const EFFECTIVE: [&str; 13] = [
+pub(super) const EFFECTIVE: [&str; 14] = [
     "commit.manifest-merge.enabled",
     "format-version",
     "write.data.path",
@@ -23,6 +26,7 @@ pub(super) const EFFECTIVE: [&str; 13] = [
     "write.parquet.compression-codec",
     "write.target-file-size-bytes",
     UPSERT_ENABLED,
+    TABLE_WIDE_DELETES,
 ];
 
 fn flag(table: &Metadata, key: &str) -> Option<bool> {
@@ -33,8 +37,12 @@ fn number(table: &Metadata, key: &str) -> Option<usize> {
     table.properties.get(key)?.trim().parse().ok()
 }
 
-pub(super) fn expects_upserts(table: &Metadata) -> bool {
-    flag(table, UPSERT_ENABLED) == Some(true)
+pub(super) fn expects_upserts(table: &Metadata) -> Option<bool> {
+    flag(table, UPSERT_ENABLED)
+}
+
+pub(super) fn allows_table_wide_deletes(table: &Metadata) -> bool {
+    flag(table, TABLE_WIDE_DELETES) == Some(true)
 }
 
 pub(super) fn merges_manifests(table: &Metadata) -> bool {

@@ -8,10 +8,12 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use perennial_types::local_path;
+use perennial_types::config::options::S3_ACCESS_KEY;
+use perennial_types::{local_path, sync_directory};
 
 use super::error::IcebergError;
 use super::unique_name;
+use super::vended::Vended;
 
 type Properties = BTreeMap<String, String>;
 
@@ -29,22 +31,6 @@ pub(super) const PROPERTIES: [&str; 7] = [
 pub(super) const ACCESS_KEY: &str = "s3.access-key-id";
 
 pub(super) const LOCATION_HINT: &str = "use an absolute path, or S3 in a job built with the Cargo feature `s3`";
-
-/// The storage settings that a REST catalog sends with a table.
-#[derive(Default)]
-#[cfg_attr(not(feature = "s3"), expect(dead_code, reason = "only S3 has settings"))]
-pub(super) struct Vended {
-    /// The catalog's defaults, the job's options, the catalog's overrides and the table's configuration. The later ones win.
-    pub(super) properties: Properties,
-    pub(super) credentials: Vec<Credential>,
-}
-
-/// For the locations that begin with `prefix`.
-#[cfg_attr(not(feature = "s3"), expect(dead_code, reason = "only S3 has settings"))]
-pub(super) struct Credential {
-    pub(super) prefix: String,
-    pub(super) config: Properties,
-}
 
 trait FileSystem: Send + Sync {
     /// The file is durable when this returns.
@@ -116,6 +102,11 @@ impl Storage {
     }
 }
 
+/// Whether the job's catalog properties or the options of the TaskManager have an access key.
+pub(super) fn has_own_keys(options: &Properties, process: &Properties) -> bool {
+    options.contains_key(ACCESS_KEY) || process.get(S3_ACCESS_KEY.key).is_some_and(|key| !key.is_empty())
+}
+
 pub(super) fn failure(action: &'static str, location: &str) -> impl FnOnce(io::Error) -> IcebergError {
     move |source| IcebergError::Storage { action, location: location.to_owned(), source }
 }
@@ -151,7 +142,7 @@ impl Disk {
         let published = publish(path(&temporary)?, path(location)?);
         _ = self.remove(&temporary);
         published?;
-        File::open(path(directory)?)?.sync_all()
+        sync_directory(path(directory)?)
     }
 }
 
@@ -164,7 +155,7 @@ impl FileSystem for Disk {
         let mut file = File::create_new(path)?;
         file.write_all(&bytes)?;
         file.sync_all()?;
-        directory.ancestors().take(created + 1).try_for_each(|directory| File::open(directory)?.sync_all())
+        directory.ancestors().take(created + 1).try_for_each(sync_directory)
     }
 
     fn create(&self, location: &str, bytes: Vec<u8>) -> io::Result<()> {

@@ -13,9 +13,10 @@ use super::error::IcebergError;
 use super::layout::Layout;
 use super::metadata::Metadata;
 use super::partition::{PartitionField, PartitionSpec};
-use super::properties::{self, UPSERT_ENABLED};
+use super::properties::{self, TABLE_WIDE_DELETES, UPSERT_ENABLED};
 use super::schema::{self, Field, Primitive, Schema, Type};
-use super::storage::{self, Storage, Vended};
+use super::storage::{self, Storage};
+use super::vended::{self, REMOTE_SIGNING, Vended};
 use crate::http::client::parse_url;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,6 +47,10 @@ pub struct IcebergTable {
 }
 
 impl IcebergTable {
+    /// The beginnings of the storage settings that are refused, and what to do instead. For Perennial's SQL.
+    #[doc(hidden)]
+    pub const REFUSED_SETTINGS: [(&str, &str); 2] = vended::REFUSED;
+
     /// A table in a REST catalog. `uri` is the catalog's address without `/v1`. Dots separate the levels of `namespace`.
     pub fn new(uri: &str, namespace: &str, name: &str) -> Self {
         Self {
@@ -68,7 +73,7 @@ impl IcebergTable {
 
     /// Sets `warehouse`, `prefix`, `header.NAME`, `token`, `credential`, `scope`, `audience`, `resource`, `oauth2-server-uri`,
     /// `s3.endpoint`, `s3.path-style-access`, `s3.access-key-id`, `s3.secret-access-key`, `s3.session-token`, `s3.region` or
-    /// `client.region`, as in Iceberg's own clients.
+    /// `client.region`, as in Iceberg's own clients. `s3.remote-signing-enabled` can only be `false`.
     pub fn with_catalog_property(mut self, key: &str, value: &str) -> Self {
         self.catalog_properties.insert(key.to_owned(), value.to_owned());
         self
@@ -125,9 +130,9 @@ impl IcebergTable {
         Self { upserts: Some(upserts), ..self }
     }
 
-    /// The current schema in Iceberg's JSON, and whether the table asks for upserts, if it exists. For Perennial's SQL.
+    /// The current schema in Iceberg's JSON, and the table's `write.upsert.enabled`, if it exists. For Perennial's SQL.
     #[doc(hidden)]
-    pub fn load_schema(&self) -> Result<Option<(Value, bool)>, UserError> {
+    pub fn load_schema(&self) -> Result<Option<(Value, Option<bool>)>, UserError> {
         let Some(metadata) = self.planning_catalog()?.load(&self.name)? else { return Ok(None) };
         Ok(Some((json!(metadata.schema(metadata.current_schema_id)?), properties::expects_upserts(&metadata))))
     }
@@ -149,6 +154,10 @@ impl IcebergTable {
 
     pub(super) fn has_upserts(&self) -> bool {
         self.upserts == Some(true)
+    }
+
+    pub(super) fn declares_table_wide_deletes(&self) -> bool {
+        self.properties.get(TABLE_WIDE_DELETES).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     /// Does no I/O.
@@ -199,7 +208,10 @@ impl IcebergTable {
             CatalogKind::Hadoop { warehouse } => self.check_location(warehouse)?,
             CatalogKind::Rest { .. } => {}
         }
-        let is_known = |key: &str, value: &str| catalog::is_property(key, value) || storage::PROPERTIES.contains(&key);
+        let is_known = |key: &str, value: &str| match key {
+            REMOTE_SIGNING => value.eq_ignore_ascii_case("false"),
+            _ => catalog::is_property(key, value) || storage::PROPERTIES.contains(&key),
+        };
         if let Some((key, _)) = self.catalog_properties.iter().find(|(key, value)| !is_known(key, value)) {
             return Err(self.name.invalid(format!("the catalog property `{key}` is not supported")));
         }
@@ -215,6 +227,20 @@ impl IcebergTable {
             return Ok(());
         }
         Err(self.name.invalid(format!("its location {location} is not supported; {}", storage::LOCATION_HINT)))
+    }
+
+    /// Only a task knows whether its process has keys.
+    pub(super) fn check_signing(&self, metadata: &Metadata, task: &RuntimeContext) -> Result<(), IcebergError> {
+        let options = &self.catalog_properties;
+        let signs_itself = options.contains_key(REMOTE_SIGNING) || storage::has_own_keys(options, task.config());
+        if signs_itself || !metadata.vended.needs_remote_signing() || !storage::is_in_s3(&metadata.directory("data")) {
+            return Ok(());
+        }
+        Err(self.name.invalid(format!(
+            "its catalog asks for remote signing (`{REMOTE_SIGNING}`), which is not supported. Let the catalog vend \
+             credentials, or set `{}`. To use the credentials of the TaskManagers' environment, set `{REMOTE_SIGNING}` to false",
+            storage::ACCESS_KEY
+        )))
     }
 
     /// Compares the declaration with the existing table. The catalog may be reachable only from TaskManagers.
@@ -243,6 +269,13 @@ impl IcebergTable {
     pub(super) fn layout(&self, metadata: &Metadata) -> Result<(Layout, ColumnNames), IcebergError> {
         let layout = metadata.layout(metadata.current_schema_id, metadata.default_spec_id)?;
         self.check_location(&metadata.directory("data"))?;
+        if let Some((key, remedy)) =
+            metadata.vended.refused().filter(|_| storage::is_in_s3(&metadata.directory("data")))
+        {
+            return Err(self
+                .name
+                .invalid(format!("its catalog sends the setting `{key}`, which is not supported; {remedy}")));
+        }
         let mut fields = layout.schema.structs().into_iter().flatten();
         let names = match fields.find(|field| field.required && !field.ty.is_writable()) {
             Some(field) => Err(Mismatch::Missing(field.name.clone())),
@@ -255,7 +288,7 @@ impl IcebergTable {
         };
         let names = names.map_err(|mismatch| self.name.invalid(mismatch))?;
         let has_key = !layout.schema.identifier_field_ids.is_empty();
-        if self.upserts.is_none() && has_key && properties::expects_upserts(metadata) {
+        if self.upserts.is_none() && has_key && properties::expects_upserts(metadata) == Some(true) {
             return Err(self.name.invalid(format!(
                 "its property `{UPSERT_ENABLED}` asks for upserts, and appending would duplicate keys. In SQL, declare its PRIMARY KEY \
                  and '{UPSERT_ENABLED}' = 'true'. To append anyway, declare that property as false"
@@ -315,7 +348,7 @@ impl IcebergTable {
             None => Ok(key.iter().map(|field| field.id).collect()),
             Some(Field { name, ty, .. }) if self.has_upserts() => Err(self.name.invalid(format!(
                 "the key column `{name}` has the type {ty}, and Iceberg allows neither floating-point nor nested keys; cast it to a \
-                 decimal or a string"
+                 decimal or a string, or append rows with '{UPSERT_ENABLED}' = 'false'"
             ))),
             Some(_) => Ok(Vec::new()),
         }

@@ -1,7 +1,7 @@
 //! The part of a writer that does not depend on its record type: it follows the table's layout, and stores files.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use perennial::RuntimeContext;
 use perennial_formats::dynamic::ParquetRow;
@@ -16,10 +16,9 @@ use super::open_files::OpenFiles;
 use super::partition::PartitionSpec;
 use super::schema::Schema;
 use super::storage::Storage;
+use super::vended::CREDENTIALS_AGE_MAX;
 use super::{IcebergTable, parquet_schema, unique_name};
-
-/// Vended credentials last at least 15 minutes, and a checkpoint interval may be longer.
-const CREDENTIALS_AGE_MAX: Duration = Duration::from_secs(300);
+use crate::clock::now_ms;
 
 pub(super) struct TableWriter {
     files: Files,
@@ -42,7 +41,9 @@ struct Destination {
     context: RuntimeContext,
     catalog: Box<dyn Catalog>,
     storage: Storage,
-    storage_created: Instant,
+    /// When the credentials are renewed, and whether the catalog has any.
+    renewal: Instant,
+    has_vended_keys: bool,
     directory: String,
     /// Of the open files.
     layout: String,
@@ -53,13 +54,15 @@ impl TableWriter {
     pub(super) fn open(table: &Arc<IcebergTable>, context: &RuntimeContext) -> Result<Self, IcebergError> {
         let mut catalog = table.catalog(context);
         let metadata = table.open(&mut *catalog, context)?;
+        table.check_signing(&metadata, context)?;
         let (files, layout) = Files::new(table, &metadata, &ColumnNames::new())?;
         let destination = Destination {
             table: Arc::clone(table),
             context: context.clone(),
             catalog,
             storage: table.storage(&metadata, context),
-            storage_created: Instant::now(),
+            renewal: Instant::now() + metadata.vended.usable_for(now_ms()),
+            has_vended_keys: metadata.vended.has_keys(),
             directory: metadata.directory("data"),
             layout,
             round: 0,
@@ -155,7 +158,7 @@ fn delete_files(
 ) -> Result<OpenFiles, IcebergError> {
     let fields = layout.schema.fields.iter().filter(|field| key.contains(&field.id)).cloned().collect();
     let schema = Schema { schema_id: layout.schema.schema_id, identifier_field_ids: Vec::new(), fields };
-    let is_local = layout.spec.fields.iter().all(|field| key.contains(&field.source_id));
+    let is_local = layout.spec.is_determined_by(&key);
     let spec = if is_local { layout.spec.clone() } else { PartitionSpec::unpartitioned(PartitionSpec::UNASSIGNED_ID) };
     let row = ParquetRow::projection(&parquet_schema::of_records(&schema, names)?);
     OpenFiles::new(table, Layout::new(&table.name, schema, spec)?, row, key)
@@ -167,21 +170,33 @@ impl Destination {
         let loaded = self.catalog.load(&self.table.name).inspect_err(|error| {
             tracing::warn!(%error, "the Iceberg writer keeps its previous layout and credentials");
         });
-        self.storage_created = Instant::now();
+        self.renewal = Instant::now() + CREDENTIALS_AGE_MAX;
         let metadata = loaded.ok()??;
+        self.renewal = Instant::now() + metadata.vended.usable_for(now_ms());
+        self.has_vended_keys = metadata.vended.has_keys();
         self.storage = self.table.storage(&metadata, &self.context);
         Some(metadata)
     }
 
     /// Manifests have the partition, so no value becomes part of a path.
     fn store(&mut self, file: DataFile, bytes: Vec<u8>, out: &mut Vec<WrittenFile>) -> Result<(), IcebergError> {
-        if self.storage_created.elapsed() > CREDENTIALS_AGE_MAX {
+        if Instant::now() >= self.renewal {
             self.load();
         }
-        let location = format!("{}/{}.parquet", self.directory, unique_name()?);
-        self.storage.write(&location, bytes)?;
+        // Servers name an expired token in many ways, so any failure gets a second attempt with new credentials.
+        let copy = self.has_vended_keys.then(|| bytes.clone());
+        let location = match (self.write(bytes), copy) {
+            (Err(_), Some(copy)) if self.load().is_some() => self.write(copy)?,
+            (written, _) => written?,
+        };
         let file = DataFile { location, round: self.round, ..file };
         out.push(WrittenFile { file, layout: self.layout.clone(), subtask: self.context.subtask() });
         Ok(())
+    }
+
+    /// Returns the location of the new file.
+    fn write(&self, bytes: Vec<u8>) -> Result<String, IcebergError> {
+        let location = format!("{}/{}.parquet", self.directory, unique_name()?);
+        self.storage.write(&location, bytes).map(|()| location)
     }
 }

@@ -1,5 +1,7 @@
 //! The files and metadata of Iceberg tables, as PyIceberg reads them. `acts/iceberg.rs` has the faults.
 
+mod vended;
+
 use perennial::prelude::*;
 use perennial_connectors::prelude::*;
 use perennial_test_servers::iceberg::Catalog;

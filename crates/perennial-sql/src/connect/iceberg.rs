@@ -16,7 +16,9 @@ use super::{ConnectorSpec, SINK_PARALLELISM, TableSink, Target, parallelism, par
 use crate::formats::NamedColumns;
 use crate::operators::upserts::Buffering;
 use crate::options::Options;
-use options::{CATALOG_PROPERTIES, FIXED, OWN, TABLE_PROPERTIES, UNSUPPORTED, UPSERT_ENABLED};
+use options::{
+    CATALOG_PROPERTIES, FIXED, OWN, REMOTE_SIGNING, TABLE_PROPERTIES, TABLE_WIDE_DELETES, UNSUPPORTED, UPSERT_ENABLED,
+};
 
 pub(super) const ICEBERG: ConnectorSpec = ConnectorSpec {
     name: "iceberg",
@@ -41,6 +43,9 @@ pub(crate) fn is_iceberg_table(table: &Table) -> bool {
 fn locate(table: &Table) -> Result<IcebergTable, SqlError> {
     let options = Options::new(table, "");
     options.flag("s3.path-style-access")?;
+    if options.flag(REMOTE_SIGNING)? {
+        return Err(options.error(REMOTE_SIGNING, "must be `false`").hint("let the catalog vend credentials"));
+    }
     let (database, name) = (options.require("catalog-database")?, options.require("catalog-table")?);
     let namespace =
         options.text("base-namespace").map_or_else(|| database.to_owned(), |base| format!("{base}.{database}"));
@@ -65,11 +70,12 @@ pub(super) fn schema(table: &Table) -> Result<Option<IcebergSchema>, SqlError> {
             .hint("to plan the statement without contacting the Iceberg catalog, declare the columns with CREATE TABLE")
     };
     let loaded = locate(table)?.load_schema().map_err(|cause| error(perennial_types::error_chain(&*cause)))?;
-    let Some((schema, has_upserts)) = loaded else { return Ok(None) };
+    let Some((schema, upserts)) = loaded else { return Ok(None) };
     let columns = types::sql_fields(&schema)
         .ok_or_else(|| error(format!("a column of the Iceberg table `{}` has no matching SQL type", table.name)))?;
     let primary_key = types::identifier_columns(&schema).unwrap_or_default();
-    let option = (has_upserts && !primary_key.is_empty()).then(|| (UPSERT_ENABLED.to_owned(), "true".to_owned()));
+    let option =
+        upserts.filter(|_| !primary_key.is_empty()).map(|value| (UPSERT_ENABLED.to_owned(), value.to_string()));
     Ok(Some(IcebergSchema { columns, primary_key, options: option.into_iter().collect() }))
 }
 
@@ -86,6 +92,7 @@ pub(super) fn create(table: &Table) -> Result<(), SqlError> {
 fn declare(table: &Table) -> Result<IcebergTable, SqlError> {
     let options = Options::new(table, "");
     options::check_fixed(&options)?;
+    options.flag(TABLE_WIDE_DELETES)?;
     let properties = options::table_properties(table);
     let mut declared = properties.fold(locate(table)?, |declared, it| declared.with_property(&it.key, &it.value));
     for (_, column) in physical(table) {
@@ -109,7 +116,7 @@ fn upserts(table: &Table, is_updating: bool) -> Result<Option<bool>, SqlError> {
         Some(true) if table.primary_key.is_empty() => {
             Err(options.error(UPSERT_ENABLED, "needs a primary key").hint("declare a PRIMARY KEY (…) NOT ENFORCED"))
         }
-        _ if is_updating && !table.primary_key.is_empty() => Ok(Some(true)),
+        chosen if !table.primary_key.is_empty() => Ok(Some(is_updating || chosen != Some(false))),
         chosen => Ok(chosen),
     }
 }
@@ -141,7 +148,7 @@ fn sink(&Target { table, is_updating, .. }: &Target<'_>) -> Result<TableSink, Sq
     Ok(TableSink { has_committer: true, buffering, ..TableSink::new(changes, Box::new(add)) })
 }
 
-pub(super) fn warnings(table: &Table, is_updating: bool) -> Vec<String> {
+pub(super) fn warnings(table: &Table) -> Vec<String> {
     if !is_iceberg_table(table) {
         return Vec::new();
     }
@@ -156,26 +163,5 @@ pub(super) fn warnings(table: &Table, is_updating: bool) -> Vec<String> {
     if table.value("format-version") == Some("1") {
         warnings.push(format!("the sink does not write format version 1, so a new table `{name}` gets version 2"));
     }
-    let upserts = upserts(table, is_updating);
-    if upserts == Ok(Some(true)) && !is_partitioned_by_key(table) {
-        warnings.push(format!(
-            "the key of `{name}` does not determine its partitions, so deletes apply to the whole table. Do not compact it with \
-             Spark's option `remove-dangling-deletes`, which removes such deletes while rows still need them"
-        ));
-    }
-    if !table.primary_key.is_empty() && upserts == Ok(None) {
-        warnings.push(format!(
-            "rows are appended to `{name}`, so its primary key does not remove duplicates; to replace rows, set \
-             '{UPSERT_ENABLED}' = 'true'"
-        ));
-    }
     warnings
-}
-
-fn is_partitioned_by_key(table: &Table) -> bool {
-    let is_key =
-        |name: &str| table.primary_key.iter().any(|index| table.columns.get(*index).is_some_and(|it| it.name == name));
-    let transforms = table.value("partitioning").and_then(options::transforms).unwrap_or_default();
-    table.partitioned_by.iter().all(|index| table.primary_key.contains(index))
-        && transforms.iter().all(|(column, _)| is_key(column))
 }

@@ -4,5 +4,7 @@ CREATE TABLE orders (id BIGINT PRIMARY KEY NOT ENFORCED, status STRING) WITH (
   'database-name' = 'postgres', 'schema-name' = 'public', 'table-name' = 'orders', 'slot.name' = 'lake',
   'changelog-mode' = 'upsert');
 
-CREATE TABLE warehouse.shop.orders (id BIGINT PRIMARY KEY NOT ENFORCED, status STRING) PARTITIONED BY (status);
+-- The option is an upgrade step of 0.2.0. Release 0.1.5 stores it as a property without effect.
+CREATE TABLE warehouse.shop.orders (id BIGINT PRIMARY KEY NOT ENFORCED, status STRING) PARTITIONED BY (status)
+WITH ('write.upsert.table-wide-deletes' = 'true');
 INSERT INTO warehouse.shop.orders SELECT * FROM orders;

@@ -17,7 +17,7 @@ use crate::http::answer::{Next, next};
 use crate::http::client::{Certificates, agent};
 use crate::iceberg::error::IcebergError;
 use crate::iceberg::metadata::Metadata;
-use crate::iceberg::storage::{Credential, Vended};
+use crate::iceberg::vended::{Credential, Vended};
 
 const PROPERTIES: [&str; 8] =
     ["warehouse", "prefix", "token", "credential", "scope", "audience", "resource", "oauth2-server-uri"];
@@ -109,9 +109,13 @@ impl Catalog for RestCatalog {
     fn commit(&mut self, base: &Metadata, commit: &Commit) -> Result<(), IcebergError> {
         let table = &base.name;
         let (action, path) = (format!("commit to the table `{table}`"), self.paths()?.table(table));
-        let body = self.request(&action, &path, Some(&commit_request(base, commit)))?;
+        let own_token = base.token.clone().map(|token| self.token.replace(token));
+        let body = self.request(&action, &path, Some(&commit_request(base, commit)));
+        if let Some(own_token) = own_token {
+            self.token = own_token;
+        }
         // Only the table's metadata tells the catalog's response from the page of a proxy.
-        self.metadata(table, &action, &body).map(drop)
+        self.metadata(table, &action, &body?).map(drop)
     }
 }
 
@@ -122,13 +126,19 @@ fn commit_request(base: &Metadata, commit: &Commit) -> Value {
     let spec = commit.unpartitioned_spec.map(|id| json!({"action": "add-spec", "spec": {"spec-id": id, "fields": []}}));
     let snapshots = commit.snapshots.iter().map(|snapshot| json!({"action": "add-snapshot", "snapshot": snapshot}));
     let properties = json!({"action": "set-properties", "updates": commit.properties});
+    let mut requirements = vec![
+        json!({"type": "assert-table-uuid", "uuid": base.table_uuid}),
+        json!({"type": "assert-ref-snapshot-id", "ref": "main", "snapshot-id": base.current_snapshot_id()}),
+        json!({"type": "assert-current-schema-id", "current-schema-id": base.current_schema_id}),
+        json!({"type": "assert-default-spec-id", "default-spec-id": base.default_spec_id}),
+    ];
+    // A spec that another engine adds meanwhile would take the id by which the manifests name the unpartitioned one.
+    let last_id = base.last_partition_id.filter(|_| spec.is_some());
+    requirements.extend(
+        last_id.map(|id| json!({"type": "assert-last-assigned-partition-id", "last-assigned-partition-id": id})),
+    );
     json!({
-        "requirements": [
-            {"type": "assert-table-uuid", "uuid": base.table_uuid},
-            {"type": "assert-ref-snapshot-id", "ref": "main", "snapshot-id": base.current_snapshot_id()},
-            {"type": "assert-current-schema-id", "current-schema-id": base.current_schema_id},
-            {"type": "assert-default-spec-id", "default-spec-id": base.default_spec_id},
-        ],
+        "requirements": requirements,
         "updates": Vec::from_iter(spec.into_iter().chain(snapshots).chain([json!(branch), properties])),
     })
 }
@@ -177,13 +187,15 @@ impl RestCatalog {
             storage_credentials: Option<Vec<Value>>,
         }
         let Loaded { metadata, config, storage_credentials } = parse(action, body)?;
-        let properties = self.properties.clone().into_iter().chain(strings(config.as_ref())).collect();
+        let mut config = strings(config.as_ref());
+        let token = config.remove("token");
+        let properties = self.properties.clone().into_iter().chain(config).collect();
         let credential = |entry: &Value| {
             Some(Credential { prefix: entry.get("prefix")?.as_str()?.to_owned(), config: strings(entry.get("config")) })
         };
         let vended =
             Vended { properties, credentials: storage_credentials.iter().flatten().filter_map(credential).collect() };
-        Ok(Metadata { name: table.clone(), vended, ..metadata })
+        Ok(Metadata { name: table.clone(), vended, token, ..metadata })
     }
 
     fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
@@ -287,4 +299,21 @@ fn parse<T: DeserializeOwned>(action: &str, body: &[u8]) -> Result<T, IcebergErr
 fn strings(object: Option<&Value>) -> Properties {
     let members = object.and_then(Value::as_object).into_iter().flatten();
     members.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_that_adds_a_spec_asserts_that_no_other_was_added() {
+        let table = r#"{"format-version": 2, "table-uuid": "u", "location": "/t", "last-updated-ms": 1, "schemas": [],
+            "current-schema-id": 0, "default-spec-id": 0, "partition-specs": [], "last-partition-id": 1000}"#;
+        let table = serde_json::from_str(table).unwrap();
+        let requirement = json!({"type": "assert-last-assigned-partition-id", "last-assigned-partition-id": 1000});
+        for (unpartitioned_spec, expected) in [(None, None), (Some(1), Some(&requirement))] {
+            let commit = Commit { snapshots: Vec::new(), head: 1, unpartitioned_spec, properties: BTreeMap::new() };
+            assert_eq!(commit_request(&table, &commit).pointer("/requirements/4"), expected);
+        }
+    }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use perennial_state::s3::{Bucket, S3Settings};
 use perennial_types::config::options::{S3_ACCESS_KEY, S3_ENDPOINT, S3_PATH_STYLE_ACCESS, S3_REGION, S3_SECRET_KEY};
 
-use super::{ACCESS_KEY, FileSystem, Properties, Vended};
+use super::{ACCESS_KEY, FileSystem, Properties, Vended, has_own_keys};
 
 const DELEGATION_HEADER: &str = "header.X-Iceberg-Access-Delegation";
 
@@ -27,11 +27,8 @@ pub(super) struct S3 {
 impl S3 {
     /// The catalog's settings count only if they have keys. A job that has its own keys must also ask for them.
     pub(super) fn new(options: &Properties, vended: &Vended, process: &Properties) -> Self {
-        let has_own_keys =
-            options.contains_key(ACCESS_KEY) || process.get(S3_ACCESS_KEY.key).is_some_and(|key| !key.is_empty());
         let mut settings = BTreeMap::from([(String::new(), merge(process, &[options]))]);
-        let mut offered = vended.credentials.iter().map(|credential| &credential.config).chain([&vended.properties]);
-        if (!has_own_keys && offered.any(|layer| layer.contains_key(ACCESS_KEY)))
+        if (!has_own_keys(options, process) && vended.has_keys())
             || options.keys().any(|key| key.eq_ignore_ascii_case(DELEGATION_HEADER))
         {
             settings.insert(String::new(), merge(process, &[options, &vended.properties]));
@@ -138,7 +135,7 @@ impl FileSystem for S3 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::iceberg::storage::Credential;
+    use crate::iceberg::vended::Credential;
 
     fn keys(id: &str, more: &[(&str, &str)]) -> Properties {
         let all = [&[(ACCESS_KEY, id), ("s3.secret-access-key", "secret")], more].concat();

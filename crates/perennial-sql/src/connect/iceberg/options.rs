@@ -11,6 +11,10 @@ use crate::options::{OptionSpec, Options};
 
 pub(super) const UPSERT_ENABLED: &str = "write.upsert.enabled";
 
+pub(super) const TABLE_WIDE_DELETES: &str = "write.upsert.table-wide-deletes";
+
+pub(super) const REMOTE_SIGNING: &str = "s3.remote-signing-enabled";
+
 pub(super) const OWN: &[OptionSpec] = &[
     OptionSpec::new("catalog-type", "", "Required: `rest` or `hadoop`"),
     OptionSpec::new("catalog-impl", "", "An alternative to `catalog-type`: the class of one of these catalogs"),
@@ -31,9 +35,14 @@ pub(super) const OWN: &[OptionSpec] = &[
     OptionSpec::new(
         UPSERT_ENABLED,
         "",
-        "`true` makes inserted rows replace those with the same primary key. `false` appends them, whatever the table's property says",
+        "With a primary key, inserted rows replace those with the same key. `false` appends them, whatever the table's property says",
     ),
     OptionSpec::new("upsert-enabled", "", "The same, but not stored as a property of a new table"),
+    OptionSpec::new(
+        TABLE_WIDE_DELETES,
+        "false",
+        "Allows [upserts](iceberg.md#upserts) whose key does not determine the partition. Not in Flink",
+    ),
     SINK_PARALLELISM,
     OptionSpec::new("write-parallelism", "", "The same as `sink.parallelism`"),
     OptionSpec::new("catalog-name", "", "No effect"),
@@ -75,6 +84,7 @@ pub(super) const CATALOG_PROPERTIES: &[OptionSpec] = &[
     OptionSpec::new("s3.session-token", "", "The token that belongs to these keys, if they are temporary"),
     OptionSpec::new("client.region", "", "The S3 region for this table. Overrides the TaskManagers' `s3.region`"),
     OptionSpec::new("s3.region", "", "The same as `client.region`"),
+    OptionSpec::new(REMOTE_SIGNING, "", "`false` declines a catalog's remote signing, which is not supported"),
 ];
 
 const PROPERTY: &str = "[Properties](iceberg.md#table-properties) of a new table";
@@ -105,9 +115,9 @@ pub(super) const FIXED: &[OptionSpec] = &[
 pub(super) const UNSUPPORTED: &[(&str, &str)] = &[
     ("location", "create the table with another engine, or set 'write.data.path'"),
     ("equality-field-columns", "declare these columns as the PRIMARY KEY"),
-    ("s3.sse.", "set the default encryption of the bucket instead"),
+    IcebergTable::REFUSED_SETTINGS[0],
     ("encryption", "the sink cannot encrypt files; set the default encryption of the bucket instead"),
-    ("client.assume-role.", "give the TaskManagers that role, or let the catalog vend credentials"),
+    IcebergTable::REFUSED_SETTINGS[1],
 ];
 
 pub(super) fn among<'a>(table: &'a Table, specs: &'a [OptionSpec]) -> impl Iterator<Item = &'a TableOption> {

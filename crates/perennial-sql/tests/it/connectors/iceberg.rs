@@ -124,12 +124,14 @@ fn create_table_creates_it_with_its_key_and_properties() {
 print(t.format_version, t.schema().identifier_field_ids, t.spec().fields[0].transform, t.properties['team'], 'clients' in t.properties)";
     assert_eq!(catalog.python(script), "3 [1] truncate[1] data False");
 
-    // The table's key and property make a plain INSERT replace rows, also in another partition.
-    table(&format!("{start} INSERT INTO lake.db.t VALUES (1, 'a'), (2, 'b')"));
-    table(&format!("{start} INSERT INTO lake.db.t VALUES (1, 'c'), (1, 'd')"));
+    // The table's key makes a plain INSERT replace rows. In another partition, that has to be allowed.
+    assert_fails(&format!("{start} INSERT INTO lake.db.t VALUES (3, 'x')"), "does not determine its partitions");
+    let insert = format!("{start} INSERT INTO lake.db.t /*+ OPTIONS('write.upsert.table-wide-deletes' = 'true') */");
+    table(&format!("{insert} VALUES (1, 'a'), (2, 'b')"));
+    table(&format!("{insert} VALUES (1, 'c'), (1, 'd')"));
     let java = Java::start();
     assert_eq!(java.rows(&catalog.table("db.t"), "*"), ["1|d", "2|b"]);
-    // Without the property, only an updating query uses the table's key.
+    // The key needs no property, and only an option appends rows.
     table(&format!("{start} CREATE TABLE lake.db.counts (k INT PRIMARY KEY NOT ENFORCED, n BIGINT); SELECT 1"));
     table(&format!(
         "{NUMBERS} {start} INSERT INTO lake.db.counts VALUES (1, 1), (7, 7); INSERT INTO lake.db.counts VALUES (7, 7)"
@@ -137,7 +139,13 @@ print(t.format_version, t.schema().identifier_field_ids, t.spec().fields[0].tran
     table(&format!(
         "{NUMBERS} {start} INSERT INTO lake.db.counts SELECT MOD(n, 2), COUNT(*) FROM numbers GROUP BY MOD(n, 2)"
     ));
-    assert_eq!(java.rows(&catalog.table("db.counts"), "*"), ["0|50", "1|50", "7|7", "7|7"]);
+    assert_eq!(java.rows(&catalog.table("db.counts"), "*"), ["0|50", "1|50", "7|7"]);
+    table(&format!(
+        "{start} INSERT INTO lake.db.counts /*+ OPTIONS('write.upsert.enabled' = 'false') */ VALUES (7, 8)"
+    ));
+    assert_eq!(java.rows(&catalog.table("db.counts"), "*"), ["0|50", "1|50", "7|7", "7|8"]);
+    catalog.python("catalog.load_table('db.counts').update_spec().add_identity('k').commit()");
+    assert_fails(&format!("{start} INSERT INTO lake.db.counts VALUES (7, 9)"), "it has had other partitions");
     let declared = |columns| format!("CREATE TABLE lake.db.t ({columns}); INSERT INTO lake.db.t");
     for (statements, expected) in [
         (format!("{} VALUES (1, 'x')", declared("id INT, s STRING")), "appending would duplicate keys"),

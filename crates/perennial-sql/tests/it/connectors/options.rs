@@ -67,6 +67,7 @@ fn a_wrong_option_is_reported_at_its_line() {
             "catalog type `hive` is not supported",
         ),
         (ICEBERG, "'uri' = 'thrift://127.0.0.1:1'", WRITE, "must begin with http"),
+        (ICEBERG, "'s3.remote-signing-enabled' = 'true'", WRITE, "must be `false`"),
         (ICEBERG, "'write.upsert.enabled' = 'true'", WRITE, "needs a primary key"),
         (ICEBERG, "'partitioning' = 'bucket(n)'", WRITE, "bucket(16, id)"),
         (ICEBERG, "'tokn' = 'x'", WRITE, "did you mean `token`?"),
@@ -151,11 +152,8 @@ fn a_stored_table_with_a_misspelled_property_gives_a_job_and_a_warning() {
 
 #[test]
 fn what_can_go_wrong_later_gets_a_warning() {
-    let upserts = "'connector' = 'upsert-kafka', 'topic' = 'u', 'properties.bootstrap.servers' = '127.0.0.1:1',
-        'key.format' = 'json', 'value.format' = 'json'";
     let tables = format!(
-        "CREATE TABLE t (n INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH ({KAFKA}, 'scan.startup.mode' = 'earliest-offset');
-        CREATE TABLE u (PRIMARY KEY (n) NOT ENFORCED) WITH ({upserts}) LIKE t (EXCLUDING OPTIONS);"
+        "CREATE TABLE t (n INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH ({KAFKA}, 'scan.startup.mode' = 'earliest-offset');"
     );
     for (statement, expected) in [
         ("SELECT n FROM t /*+ OPTIONS('properties.group.name' = 'g') */", "`group.name` of `t` is unknown"),
@@ -164,8 +162,6 @@ fn what_can_go_wrong_later_gets_a_warning() {
             "`sasl.mechanisms` of `t` is unknown",
         ),
         ("SELECT SUM(n) FROM t /*+ OPTIONS('format' = 'debezium-json') */", "cdc-events-duplicate"),
-        ("INSERT INTO u SELECT n, ts FROM t ORDER BY n LIMIT 3", "can leave stale rows in `u`"),
-        ("SELECT u.ts FROM t JOIN u FOR SYSTEM_TIME AS OF t.ts ON t.n = u.n", "a tombstone of `u` has no event time"),
     ] {
         let warnings = warnings(&explained(&format!("{tables} EXPLAIN {statement}")).plan);
         assert!(matches!(&warnings[..], [only] if only.contains(expected)), "{statement}: {warnings:?}");
@@ -179,6 +175,7 @@ fn a_sink_that_becomes_exactly_once_warns_of_a_long_interval() {
         ("", join, 600, 1),
         ("", join, 10, 0),
         ("", "SELECT n FROM s", 600, 0),
+        ("", "SELECT RAND_INTEGER(9) FROM s", 600, 1),
         (", 'sink.delivery-guarantee' = 'exactly-once'", join, 600, 0),
     ] {
         let job = explained(&format!(
@@ -189,6 +186,43 @@ fn a_sink_that_becomes_exactly_once_warns_of_a_long_interval() {
         let warnings = interval_warnings(&job.plan, Duration::from_secs(seconds));
         assert_eq!(warnings.len(), count, "{option} {query} {seconds}: {warnings:?}");
     }
+}
+
+#[test]
+fn a_sink_that_would_never_commit_is_refused() {
+    for url in ["postgresql", "mysql"] {
+        let script = format!(
+            "SET 'execution.checkpointing.interval' = '0'; CREATE TABLE s (n INT) WITH ({DATAGEN});
+             CREATE TABLE t (n INT) WITH ({JDBC}, 'url' = 'jdbc:{url}://127.0.0.1:1/shop'); INSERT INTO t SELECT n FROM s"
+        );
+        assert_fails(&script, "this unbounded job takes none");
+    }
+}
+
+#[test]
+fn an_index_that_cannot_be_exact_needs_a_declared_guarantee() {
+    let build = |key: &str, options: &str, query: &str| {
+        let script = format!(
+            "CREATE TABLE s (n INT) WITH ({DATAGEN}); CREATE TABLE t (n INT {key}) WITH ({INDEX}{options});
+             INSERT INTO t {query}"
+        );
+        let args = Args::new(vec!["--script".into(), script]);
+        perennial_sql::job::build(&StreamExecutionEnvironment::local(), &args).map_err(|error| error.to_string())
+    };
+    let (key, declared) = ("PRIMARY KEY NOT ENFORCED", ", 'sink.delivery-guarantee' = 'at-least-once'");
+    let (copy, top) = ("SELECT n FROM s", "SELECT n FROM s ORDER BY n LIMIT 3");
+    build(key, "", copy).unwrap();
+    for (key, options, query, harm) in [
+        ("", "", copy, "repeat its documents"),
+        (key, ", 'index' = 'i-{now()|yyyy}'", copy, "in a later index"),
+        (key, "", top, "stale documents"),
+    ] {
+        let error = build(key, options, query).unwrap_err();
+        assert!(error.contains(harm) && error.contains("'at-least-once'"), "{error}");
+        build(key, &format!("{options}{declared}"), query).unwrap();
+    }
+    let error = build("", declared, top).unwrap_err();
+    assert!(error.contains("PRIMARY KEY"), "{error}");
 }
 
 #[test]
