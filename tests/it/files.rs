@@ -293,14 +293,15 @@ fn a_job_without_regular_checkpoints_goes_on_where_it_was() -> Result<()> {
     let out = cluster.dir().join("out");
     let count = COUNT.to_string();
     let args = ["--keys", "100", "--rate", "20000", "--count", &count, "--out", &out.display().to_string()];
-    let job = cluster.submit_with("exactly_once", 2, &[], &args)?;
+    let off = ["-D", "execution.checkpointing.interval=0"];
+    let job = cluster.submit_with("exactly_once", 2, &off, &args)?;
     wait_finished(&out, 2)?;
     cluster.run_cli(&["checkpoint", &job.job])?;
     kill_an_executor(&cluster, &job, 1)?;
     let savepoints = cluster.dir().join("savepoints").display().to_string();
     let path = crate::savepoints::path_in(&cluster.run_cli(&["stop", &job.job, "-p", &savepoints])?)?;
     let path = path.display().to_string();
-    let job = cluster.submit_with("exactly_once", 3, &["-s", &path], &args)?;
+    let job = cluster.submit_with("exactly_once", 3, &[off, ["-s", &path]].concat(), &args)?;
     cluster.wait_state(&job, "FINISHED", LIMIT)?;
     let counted = verify_exactly_once(&out)?;
     ensure!(counted.indices.len() == COUNT, "{} of {COUNT}", counted.indices.len());

@@ -59,6 +59,8 @@ mod rest;
 mod restores;
 #[cfg(feature = "s3")]
 mod s3;
+#[cfg(feature = "sql")]
+mod safe_actions;
 mod savepoints;
 mod security;
 mod sessions;

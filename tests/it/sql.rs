@@ -150,8 +150,9 @@ fn an_insert_is_a_job_that_shows_its_sql_without_passwords_and_resumes_from_a_fi
     let stderr = |args: &[&str]| -> Result<String> { Ok(String::from_utf8(cluster.cli(args).output()?.stderr)?) };
     let refusal = stderr(&["deploy", "count.sql"])?;
     ensure!(refusal.contains("`sql: count.sql`"), "{refusal}");
-    let warning = stderr(&["sql", "-f", script])?;
-    ensure!(warning.contains("a job named insert-into_counts is already running"), "{warning}");
+    // A second job that stores nothing is harmless.
+    let second = stderr(&["sql", "-f", script])?;
+    ensure!(!second.contains("already"), "{second}");
     Ok(())
 }
 

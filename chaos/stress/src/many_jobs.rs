@@ -45,7 +45,9 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(binary: &Path, options: &Options) -> Result<Report> {
-    let mut cluster = ClusterBuilder::new(binary).jobmanagers(ALL.len()).taskmanagers(0, 1).start()?;
+    // Fake tasks answer no checkpoints.
+    let builder = ClusterBuilder::new(binary).config("execution.checkpointing.interval", "0");
+    let mut cluster = builder.jobmanagers(ALL.len()).taskmanagers(0, 1).start()?;
     let mut report = Report::default();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     runtime.block_on(async {

@@ -243,7 +243,7 @@ pub enum ClientCommand {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGS")]
         args: Vec<String>,
     },
-    /// Cancel a job
+    /// Cancel a job; it first commits its output, or else retains its last checkpoint
     Cancel(Cancel),
     /// Change the parallelism of a running job; it continues from a fresh checkpoint
     Rescale(Rescale),

@@ -51,9 +51,10 @@ use perennial_types::{
     CheckpointId, Configuration, Declined, ExecutionAttemptId, RequestId, SnapshotKind, SnapshotRequest, TaskManagerId,
 };
 
-pub use assign::StateAssigner;
+pub use assign::{KEYED_REQUESTS, StateAssigner, WATERMARKS_TAG};
 pub use changes::{Difference, Severity, differences};
-pub use fit::{CannotRestore, OperatorFit, Taken, Values, adapt, compare, dropped_transactions};
+pub(crate) use fit::sinks_with_transactions;
+pub use fit::{CannotRestore, OperatorFit, Taken, Values, adapt, check_output, compare};
 pub use message::{Effect, Event, Participant, Snapshot, Timer};
 pub use metadata::StoredCheckpoint;
 pub(crate) use metadata::by_vertex;

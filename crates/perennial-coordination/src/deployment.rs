@@ -20,7 +20,7 @@ use perennial_types::deployment::UpgradeMode;
 use perennial_types::deployment::record::{Deployment, RestorePoint};
 use perennial_types::{JobId, JobStatus, VertexParallelism};
 
-pub use commit::{deletion_request, uncommitted_output};
+pub use commit::{FINAL_COMMIT_TIMEOUT, awaits_final_commit, deletion_request, uncommitted_output};
 pub use plan::{action, begin, earlier_version, restore_point, version};
 pub use reconcile::{
     AbortError, Observed, RequestState, Step, abort, first_version, rebuild_progress, reconcile, step_failed,

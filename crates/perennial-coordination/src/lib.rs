@@ -9,8 +9,10 @@
 //! and jobs share TaskManagers). Beside them stands the [`failure_detector`], which decides what follows when a
 //! TaskManager is silent. [`provisioning`] decides how many TaskManagers should run.
 //! [`lease`] decides when a sink may write, and [`replication_slots`] which job may read a slot of PostgreSQL.
+//! [`conflicts`] decides whether a new job would repeat or skip the output of another.
 
 pub mod checkpoint;
+pub mod conflicts;
 pub mod deployment;
 pub mod execution_graph;
 pub mod failure_detector;

@@ -3,7 +3,7 @@
 //!
 //! Each line is `key,count,index`: the how many-th record of its key the number of this index was. With checkpoints
 //! (`-D execution.checkpointing.interval=1s`) the lines of the finished parts have, for each key, every count from 1 on exactly
-//! once, whatever fails; without them a restart begins again at 1. Without `--count` it runs until it is cancelled. With `--apart`
+//! once, whatever fails. Without `--count` it runs until it is cancelled. With `--apart`
 //! the counts come from the indices, so that no subtask has anything to do with another: each is a failover region of its own. Keys
 //! that stand in `FILE`, one a line, are not counted; it has to come with the job.
 

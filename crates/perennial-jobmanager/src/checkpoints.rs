@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_coordination::checkpoint::{
-    CannotRestore, CheckpointRecord, OperatorFit, StoredCheckpoint, Taken, adapt, compare, differences,
+    CannotRestore, CheckpointRecord, OperatorFit, StoredCheckpoint, Taken, adapt, check_output, compare, differences,
 };
 use perennial_meta::{CompletedCheckpoint, ReadError, RequestedSnapshot, StateReader};
 use perennial_state::{
@@ -162,7 +162,7 @@ fn latest_after(
     Ok(newest.map(|newest| newest.location))
 }
 
-fn stored(places: &Places, completed: CompletedCheckpoint) -> Result<StoredCheckpoint, CannotRecover> {
+pub(crate) fn stored(places: &Places, completed: CompletedCheckpoint) -> Result<StoredCheckpoint, CannotRecover> {
     let CompletedCheckpoint { id, kind, started_ms, location, metadata_crc: crc, inline, .. } = completed;
     let damaged = |what: String| CannotRecover::Damaged { checkpoint: id, what };
     let encoded: Arc<[u8]> = match inline {
@@ -282,8 +282,9 @@ pub(crate) fn open_restored(
     places: &Places,
     settings: &RestoreSettings,
     graph: &mut JobGraph,
+    check: Check,
 ) -> Result<CompletedCheckpoint, CannotStart> {
-    open_and_compare(places, settings, graph, Check::Final, check_files).map(|(restored, _)| restored)
+    open_and_compare(places, settings, graph, check, check_files).map(|(restored, _)| restored)
 }
 
 /// What a checkpoint is compared with a job for.
@@ -293,6 +294,8 @@ pub(crate) enum Check {
     Preview,
     /// The job starts from it.
     Final,
+    /// The job starts from it, and may drop the uncommitted output of sinks that it lacks.
+    StateOnly,
 }
 
 /// How a job fits a checkpoint.
@@ -317,7 +320,8 @@ pub(crate) fn open_and_compare(
     let states = read_states(places, &location, &metadata)?;
     let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();
     let taken = Taken { metadata: &metadata, keyed: &keyed };
-    match adapt(&taken, graph, settings.allow_non_restored) {
+    let adapted = adapt(&taken, graph, settings.allow_non_restored);
+    match adapted.and_then(|()| if check == Check::Final { check_output(&taken, graph) } else { Ok(()) }) {
         Err(CannotRestore::PendingRecords { .. } | CannotRestore::PendingTransactions { .. })
             if check == Check::Preview => {}
         adapted => adapted.map_err(|source| CannotStart::Fit { location: location.clone(), source })?,
@@ -443,8 +447,13 @@ mod tests {
             config: Default::default(),
         };
         let mut open = |path: String, claim| {
-            open_restored(&Places::default(), &RestoreSettings { path, allow_non_restored: false, claim }, &mut graph)
-                .unwrap()
+            open_restored(
+                &Places::default(),
+                &RestoreSettings { path, allow_non_restored: false, claim },
+                &mut graph,
+                Check::Final,
+            )
+            .unwrap()
         };
         let user = open(format!("{location}/"), ClaimMode::NoClaim);
         assert_eq!((user.id, user.kind, &user.location), (CheckpointId(3), SnapshotKind::Savepoint, &location));

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use perennial_base::{boxed, spawn_blocking, unix_ms};
 use perennial_coordination::checkpoint::{OperatorFit, Values, older_plan};
+use perennial_coordination::conflicts::Program;
 use perennial_coordination::deployment::{self, JobState};
 use perennial_coordination::{replication_slots, validate};
 use perennial_diagnosis::undoes_scale_up;
@@ -40,13 +41,13 @@ use crate::error::{unexpected, unreadable, unwritten};
 use crate::job_master::crash_points;
 use crate::leadership::Leadership;
 use crate::resource_manager::taskmanagers::TaskManagers;
-use crate::settings::{Settings, autoscaling, sql_defaults};
+use crate::settings::{Settings, autoscaling, job_defaults};
 use crate::takeover::Takeover;
 use crate::tasks::to_the_end;
 use idle_slots::IdleSlots;
 
 pub(crate) use catalog::applied_change;
-pub(crate) use observe::{deployment_states, unverified_jobs};
+pub(crate) use observe::{deployment_states, request_state, unverified_jobs};
 pub(crate) use reconciler::supervise;
 pub(crate) use successor::{FollowError, OnUnreadable};
 
@@ -106,7 +107,7 @@ impl Deployments {
 
     /// Checks a spec and stores it as the next revision.
     pub(crate) async fn apply(self: &Arc<Self>, mut apply: ApplyDeployment) -> Result<DeploymentPlan, DeploymentError> {
-        self.settings.default_to_checkpoints(&apply.spec.plan, &mut apply.spec.graph, sql_defaults::Origin::Deployment);
+        self.settings.add_job_defaults(&apply.spec.plan, &mut apply.spec.graph, job_defaults::Origin::Deployment);
         let this = Arc::clone(self);
         to_the_end(boxed(async move {
             this.meta.read_barrier().await.map_err(unwritten)?;
@@ -294,6 +295,9 @@ impl Deployments {
             Some(action) => action,
         };
         let (added_slots, removed_slots) = self.changed_slots(&known, &target)?;
+        if action == DeploymentAction::Start && !known.has_run {
+            self.check_conflicts(&target)?;
+        }
         let is_rescale = action == DeploymentAction::Rescale;
         let checkpoint_interval = self.check_version(&target, job.filter(|_| !is_rescale)).await?;
         let mut plan = DeploymentPlan::new(action, target.revision);
@@ -323,6 +327,17 @@ impl Deployments {
         let (mut revision, rollout) = self.new_revision(*request, action, target, checkpoint_interval);
         revision.added_slots = added_slots;
         Ok((plan, Some(Box::new(deployment::begin(known, job, revision, rollout)))))
+    }
+
+    /// Refuses a first version that would repeat or skip the output of another job. Later versions continue the deployment's own.
+    fn check_conflicts(&self, target: &Version) -> Result<(), DeploymentError> {
+        let DeploymentSpec { artifact, plan, graph, initial_savepoint, .. } = &target.spec;
+        let program = Program { artifact: *artifact, plan, graph };
+        let mut conflict = self.dispatcher.running_duplicate(&program).map_err(unreadable)?;
+        if conflict.is_none() && target.savepoint.is_none() && initial_savepoint.is_none() {
+            conflict = self.dispatcher.skipped_output(&program).map_err(unreadable)?;
+        }
+        conflict.map_or(Ok(()), |conflict| Err(refused(conflict)))
     }
 
     /// The replication slots that a version leaves behind if it fails, and those if it succeeds. Refuses to add a slot that has another owner.
@@ -408,7 +423,7 @@ impl Deployments {
         let interval = self.checkpoint_interval(&version.spec);
         if interval.is_none() && mode != UpgradeMode::Stateless {
             return Err(refused(format!(
-                "the upgrade mode {mode} needs checkpoints; set execution.checkpointing.interval, or use the mode stateless"
+                "the upgrade mode {mode} needs checkpoints; set execution.checkpointing.interval above 0, or use the mode stateless"
             )));
         }
         if let Some(job) = replaced.filter(|_| mode == UpgradeMode::Savepoint) {
@@ -428,6 +443,10 @@ impl Deployments {
         version: &Version,
         check: Check,
     ) -> Result<Option<(String, Fit)>, FitError> {
+        let check = match check {
+            Check::Final => self.settings.restore_check(&version.spec.plan, &version.spec.graph),
+            other => other,
+        };
         let latest = || -> Result<_, Unavailable> {
             let job = observe::job(&self.meta.state(), known).map_err(unreadable)?;
             Ok(deployment::restore_point(known, job.as_ref(), version).map(|restore| restore.location))

@@ -5,6 +5,8 @@
 
 mod answers;
 pub(crate) mod autoscale;
+pub(crate) mod cancel;
+mod conflicts;
 pub(crate) mod ended;
 mod handle;
 mod handlers;
@@ -20,21 +22,21 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use perennial_base::unix_ms;
-use perennial_coordination::job::Event;
+use perennial_coordination::conflicts::Program;
 use perennial_coordination::validate;
 use perennial_meta::{Command, CompletedCheckpoint, MetaStore, Outcome};
-use perennial_rpc::dispatcher::{CancelJobError, SubmitJob, SubmitJobError};
+use perennial_rpc::dispatcher::{SubmitJob, SubmitJobError};
 use perennial_state::Places;
-use perennial_types::{ClaimMode, JobGraph, JobId, RequestId, RestoreSettings, error_chain};
-use tokio::sync::Notify;
+use perennial_types::{ClaimMode, JobGraph, JobId, RestoreSettings, error_chain};
+use tokio::sync::{Mutex, Notify};
 use tracing::warn;
 
-use crate::checkpoints::{self, CannotClaim, InUse, STORAGE_DEADLINE};
+use crate::checkpoints::{self, CannotClaim, Check, InUse, STORAGE_DEADLINE};
 use crate::error::{unexpected, unreadable};
-use crate::job_master::masters::{Mail, Masters};
+use crate::job_master::masters::Masters;
 use crate::leadership::Leadership;
 use crate::resource_manager::taskmanagers::TaskManagers;
-use crate::settings::{STORE_OPTIONS, Settings, sql_defaults};
+use crate::settings::{STORE_OPTIONS, Settings, job_defaults};
 use crate::takeover::Takeover;
 use crate::tasks::to_the_end;
 use ended::EndedJobs;
@@ -55,6 +57,10 @@ pub(crate) struct Dispatcher {
     takeover: Takeover,
     /// Woken when a job has ended.
     job_ended: Notify,
+    /// Woken when a cancellation has begun to wait for a final commit.
+    cancelling: Notify,
+    /// Held from a submission's check for conflicts until its commit, so that two at once cannot both pass.
+    admission: Mutex<()>,
     /// Where its jobs keep checkpoints.
     in_use: Arc<InUse>,
 }
@@ -80,6 +86,8 @@ impl Dispatcher {
             ended: ended.clone(),
             takeover: takeover.clone(),
             job_ended: Notify::new(),
+            cancelling: Notify::new(),
+            admission: Mutex::default(),
             in_use,
         })
     }
@@ -91,18 +99,15 @@ impl Dispatcher {
         to_the_end(async move { this.write_submission(submit).await }).await
     }
 
-    async fn write_submission(self: Arc<Self>, submit: SubmitJob) -> Result<JobId, SubmitJobError> {
-        // A savepoint may be the owner's own state, and a repeated request would find its job as the owner.
-        let same_id = submit.job.map(|job| self.meta.state().job_head(job)).transpose().map_err(unreadable)?.flatten();
-        let is_repeated = same_id.is_some() || self.meta.state().request(submit.request).map_err(unreadable)?.is_some();
-        if submit.restore.is_none() && !is_repeated {
-            let checked = check_slots_are_free(&self.meta.state(), &submit.graph.replication_slots(), None);
-            checked
-                .map_err(unreadable)?
-                .map_err(|owned| SubmitJobError::CannotCheckpoint { reason: owned.to_string() })?;
-        }
-        let command = self.submission_entry(submit).await?;
-        let job = match self.leadership.write(command).await?.outcome {
+    async fn write_submission(self: Arc<Self>, mut submit: SubmitJob) -> Result<JobId, SubmitJobError> {
+        self.settings.add_job_defaults(&submit.plan, &mut submit.graph, job_defaults::Origin::Submission);
+        let command = self.submission_entry(submit.clone()).await?;
+        let written = {
+            let _admission = self.admission.lock().await;
+            self.admit(&submit)?;
+            self.leadership.write(command).await?
+        };
+        let job = match written.outcome {
             Outcome::Accepted(job) | Outcome::SameRequest(job) => job,
             Outcome::DuplicateJob(job) => return Err(SubmitJobError::Duplicate { job }),
             Outcome::UnknownArtifact(digest) => return Err(SubmitJobError::UnknownArtifact { digest }),
@@ -110,6 +115,26 @@ impl Dispatcher {
         };
         self.catch_up(job).await.map_err(unreadable)?;
         Ok(job)
+    }
+
+    /// Refuses a submission that would harm the input or the output of another job.
+    fn admit(&self, submit: &SubmitJob) -> Result<(), SubmitJobError> {
+        let state = self.meta.state();
+        // A repeated request would conflict with its own job.
+        let same_id = submit.job.map(|job| state.job_head(job)).transpose().map_err(unreadable)?.flatten();
+        if same_id.is_some() || state.request(submit.request).map_err(unreadable)?.is_some() {
+            return Ok(());
+        }
+        let refused = |reason: String| SubmitJobError::CannotCheckpoint { reason };
+        let program = Program { artifact: submit.artifact, plan: &submit.plan, graph: &submit.graph };
+        let mut conflict = self.running_duplicate(&program).map_err(unreadable)?;
+        // A savepoint may be the other job's own state.
+        if submit.restore.is_none() {
+            let checked = check_slots_are_free(&state, &submit.graph.replication_slots(), None);
+            checked.map_err(unreadable)?.map_err(|owned| refused(owned.to_string()))?;
+            conflict = conflict.or(self.skipped_output(&program).map_err(unreadable)?);
+        }
+        conflict.map_or(Ok(()), |conflict| Err(refused(conflict.to_string())))
     }
 
     /// Checks a submission, and returns its log entry.
@@ -123,12 +148,12 @@ impl Dispatcher {
                 {
                     return Err(SubmitJobError::CannotRestore { reason });
                 }
-                Some(open_restored(self.settings.places.clone(), restore, &mut submit.graph).await?)
+                let check = self.settings.restore_check(&submit.plan, &submit.graph);
+                Some(open_restored(self.settings.places.clone(), restore, &mut submit.graph, check).await?)
             }
             None => None,
         };
         self.settings.drop_cluster_directory(&mut submit.plan);
-        self.settings.default_to_checkpoints(&submit.plan, &mut submit.graph, sql_defaults::Origin::Submission);
         let job = submit.job.unwrap_or_else(JobId::random);
         self.check_checkpoint_directory(job, &submit).await?;
         Ok(Command::SubmitJob {
@@ -181,28 +206,6 @@ impl Dispatcher {
             _ => Ok(()),
         }
     }
-
-    /// Records the wish to cancel a job.
-    pub(crate) async fn cancel(self: &Arc<Self>, job: JobId, request: RequestId) -> Result<(), CancelJobError> {
-        let this = Arc::clone(self);
-        to_the_end(async move {
-            let written = this.leadership.write(Command::CancelJob { job, request, at_ms: unix_ms() }).await?;
-            match written.outcome {
-                Outcome::Done | Outcome::Ignored => {
-                    this.tell_cancelled(job, written.index).await;
-                    Ok(())
-                }
-                Outcome::UnknownJob(job) => Err(CancelJobError::UnknownJob { job }),
-                Outcome::AlreadyEnded(job, status) => Err(CancelJobError::AlreadyEnded { job, status }),
-                outcome => Err(unexpected(&outcome).into()),
-            }
-        })
-        .await
-    }
-
-    async fn tell_cancelled(&self, job: JobId, index: u64) {
-        self.masters.tell(job, Mail::Event(Event::CancelRequested { index })).await;
-    }
 }
 
 /// Looks at what a job is to be started from, and makes the job fit.
@@ -210,10 +213,11 @@ async fn open_restored(
     places: Places,
     restore: RestoreSettings,
     graph: &mut JobGraph,
+    check: Check,
 ) -> Result<CompletedCheckpoint, SubmitJobError> {
     let mut adapted = graph.clone();
     let opening = perennial_base::spawn_blocking(move || {
-        let restored = checkpoints::open_restored(&places, &restore, &mut adapted);
+        let restored = checkpoints::open_restored(&places, &restore, &mut adapted, check);
         restored.map(|restored| (restored, adapted))
     });
     let refused = |reason: String| SubmitJobError::CannotRestore { reason };

@@ -15,7 +15,7 @@ use tracing::info;
 use crate::deployments::{self, Deployments};
 use crate::dispatcher::autoscale::Autoscalers;
 use crate::dispatcher::ended::EndedJobs;
-use crate::dispatcher::{Dispatcher, recover, retention};
+use crate::dispatcher::{Dispatcher, cancel, recover, retention};
 use crate::job_master::masters::Masters;
 use crate::leadership::Leadership;
 use crate::outages::OutageRecorder;
@@ -90,6 +90,7 @@ impl Leader {
         }
         // These act on the recovered jobs, so they start after the JobMasters.
         leadership.spawn("deployments", deployments::supervise(Arc::clone(&deployments)));
+        leadership.spawn("cancellations", cancel::supervise(Arc::clone(&dispatcher)));
         leadership.spawn("takeover", Arc::clone(&restore).run());
         let sessions = Arc::clone(&taskmanagers.sessions);
         let timer = FailoverTimer {

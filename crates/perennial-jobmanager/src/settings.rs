@@ -1,6 +1,6 @@
 //! The options of a JobManager, read once.
 
-pub(crate) mod sql_defaults;
+pub(crate) mod job_defaults;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,12 +16,12 @@ use perennial_rpc::taskmanager::PULSE_INTERVAL;
 use perennial_rpc::transport::peer_timeout;
 use perennial_state::Places;
 use perennial_types::config::{
-    AUTOSCALER_OPTIONS, CheckpointingMode, ExternalizedCheckpointRetention, Origin, options,
+    AUTOSCALER_OPTIONS, CheckpointingMode, ConfigOption, ExternalizedCheckpointRetention, Origin, options,
 };
 use perennial_types::{Configuration, Home, JobGraph, PlanRequest};
 use tracing::warn;
 
-use crate::checkpoints::InCluster;
+use crate::checkpoints::{Check, InCluster};
 use crate::failure_detector::FailureDetectorHandle;
 use crate::provisioning::Provisioning;
 
@@ -127,14 +127,20 @@ impl Settings {
         config
     }
 
-    /// Gives a SQL job checkpoints, unless it or the cluster sets an interval. The job stores the options, so every leader agrees on it.
-    pub(crate) fn default_to_checkpoints(
-        &self,
-        plan: &PlanRequest,
-        graph: &mut JobGraph,
-        origin: sql_defaults::Origin,
-    ) {
-        sql_defaults::apply(&self.effective_config(plan, graph), graph, origin);
+    /// Gives a new job its [defaults](job_defaults) for checkpoints and restarts.
+    pub(crate) fn add_job_defaults(&self, plan: &PlanRequest, graph: &mut JobGraph, origin: job_defaults::Origin) {
+        job_defaults::apply(&self.effective_config(plan, graph), graph, origin);
+    }
+
+    /// Whether a job has one of the options that accept a risk.
+    pub(crate) fn allows(&self, option: &ConfigOption<bool>, plan: &PlanRequest, graph: &JobGraph) -> bool {
+        options_of(&self.effective_config(plan, graph), option.key).get(option)
+    }
+
+    /// How a job is compared with the checkpoint that it starts from.
+    pub(crate) fn restore_check(&self, plan: &PlanRequest, graph: &JobGraph) -> Check {
+        let accepts = self.allows(&options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT, plan, graph);
+        if accepts { Check::StateOnly } else { Check::Final }
     }
 
     /// The external directory of all jobs' checkpoints that the options of a job name, if they name one.
@@ -264,7 +270,8 @@ pub(crate) fn autoscaling(
 
 /// The restart strategy that a job's options name; `checkpoints` says whether it takes any.
 pub(crate) fn restart_policy(job: &BTreeMap<String, String>, checkpoints: bool) -> Policy {
-    Policy::new(&options_of(job, "restart-strategy."), checkpoints)
+    let restarts_failed_tasks = checkpoints && job_defaults::attempts_without_progress(job) != Some(0);
+    Policy::new(&options_of(job, "restart-strategy."), restarts_failed_tasks)
 }
 
 #[cfg(test)]

@@ -62,7 +62,7 @@ pub trait DispatcherGateway: Send + Sync + 'static {
         join_unavailable(self.request(request::Submit(Box::new(job))).await)
     }
 
-    /// Asks a job to end. Resolves once the wish is recorded; the tasks end later.
+    /// Asks a job to end, if possible after a final commit of its sinks. Resolves once the wish is recorded; the tasks may end later.
     async fn cancel_job(&self, job: JobId, request: RequestId) -> Result<(), CancelJobError> {
         join_unavailable(self.request(request::Cancel(job, request)).await)
     }
@@ -211,7 +211,7 @@ pub enum SubmitJobError {
         /// What is wrong with it, and what to do.
         reason: String,
     },
-    /// It cannot use the location of its checkpoints, or its replication slot has another owner. Nothing was changed.
+    /// It cannot use the location of its checkpoints, or it conflicts with another job. Nothing was changed.
     #[error("{reason}")]
     CannotCheckpoint {
         /// Why, and what to do.

@@ -147,8 +147,8 @@ pub const AUTOSCALER_OPTIONS: &str = "job.autoscaler.";
 /// The options of a job without those that only the leader reads. An executable refuses keys that its release does not know.
 pub fn for_executable(options: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut options = options.clone();
-    options
-        .retain(|key, _| !key.starts_with(AUTOSCALER_OPTIONS) && key != options::RESTART_ATTEMPTS_WITHOUT_PROGRESS.key);
+    let of_leader = [options::RESTART_ATTEMPTS_WITHOUT_PROGRESS.key, options::PIPELINE_ALLOW_DUPLICATE.key];
+    options.retain(|key, _| !key.starts_with(AUTOSCALER_OPTIONS) && !of_leader.contains(&key.as_str()));
     options
 }
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::options;
 use crate::layout::{Migration, StateLayout};
 use crate::{MaxParallelism, OperatorId, VertexId};
 
@@ -163,6 +164,18 @@ impl JobGraph {
             *most = vertex.parallelism.max(*most);
         }
         groups.values().sum()
+    }
+
+    /// Whether the job has declared that all its sources end.
+    pub fn is_bounded(&self) -> bool {
+        let is_sql = self.config.contains_key(options::PIPELINE_SQL_SCRIPT.key);
+        let option = if is_sql { &options::PIPELINE_SQL_BOUNDED } else { &options::PIPELINE_BOUNDED };
+        self.config.get(option.key).is_some_and(|value| value == "true")
+    }
+
+    /// Whether one of its sinks shows output only when a checkpoint is complete.
+    pub fn has_transactions(&self) -> bool {
+        self.vertices.iter().flat_map(|vertex| &vertex.operators).any(OperatorInfo::has_transactions)
     }
 
     /// Number of subtasks over all vertices.

@@ -266,7 +266,10 @@ impl StreamExecutionEnvironment {
         if !builder.errors.is_empty() {
             return Err(builder.errors.remove(0));
         }
-        let own_options = builder.own_options.clone();
+        let mut own_options = builder.own_options.clone();
+        if builder.graph.is_bounded() {
+            own_options.insert(options::PIPELINE_BOUNDED.key.to_owned(), true.to_string());
+        }
         graph::plan(&builder.graph, own_options)
     }
 
@@ -342,6 +345,7 @@ impl StreamExecutionEnvironment {
             name: name.to_owned(),
             uid: None,
             enumerates: None,
+            is_bounded: false,
             alignment: None,
             state_version: 0,
             states: Vec::new(),

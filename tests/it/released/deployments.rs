@@ -166,7 +166,11 @@ fn the_log_of_a_release_has_retained_jobs_and_final_checkpoints() -> Result<()> 
         let is_uncommitted = |snapshot: &&Value| snapshot.pointer("/uncommitted-sinks/0").is_some();
         ensure!(items(&listed["snapshots"])?.iter().filter(is_uncommitted).count() == 1, "{listed}");
 
-        cluster.run_cli(&["deployment", "delete", "sums", "--delete-state"])?;
+        // The checkpoint with uncommitted output goes only by name.
+        let uncommitted = items(&listed["snapshots"])?.iter().find(is_uncommitted).cloned().unwrap_or_default();
+        let uncommitted = text_at(&uncommitted, "/location")?;
+        crate::bad_input::refused(&cluster, &["deployment", "delete", "sums", "--delete-state"], &[&uncommitted])?;
+        cluster.run_cli(&["savepoint", "--dispose", &uncommitted])?;
         let listed = list()?;
         ensure!(items(&listed["snapshots"])?.is_empty(), "{listed}");
     }

@@ -21,6 +21,8 @@ const POLL: Duration = Duration::from_millis(2);
 pub(crate) fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobError> {
     let directory = PathBuf::from(args.require("progress")?);
     let (rate, sources) = (args.parse_or("rate", 1000.0)?, directory.clone());
+    // The source and the sink keep their progress outside checkpoints, so the job starts over if a TaskManager is lost.
+    env.set_option("execution.checkpointing.interval", "0").set_option("restart-strategy.type", "exponential-delay");
     env.add_source("Steps", move |context| Steps::open(&sources, rate, context))
         .key_by(|step: &(u64, u64)| step.0)
         .aggregate(

@@ -41,7 +41,7 @@ impl Cluster<'_> {
     /// Carries out a statement, waits for its result, and prints that.
     pub(super) async fn execute(&self, statement: PlannedStatement) -> Result<Flow, Failure> {
         let format = self.arguments.output;
-        let executor = StatementExecutor { frontend: self, request: RequestId::random(), may_repeat: false, format };
+        let executor = StatementExecutor { frontend: self, request: RequestId::random(), format };
         let started = match executor.execute(statement).await {
             Ok(started) => started,
             Err(ExecuteError::Outdated) => return Ok(Flow::Repeat),

@@ -10,7 +10,7 @@ use perennial_commands::args::Format;
 use perennial_jobmanager::sql::{Started, Wait};
 use perennial_rpc::dispatcher::request::{self, SendRequest};
 use perennial_rpc::dispatcher::sql::{CatalogChange, CatalogOutcome, Output};
-use perennial_rpc::dispatcher::{Ask, DispatcherGateway, RequestError, query};
+use perennial_rpc::dispatcher::{DispatcherGateway, RequestError};
 use perennial_types::config::options::CHECKPOINTING_INTERVAL;
 use perennial_types::sql_catalog::Change;
 use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings};
@@ -23,7 +23,7 @@ use super::with_options;
 /// How often a change of the catalog is sent again while an earlier one is rolled out.
 pub(super) const BUSY_INTERVAL: Duration = Duration::from_millis(200);
 
-const NO_CHECKPOINTS: &str = "warning: execution.checkpointing.interval is 0, so the job cannot recover its state, and \
+const NO_CHECKPOINTS: &str = "warning: execution.checkpointing.interval is 0, so the job cannot resume after a failure, and \
     files and transactions are committed only when its input ends";
 
 /// Why a statement has not started.
@@ -73,8 +73,6 @@ pub(super) struct StatementExecutor<'a> {
     pub(super) frontend: &'a dyn Frontend,
     /// The id of a change of the catalog, so that its repetition changes nothing.
     pub(super) request: RequestId,
-    /// Whether an earlier leader may have submitted the statement's job. Otherwise the user is warned of duplicates in time to interrupt.
-    pub(super) may_repeat: bool,
     /// Decides how `SHOW JOBS` writes dates.
     pub(super) format: Format,
 }
@@ -134,20 +132,7 @@ impl StatementExecutor<'_> {
             frontend.warn(NO_CHECKPOINTS.to_owned());
         }
         let prepared = frontend.prepare(request).await?;
-        // By default, a job is named after its sink tables.
-        let name = &prepared.plan.graph.name;
-        let jobs = frontend.dispatcher().await?.ask(query::Jobs).await.unwrap_or_default();
-        let submit = || async { frontend.submit(Arc::clone(&prepared), restore_of(&config)?).await };
-        let own = if self.may_repeat { Some(submit().await?) } else { None };
-        let mut running = jobs.iter().filter(|other| Some(other.job) != own && !other.status.is_globally_terminal());
-        if let Some(other) = running.find(|other| other.name == *name) {
-            frontend.warn(format!(
-                "warning: a job named {name} is already running. If both run the same statement, each row is written \
-                 twice; to end the older job, run `perennial cancel {}`",
-                other.job
-            ));
-        }
-        if let Some(job) = own { Ok(job) } else { submit().await }
+        frontend.submit(prepared, restore_of(&config)?).await
     }
 
     /// Plans the job again for as long as the leader refuses it because the table's state needs an older plan.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use perennial_base::{BoxFuture, boxed};
 use perennial_client::{Prepared, submit_for_state};
 use perennial_commands::args::Format;
-use perennial_commands::sql::JOB;
+use perennial_commands::sql::{JOB, await_final_commit};
 use perennial_jobmanager::ArtifactHandle;
 use perennial_jobmanager::sql::{SessionState, Started, StatementRunner, SubmittedJob, Task, Wait};
 use perennial_rpc::dispatcher::request::{self, SendRequest};
@@ -104,12 +104,8 @@ impl Runner {
         (task.check_cancelled)()?;
         let query_job = matches!(planned.effect, Effect::Query { .. }).then(task.admit_query).transpose()?;
         let operation = Operation { runner: self, dispatcher, task, query_job, warnings: Mutex::default() };
-        let executor = StatementExecutor {
-            frontend: &operation,
-            request: operation.task.request,
-            may_repeat: true,
-            format: Format::Table,
-        };
+        let executor =
+            StatementExecutor { frontend: &operation, request: operation.task.request, format: Format::Table };
         let started = executor.execute(planned).await.map_err(|error| match error {
             ExecuteError::Outdated => retry(),
             ExecuteError::Request(error) => request_error(error),
@@ -212,6 +208,7 @@ impl Frontend for Operation<'_> {
             let request = self.task.request;
             if !savepoint {
                 self.dispatcher.cancel_job(job, request).await.map_err(request_error)?;
+                await_final_commit(self.dispatcher, job).await.into_iter().for_each(|line| self.warn(line));
                 return Ok(Started::Finished(Output::default()));
             }
             let stop = TakeSnapshot { job, request, kind: SnapshotKind::Suspend { drain }, directory };

@@ -20,8 +20,8 @@ use tokio::time::{Instant, sleep};
 use tokio_stream::StreamExt;
 
 use super::jars::Jars;
+use super::kept;
 use super::signals::StopSignals;
-use super::{kept, savepoint};
 use crate::args::{Format, Global, JobChoice, Restore, Run};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
@@ -35,12 +35,6 @@ pub(crate) async fn run(run: Run, global: &Global, config: &Configuration) -> Re
     let client = settings::client(global, config).await?;
     let restore = restore_settings(&run.restore, config)?;
     let (prepared, made) = connect_during(&client, Box::pin(prepare(&run.choice, global, config))).await?;
-    if let Some(RestoreSettings { path, allow_non_restored: true, .. }) = &restore {
-        // The cluster may be able to read a savepoint that this machine cannot.
-        if savepoint::warn_of_dropped_output(path, &prepared.plan.graph, global, config).await.is_err() {
-            eprintln!("warning: {path} cannot be read on this machine, so it is not checked for uncommitted output");
-        }
-    }
     let job = submit_with_savepoint(&client, &prepared, restore, config).await?;
     drop(made);
     let format = run.output.format;

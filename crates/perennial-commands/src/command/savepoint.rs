@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_client::{Prepared, Unavailable};
 use perennial_coordination::checkpoint::{
-    OperatorFit, Taken, Values, adapt, compare, differences, dropped_transactions, older_plan,
+    OperatorFit, Taken, Values, adapt, check_output, compare, differences, older_plan,
 };
 use perennial_state::{
     EncodedMetadata, METADATA_FILE, MetadataError, Places, StateHeader, check_files, copy_files, read_metadata,
     stand_alone, write_metadata,
 };
+use perennial_types::config::ConfigValue;
+use perennial_types::config::options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT;
 use perennial_types::{CheckpointMetadata, Configuration, Home, JobGraph, OperatorId, SnapshotKind, error_chain};
 use serde::Serialize;
 
@@ -63,30 +65,6 @@ async fn graph_for(taken: &Taken<'_>, prepared: &Prepared, config: &Configuratio
 
 fn warn(taken: &Taken<'_>, graph: &JobGraph) {
     differences(taken, graph).iter().for_each(|difference| eprintln!("warning: {}", difference.text));
-    warn_of_transactions(taken, graph);
-}
-
-/// Names the sinks whose uncommitted output is dropped by a job that starts from this savepoint.
-pub(super) async fn warn_of_dropped_output(
-    path: &str,
-    graph: &JobGraph,
-    global: &Global,
-    config: &Configuration,
-) -> Result<(), Failure> {
-    let (places, place) = (places(path, global, config).await?, directory(path)?);
-    let read = move || read_metadata(&places, &place).map_err(|error| Failure::new(Exit::Refused, error));
-    let metadata = blocking(read).await?.metadata;
-    warn_of_transactions(&Taken { metadata: &metadata, keyed: &[] }, graph);
-    Ok(())
-}
-
-fn warn_of_transactions(taken: &Taken<'_>, graph: &JobGraph) {
-    for uid in dropped_transactions(taken, graph) {
-        eprintln!(
-            "warning: the removed sink `{uid}` may have uncommitted output, which this job does not commit; end the old \
-             job with `perennial stop` first, after restoring it if it was cancelled or has failed"
-        );
-    }
 }
 
 /// The location of a savepoint, given that of its directory or its metadata.
@@ -293,7 +271,12 @@ async fn check(
     let taken = Taken { metadata: &metadata, keyed: &keyed };
     let mut graph = graph_for(&taken, &prepared, config).await?;
     let fits = compare(&taken, &graph);
-    let adapted = adapt(&taken, &mut graph, allow_non_restored);
+    let mut adapted = adapt(&taken, &mut graph, allow_non_restored);
+    let inexact = STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key;
+    let accepted = graph.config.get(inexact).or(prepared.request.config.get(inexact));
+    if adapted.is_ok() && accepted.and_then(|value| <bool as ConfigValue>::parse(value)) != Some(true) {
+        adapted = check_output(&taken, &graph);
+    }
     let lines: Vec<[String; 4]> = fits.iter().map(fate).collect();
     let operator = |[uid, taken, wanted, fate]: &[String; 4]| serde_json::json!({ "uid": uid, "taken": taken, "now": wanted, "state": fate });
     let operators: Vec<_> = lines.iter().map(operator).collect();

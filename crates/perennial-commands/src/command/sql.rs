@@ -9,6 +9,7 @@ use perennial_types::config::options;
 use perennial_types::frozen_text::is_parallelism_warning;
 use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings};
 
+pub use super::cancel::await_final_commit;
 pub use super::deployment::delete::{jobs_of, slots_of_failure, uncommitted_output};
 pub use super::run::say_what_it_waits_for as detach;
 use super::{run, savepoint, take};
@@ -100,6 +101,7 @@ pub async fn wait(client: &Client, job: JobId) -> Result<Exit, Failure> {
 pub async fn cancel(client: &Client, job: String) -> Result<(), Failure> {
     let job = JobName::from(job).find(client).await?;
     client.cancel_job(job, RequestId::random()).await?;
+    await_final_commit(client, job).await.iter().for_each(|line| eprintln!("{line}"));
     eprintln!("Cancelled job {job}.");
     Ok(())
 }

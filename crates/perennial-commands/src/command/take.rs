@@ -55,11 +55,12 @@ fn savepoint_completed(path: &str) -> Vec<String> {
 pub(crate) async fn before_cancel(
     client: &Client,
     job: JobId,
+    request: RequestId,
     directory: Option<String>,
     format: Format,
 ) -> Result<Option<String>, Failure> {
     let directory = directory.as_deref().map(location).transpose()?;
-    let (words, request) = (savepoint_words(job, false), RequestId::random());
+    let words = savepoint_words(job, false);
     if format.is_for_people() {
         words.intro.iter().try_for_each(output::line)?;
     }

@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use perennial_types::config::options::STATE_RECOVERY_IGNORE_UNCLAIMED;
+use perennial_types::config::options::{STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT, STATE_RECOVERY_IGNORE_UNCLAIMED};
 use perennial_types::layout::{OlderPlan, REQUESTS, TRANSACTIONS, Unreadable, WrittenState};
 use perennial_types::{
     CheckpointId, CheckpointMetadata, ExecutionAttemptId, JobGraph, JobVertex, MaxParallelism, OperatorId,
     OperatorInfo, PreparedOutput, VertexSnapshot,
 };
 
-use super::assign::taken_with;
+use super::assign::{is_watermarks, taken_with};
 use super::changes::{Moves, Severity, compute_the_same, differences};
 use super::migrate::{has_same_numbered_uids, older_plan, own_id};
 
@@ -143,6 +143,17 @@ pub enum CannotRestore {
         /// The sink.
         uid: String,
     },
+    /// The job lacks sinks whose transactions nobody else would commit.
+    #[error(
+        "it may hold uncommitted rows of {}, which the job does not have. To commit them, end the old job with \
+         `perennial stop`, after restoring it if it has ended, and start from that savepoint; a deployment does so \
+         itself once its old version runs. To drop them, set {}=true",
+        named(sinks), STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key
+    )]
+    DroppedOutput {
+        /// Uids of the sinks.
+        sinks: Vec<String>,
+    },
     /// The job has to be planned again, which clients do themselves.
     #[error("the snapshot holds the state of {}; add the job argument {plan} to keep that plan", described(*plan))]
     OlderPlan {
@@ -172,6 +183,10 @@ impl CannotRestore {
             Self::Unsound { differences } => (
                 format!("{}. The results would be wrong", listed(differences)),
                 format!("to compute everything again, {again}"),
+            ),
+            Self::DroppedOutput { sinks } => (
+                format!("{} may have uncommitted rows, which the changed query would drop", named(sinks)),
+                "RESUME the table first".to_owned(),
             ),
             Self::PendingTransactions { uid } => (
                 format!("the sink `{uid}` may have uncommitted rows, which the changed query would drop"),
@@ -253,7 +268,9 @@ impl Taken<'_> {
     fn operators(&self) -> BTreeMap<OperatorId, (&VertexSnapshot, Option<&OperatorInfo>)> {
         let mut operators = BTreeMap::new();
         for vertex in &self.metadata.vertices {
-            for operator in vertex.subtasks.iter().flat_map(|subtask| &subtask.operators) {
+            for operator in
+                vertex.subtasks.iter().flat_map(|subtask| &subtask.operators).filter(|it| !is_watermarks(it))
+            {
                 let info = vertex.operators.iter().find(|info| info.id == operator.operator);
                 operators.insert(operator.operator, (vertex, info));
             }
@@ -406,19 +423,22 @@ fn check_pending_records(taken: &Taken<'_>, graph: &JobGraph) -> Result<(), Cann
     Ok(())
 }
 
-/// The uids of the removed sinks whose transactions in this checkpoint may be uncommitted. The job would never commit them.
-pub fn dropped_transactions(taken: &Taken<'_>, graph: &JobGraph) -> Vec<String> {
+/// Refuses a job that lacks a sink whose transactions in this checkpoint may be uncommitted. To skip state is not to drop output.
+pub fn check_output(taken: &Taken<'_>, graph: &JobGraph) -> Result<(), CannotRestore> {
     if is_committed(taken.metadata) {
-        return Vec::new();
+        return Ok(());
     }
-    let operators = taken.operators();
-    let is_pending = |id| {
-        operators.get(&id).is_some_and(|(vertex, info)| {
-            info.is_some_and(OperatorInfo::has_transactions) && list_length(vertex, id) > 0
-        })
-    };
-    let removed = compare(taken, graph).into_iter().filter(|fit| fit.wanted.is_none());
-    removed.filter(|fit| is_pending(fit.operator)).map(|fit| fit.uid).collect()
+    let pending = sinks_with_transactions(taken.metadata);
+    let mut removed = compare(taken, graph);
+    removed.retain(|fit| fit.wanted.is_none() && pending.iter().any(|sink| sink.id == fit.operator));
+    let sinks = Vec::from_iter(removed.into_iter().map(|fit| fit.uid));
+    if sinks.is_empty() { Ok(()) } else { Err(CannotRestore::DroppedOutput { sinks }) }
+}
+
+/// The sinks that have a transaction in this checkpoint.
+pub(crate) fn sinks_with_transactions(metadata: &CheckpointMetadata) -> Vec<&OperatorInfo> {
+    let operators = metadata.vertices.iter().flat_map(|vertex| vertex.operators.iter().map(move |it| (vertex, it)));
+    operators.filter(|(vertex, it)| it.has_transactions() && list_length(vertex, it.id) > 0).map(|(_, it)| it).collect()
 }
 
 fn is_committed(metadata: &CheckpointMetadata) -> bool {
@@ -601,7 +621,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_sink_is_named_if_its_transactions_may_be_uncommitted() {
+    fn a_removed_sink_is_refused_if_its_transactions_may_be_uncommitted() {
         let (checkpoint, stop) = (SnapshotKind::Checkpoint, SnapshotKind::Suspend { drain: false });
         for (state, kind, elements, successor, expected) in [
             (TRANSACTIONS, checkpoint, 1, "other", "sink"),
@@ -614,8 +634,10 @@ mod tests {
             before.vertices[0].operators[0].states = vec![StateLayout::opaque(state)];
             let mut metadata = CheckpointMetadata { kind, ..savepoint(&before, false) };
             metadata.vertices[0].subtasks[0].operators[0].list = vec![Vec::new(); elements];
-            let dropped = dropped_transactions(&Taken { metadata: &metadata, keyed: &[] }, &job(&[(successor, None)]));
-            assert_eq!(dropped.concat(), expected, "{elements} {state} of {kind:?} for {successor}");
+            let refusal = check_output(&Taken { metadata: &metadata, keyed: &[] }, &job(&[(successor, None)])).err();
+            let expected =
+                (!expected.is_empty()).then(|| CannotRestore::DroppedOutput { sinks: vec![expected.to_owned()] });
+            assert_eq!(refusal, expected, "{elements} {state} of {kind:?} for {successor}");
         }
     }
 

@@ -1,4 +1,4 @@
-//! Which sinks have to commit their output before a deployment's job ends, and how a deletion ends that job.
+//! Which sinks have to commit their output before a deployment's job ends, and how a deletion or a cancellation ends a job.
 
 use std::time::Duration;
 
@@ -9,8 +9,9 @@ use perennial_types::{JobId, JobStatus, OperatorInfo, RequestId};
 
 use super::{JobState, Observed, RequestState, Step};
 
-/// How long a deletion waits for the sinks. It is below the default of `client.timeout`, so that the command succeeds either way.
-const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a deletion or a cancellation waits for the sinks. It is below the default of `client.timeout`, so that the command
+/// succeeds either way.
+pub const FINAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether a version starts from the latest state.
 pub(super) fn continues_state(version: &Version) -> bool {
@@ -54,16 +55,44 @@ pub fn deletion_request(job: JobId) -> RequestId {
 
 /// The next step for the live job of a deployment that is being deleted.
 pub(super) fn end_deleted_job(job: &JobState, observed: &Observed) -> Step {
-    let is_running = job.status == JobStatus::Running;
-    let waited = observed.requested_ms.map(|since| Duration::from_millis(observed.now_ms.abs_diff(since)));
-    let can_wait = waited.is_none_or(|waited| waited < DELETION_TIMEOUT);
+    let waited = Duration::from_millis(observed.requested_ms.map_or(0, |since| observed.now_ms.abs_diff(since)));
     match observed.request {
-        RequestState::Absent if is_running && !observed.pending_sinks.is_empty() => {
+        RequestState::Absent if job.status == JobStatus::Running && !observed.pending_sinks.is_empty() => {
             Step::Stop { job: job.id, request: deletion_request(job.id), successor: None }
         }
-        RequestState::Pending if is_running && can_wait => Step::Wait,
-        // The job restarts until its sinks have committed.
-        RequestState::Completed(_) if can_wait => Step::Wait,
+        _ if awaits_final_commit(job.status, &observed.request, waited) => Step::Wait,
         _ => Step::Cancel { job: job.id, successor: None },
+    }
+}
+
+/// Whether a job that has to end may still commit the final checkpoint that was requested `waited` ago. Otherwise it is cancelled, and
+/// retains its last checkpoint.
+pub fn awaits_final_commit(status: JobStatus, request: &RequestState, waited: Duration) -> bool {
+    let can_commit = match request {
+        RequestState::Pending => status == JobStatus::Running,
+        // The job restarts until its sinks have committed.
+        RequestState::Completed(_) => true,
+        _ => false,
+    };
+    can_commit && waited < FINAL_COMMIT_TIMEOUT
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_final_commit_is_awaited_while_it_can_succeed_and_only_until_its_deadline() {
+        let (running, restarting, soon) = (JobStatus::Running, JobStatus::Restarting, Duration::from_secs(1));
+        for (status, request, waited, expected) in [
+            (running, RequestState::Pending, soon, true),
+            (restarting, RequestState::Completed(None), soon, true),
+            (restarting, RequestState::Pending, soon, false),
+            (running, RequestState::Failed(String::new()), soon, false),
+            (running, RequestState::Pending, FINAL_COMMIT_TIMEOUT, false),
+            (restarting, RequestState::Completed(None), FINAL_COMMIT_TIMEOUT, false),
+        ] {
+            assert_eq!(awaits_final_commit(status, &request, waited), expected, "{status} {request:?} {waited:?}");
+        }
     }
 }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use perennial_types::config::options::RESTART_STRATEGY;
+use perennial_types::config::{ConfigValue, RestartStrategyType};
 use perennial_types::{ExceptionKind, ExecutionAttemptId, ExecutionState, JobStatus, TaskManagerId, WaitCause};
 
 use super::exceptions::Failure;
@@ -33,7 +35,7 @@ impl Job {
     pub(super) fn fail_regions(
         &mut self,
         regions: &BTreeSet<usize>,
-        failure: Failure,
+        mut failure: Failure,
         now_ms: u64,
         out: &mut Vec<Effect>,
     ) {
@@ -44,6 +46,9 @@ impl Job {
                 self.add_cause(&failure.cause);
             }
             return;
+        }
+        if failure.kind == FailureKind::Move && self.must_not_start_over() {
+            failure.kind = FailureKind::Loss;
         }
         // The executor that a new TaskManager refuses to adopt is a loss too.
         if failure.kind != FailureKind::Task {
@@ -102,6 +107,13 @@ impl Job {
             }
             Decision::Suppress { reason } => self.fail_for(&failure, format!("{cause}; {reason}"), now_ms, out),
         }
+    }
+
+    /// Whether moved tasks would lose their state, and the job's own options forbid restarts. The leader sets that option for an
+    /// unbounded job without checkpoints.
+    fn must_not_start_over(&self) -> bool {
+        let strategy = self.graph.config.get(RESTART_STRATEGY.key).and_then(|it| RestartStrategyType::parse(it));
+        !self.checkpoints.are_taken() && strategy == Some(RestartStrategyType::None)
     }
 
     /// Counts the restart of a job that has not been RUNNING since its last one, so that no change of its status counts it. As in the

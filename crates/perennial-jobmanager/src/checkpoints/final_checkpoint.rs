@@ -1,9 +1,9 @@
-//! The checkpoint with which a deployment stops a job, so that the job's sinks commit all their output.
+//! The checkpoint with which a deployment or a cancellation stops a job, so that the job's sinks commit all their output.
 //!
 //! To the coordinator and the tasks it is a stop. To the log and the storage it is a full checkpoint, so it is retained, followed after
 //! a restore and deleted like any other.
 
-use perennial_meta::{DesiredState, ReadError, SnapshotOutcome, StateReader};
+use perennial_meta::{CompletedCheckpoint, DesiredState, ReadError, SnapshotOutcome, StateReader};
 use perennial_types::{CheckpointId, JobId, JobStatus, OperatorInfo, RequestId, SnapshotKind, SnapshotRequest};
 
 /// Marks the request. Only savepoints use their salt, and the log cannot gain a kind while older members read it.
@@ -58,4 +58,29 @@ pub(crate) fn transactional_sinks(state: &StateReader, job: JobId) -> Result<Vec
 pub(crate) fn pending_sinks(state: &StateReader, job: JobId) -> Result<Vec<OperatorInfo>, ReadError> {
     let has_finished = state.job_head(job)?.is_some_and(|head| head.status == JobStatus::Finished);
     if has_finished || committed(state, job)?.is_some() { Ok(Vec::new()) } else { transactional_sinks(state, job) }
+}
+
+/// The newest checkpoint or savepoint that a job has taken itself.
+pub(crate) fn newest_snapshot(state: &StateReader, job: JobId) -> Result<Option<CompletedCheckpoint>, ReadError> {
+    let restored = state.checkpoint_head(job)?.and_then(|head| head.restored).map(|from| from.checkpoint);
+    Ok(state.checkpoints(job)?.pop().filter(|newest| Some(newest.id) != restored))
+}
+
+/// The snapshots whose output a later job has taken over: it has started from one, and has its own since or has finished.
+pub(crate) fn continued_locations(state: &StateReader) -> Result<Vec<String>, ReadError> {
+    let mut locations = Vec::new();
+    for head in state.job_heads()? {
+        let Some(from) = state.checkpoint_head(head.job)?.and_then(|it| it.restored) else { continue };
+        if state.checkpoint_ids(head.job).last() > Some(&from.checkpoint) || pending_sinks(state, head.job)?.is_empty()
+        {
+            locations.push(from.location);
+        }
+    }
+    Ok(locations)
+}
+
+/// Whether a job may have uncommitted output that only its newest checkpoint holds. A later savepoint would hold it too.
+pub(crate) fn has_output_in_checkpoint(state: &StateReader, job: JobId) -> Result<bool, ReadError> {
+    let is_checkpoint = newest_snapshot(state, job)?.is_some_and(|newest| !newest.kind.is_savepoint());
+    Ok(is_checkpoint && !pending_sinks(state, job)?.is_empty())
 }

@@ -16,7 +16,7 @@ use perennial_types::{JobId, RequestId};
 use super::{Deployments, refused, secrets};
 use crate::dispatcher::snapshots::savepoint_at;
 use crate::error::{unexpected, unreadable, unwritten};
-use crate::settings::sql_defaults;
+use crate::settings::job_defaults;
 use crate::tasks::to_the_end;
 
 /// Every statement is planned against the whole catalog.
@@ -111,7 +111,7 @@ impl Deployments {
                     // A suspended table stays suspended.
                     spec.state = current.spec.state;
                 }
-                self.settings.default_to_checkpoints(&spec.plan, &mut spec.graph, sql_defaults::Origin::Deployment);
+                self.settings.add_job_defaults(&spec.plan, &mut spec.graph, job_defaults::Origin::Deployment);
                 (name, *spec)
             }
             Change::Rebuild { specs, is_forced } => {

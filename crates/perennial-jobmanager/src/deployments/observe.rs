@@ -4,7 +4,7 @@ use perennial_base::unix_ms;
 use perennial_coordination::deployment::{
     JobState, Observed, RequestState, deletion_request, latest_state, rebuild_progress,
 };
-use perennial_meta::{ReadError, SnapshotOutcome, StateReader};
+use perennial_meta::{ReadError, RequestedSnapshot, SnapshotOutcome, StateReader};
 use perennial_types::deployment::RolloutPhase;
 use perennial_types::deployment::record::{Deployment, Rollout};
 use perennial_types::{ExceptionKind, JobId, JobStatus, OperatorInfo, RequestId, RescaleStep, SnapshotKind};
@@ -116,12 +116,15 @@ pub(crate) fn unverified_jobs(state: &StateReader) -> Result<Vec<JobId>, ReadErr
 fn snapshot(state: &StateReader, job: JobId, request: RequestId) -> Result<(RequestState, Option<u64>), ReadError> {
     let known = state.snapshot_requests(job)?.into_iter().find(|known| known.request.request == request);
     let at_ms = known.as_ref().map(|known| known.at_ms);
-    let state = known.map_or(RequestState::Absent, |known| match known.outcome {
+    Ok((known.map_or(RequestState::Absent, request_state), at_ms))
+}
+
+pub(crate) fn request_state(known: RequestedSnapshot) -> RequestState {
+    match known.outcome {
         None => RequestState::Pending,
         Some(SnapshotOutcome::Completed { location, .. }) => RequestState::Completed(Some(location)),
         Some(SnapshotOutcome::Failed { reason }) => RequestState::Failed(reason),
-    });
-    Ok((state, at_ms))
+    }
 }
 
 fn rescale(state: &StateReader, job: JobId, request: RequestId) -> Result<RequestState, ReadError> {

@@ -12,7 +12,7 @@ use perennial_types::sql_catalog::Catalog;
 
 use super::catalog::{Decision, changed_options, check_entry};
 use super::{Deployments, refused};
-use crate::settings::sql_defaults;
+use crate::settings::job_defaults;
 
 impl Deployments {
     pub(super) async fn plan_rebuild(
@@ -49,7 +49,7 @@ impl Deployments {
         let entry = spec.table.clone().ok_or_else(|| refused("only a materialized table can be rebuilt"))?;
         check_entry(catalog, &entry)?;
         let name = entry.name.to_string();
-        self.settings.default_to_checkpoints(&spec.plan, &mut spec.graph, sql_defaults::Origin::Deployment);
+        self.settings.add_job_defaults(&spec.plan, &mut spec.graph, job_defaults::Origin::Deployment);
         if self.checkpoint_interval(&spec).is_none() {
             return Err(refused(format!("`{name}` needs checkpoints; give it a FRESHNESS")));
         }

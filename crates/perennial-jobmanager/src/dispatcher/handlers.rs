@@ -47,7 +47,7 @@ pub(super) async fn handle(
             })
         }
         AnyRequest::Cancel(request::Cancel(job, id)) => {
-            AnyResponse::Cancel(split_unavailable(dispatcher()?.cancel(job, id).await)?)
+            AnyResponse::Cancel(split_unavailable(dispatcher()?.commit_and_cancel(job, id).await)?)
         }
         AnyRequest::Snapshot(request::Snapshot(take)) => {
             AnyResponse::Snapshot(split_unavailable(dispatcher()?.request_snapshot(take).await)?)

@@ -30,7 +30,7 @@ use crate::job_master::masters::JobMasterHandle;
 use crate::job_master::{About, JobMaster};
 use crate::leader::Awaited;
 use crate::settings::{
-    checkpointing, default_to_incremental, needs_backed_up_checkpoint, restart_policy, sql_defaults,
+    checkpointing, default_to_incremental, job_defaults, needs_backed_up_checkpoint, restart_policy,
 };
 
 /// Time for an object store to complete the requests that an executor had sent when it ended.
@@ -182,7 +182,7 @@ impl Dispatcher {
         let seed = u64::from_le_bytes(*job_id.as_bytes().first_chunk().unwrap_or(&[0; 8]));
         let policy = restart_policy(&config, checkpointing.when.interval.is_some());
         let strategy = RestartStrategy::new(policy, exceptions.memory, seed)
-            .with_attempts_without_progress(sql_defaults::attempts_without_progress(&config));
+            .with_attempts_without_progress(job_defaults::attempts_without_progress(&config));
         let job = Job::recover(record.graph, self.settings.patience, strategy, checkpointing.when, known);
         let mut job = job.with_exceptions(exceptions.entries, self.settings.exceptions_kept as usize);
         if unverified.contains(&job_id) {

@@ -60,7 +60,7 @@ fn logged_snapshots(dispatcher: &Dispatcher) -> Result<(Snapshots, Scan), ReadEr
         awaiting_takeover: BTreeSet::new(),
     };
     scan.add_directories(&settings.cluster_options);
-    let mut snapshots = Snapshots::new();
+    let (mut snapshots, continued) = (Snapshots::new(), checkpoints::final_checkpoint::continued_locations(&state)?);
     for record in state.jobs()? {
         let job = record.job;
         scan.add_directories(&settings.effective_config(&record.plan, &record.graph));
@@ -84,7 +84,7 @@ fn logged_snapshots(dispatcher: &Dispatcher) -> Result<(Snapshots, Scan), ReadEr
             let mut snapshot = RetainedSnapshot::new(completed.location, job, completed.at_ms, completed.bytes);
             snapshot.is_savepoint = completed.kind.is_savepoint();
             snapshot.job_name = Some(record.graph.name.clone());
-            if Some(completed.id) == newest {
+            if Some(completed.id) == newest && !continued.contains(&snapshot.location) {
                 snapshot.uncommitted_sinks = pending.iter().map(|sink| sink.uid.clone()).collect();
             }
             if !snapshot.is_savepoint {

@@ -49,14 +49,10 @@ impl JobMaster {
         newest.map(|newest| newest.location.clone())
     }
 
-    /// Whether the job ends with output that only a restore can commit, while the deployment that would pin it is being deleted.
+    /// Whether the job ends with output that only a restore of its checkpoint can commit. In doubt, it does.
     fn leaves_uncommitted_output(&self) -> bool {
-        let (state, job) = (self.meta.state(), self.about.job);
-        let is_deleted =
-            state.deployments().is_ok_and(|all| all.iter().any(|it| it.is_deleting && it.job == Some(job)));
-        is_deleted
-            && !self.job.has_finished()
-            && final_checkpoint::pending_sinks(&state, job).is_ok_and(|it| !it.is_empty())
+        !self.job.has_finished()
+            && final_checkpoint::has_output_in_checkpoint(&self.meta.state(), self.about.job).unwrap_or(true)
     }
 
     /// Splits off the commands that precede the intent's last entry.

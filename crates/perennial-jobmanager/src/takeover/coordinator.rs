@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::{Finding, Phase, Takeover};
-use crate::checkpoints::{self, Observer, Verdict};
+use crate::checkpoints::{self, Check, Observer, Verdict};
 use crate::deployments::{Deployments, FollowError, OnUnreadable};
 use crate::error::{unreadable, unwritten};
 use crate::job_master::masters::Masters;
@@ -277,8 +277,8 @@ impl TakeoverCoordinator {
         let Some(path) = location else { return Ok(None) };
         // The job's own checkpoint may have been restored with state for which it has no operator.
         let restore = RestoreSettings { path, allow_non_restored: true, claim: ClaimMode::NoClaim };
-        let restored =
-            checkpoints::open_restored(places, &restore, &mut record.graph).map_err(|error| error_chain(&error))?;
+        let restored = checkpoints::open_restored(places, &restore, &mut record.graph, Check::StateOnly)
+            .map_err(|error| error_chain(&error))?;
         // An external directory has the original's newest checkpoint. The backup has only one from its own time.
         if let Some(interval) = self.settings.checkpointing(&record.plan, &record.graph).when.interval
             && Home::of(&restored.location) == Home::Cluster

@@ -36,6 +36,8 @@ pub(crate) fn config(dir: &TempDir, options: &[(&str, &str)]) -> Configuration {
         ("jobmanager.rpc.address", "127.0.0.1"),
         ("jobmanager.bind-host", "127.0.0.1"),
         ("jobmanager.rpc.port", "0"),
+        // Fake tasks answer checkpoints only in the tests that set an interval.
+        ("execution.checkpointing.interval", "0"),
         ("jobmanager.data-dir", data_dir.to_str().expect("temporary paths are text")),
     ];
     // A later value of the same origin replaces an earlier one.
@@ -91,7 +93,7 @@ pub(crate) async fn try_upload(
     Ok(digest)
 }
 
-/// A job of two vertices with this parallelism.
+/// A bounded job of two vertices with this parallelism.
 pub(crate) fn job(artifact: ArtifactDigest, parallelism: u32) -> SubmitJob {
     let vertex = |number: u8, name: &str| JobVertex {
         id: VertexId::from_bytes([number; 16]),
@@ -112,7 +114,7 @@ pub(crate) fn job(artifact: ArtifactDigest, parallelism: u32) -> SubmitJob {
             vertices: vec![vertex(1, "Source: lines"), vertex(2, "Sink: counts")],
             edges: Vec::new(),
             structural_hash: 1,
-            config: BTreeMap::new(),
+            config: BTreeMap::from([("pipeline.bounded".to_owned(), "true".to_owned())]),
         },
         restore: None,
     }

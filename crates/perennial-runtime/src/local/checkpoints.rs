@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use perennial_coordination::checkpoint::{
-    self, CheckpointRecord, Coordinator, Snapshot, StoredCheckpoint, Taken, adapt,
+    self, CheckpointRecord, Coordinator, Snapshot, StoredCheckpoint, Taken, adapt, check_output,
 };
 use perennial_state::{
     EncodedMetadata, Kept, MetadataError, Places, StateHeader, check_files, copy_as_savepoint, note_output,
@@ -79,6 +79,9 @@ impl Checkpoints {
         let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();
         let taken = Taken { metadata: &metadata, keyed: &keyed };
         adapt(&taken, graph, config.get(&options::STATE_RECOVERY_IGNORE_UNCLAIMED))?;
+        if !config.get(&options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT) {
+            check_output(&taken, graph)?;
+        }
         // Checkpoints in a temporary directory go with the job, so they replace nothing.
         let is_claimed =
             self.directory.is_some() && config.get(&options::STATE_RECOVERY_CLAIM_MODE) == ClaimMode::Claim;

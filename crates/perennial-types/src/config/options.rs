@@ -45,7 +45,9 @@ options! {
          group of `jobmanager.raft.peers`. A JobManager that is not in that list always waits to be added.";
     JOBMANAGER_DATA_DIR: Option<String> = "jobmanager.data-dir", "",
         "Directory of the cluster's metadata (the Raft log and its state) and the uploaded job executables. By \
-         default, a directory below `process.working-dir`.";
+         default, `jobmanager-PORT` below `process.working-dir` or `io.tmp.dirs` if one of them is set, else below \
+         `$XDG_STATE_HOME/perennial` (`~/.local/state/perennial`, or `/var/lib/perennial` for root). Metadata that \
+         is already in `/tmp/perennial` stays in use.";
     JOBMANAGER_DATA_DIR_MIN_FREE_SPACE: ByteSize = "jobmanager.data-dir.min-free-space", "64 mb",
         "Free space that a JobManager needs on the disk of its data directory. With less, it accepts no new jobs and \
          job executables, and transfers its leadership. 0 allows it to fill the disk.";
@@ -100,7 +102,8 @@ options! {
         "Directory or URI for archives of ended jobs, which a history server shows. The leader writes an archive when \
          a job ends. Without this option it writes none.";
     PROCESS_WORKING_DIR: Option<String> = "process.working-dir", "",
-        "Directory for the files that a process keeps. By default, a directory below `io.tmp.dirs`.";
+        "Directory for the files that a process keeps. By default, a directory below `io.tmp.dirs`, except for \
+         `jobmanager.data-dir`.";
     IO_TMP_DIRS: String = "io.tmp.dirs", "/tmp",
         "Directory for temporary files.";
     PARALLELISM_DEFAULT: NonZeroU32 = "parallelism.default", "1",
@@ -215,6 +218,10 @@ options! {
          task of its own.";
     PIPELINE_NAME: Option<String> = "pipeline.name", "",
         "Name of the job in listings. By default, the name that the job's program gives it.";
+    PIPELINE_ALLOW_DUPLICATE: bool = "pipeline.allow-duplicate", "false",
+        "If true, an unbounded job may start although a running job writes the same rows to the same output.";
+    PIPELINE_BOUNDED: bool = "pipeline.bounded", "false",
+        "Whether all sources of a job are declared to end. The job sets this option itself.";
     PIPELINE_MAX_PARALLELISM: i32 = "pipeline.max-parallelism", "-1",
         "Number of key groups of operators that do not set their own, which is also their highest parallelism. -1 \
          derives it from the parallelism.";
@@ -248,8 +255,8 @@ options! {
 
     // --- checkpoints
     CHECKPOINTING_INTERVAL: Option<Duration> = "execution.checkpointing.interval", "",
-        "Time from the start of one checkpoint of a job to the start of the next. Without it, or with 0, \
-         checkpointing is disabled.";
+        "Time from the start of one checkpoint of a job to the start of the next. The default is 10 s on a cluster and in \
+         SQL; a Rust job that runs locally has none. 0 disables checkpoints.";
     CHECKPOINTING_TIMEOUT: Duration = "execution.checkpointing.timeout", "10 min",
         "Time after which a checkpoint in progress is aborted.";
     CHECKPOINTING_MIN_PAUSE: Duration = "execution.checkpointing.min-pause", "0 ms",
@@ -268,7 +275,8 @@ options! {
     CHECKPOINTING_EXTERNALIZED: ExternalizedCheckpointRetention = "execution.checkpointing.externalized-checkpoint-retention", "DELETE_ON_CANCELLATION",
         "Which jobs retain their newest checkpoints when they end. `DELETE_ON_CANCELLATION`: jobs that failed. \
          `RETAIN_ON_CANCELLATION`: jobs that failed or were cancelled. `NO_EXTERNALIZED_CHECKPOINTS`: none. The user \
-         owns these checkpoints, and Perennial does not delete them. A job that cannot start always retains them.";
+         owns these checkpoints, and Perennial does not delete them. A job that cannot start, or that ends with \
+         uncommitted output, always retains them.";
     CHECKPOINTING_INCREMENTAL: bool = "execution.checkpointing.incremental", "false",
         "If true, a checkpoint writes only the keyed state that has changed since the previous checkpoint. If \
          false, it writes all of it. The default is true if `execution.checkpointing.dir` is not set.";
@@ -305,7 +313,8 @@ options! {
          false, a job does not start from such state.";
     STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT: bool = "execution.state-recovery.accept-inexact-output", "false",
         "Applies when a job is restored from a savepoint or checkpoint and the data in its sinks' target systems has \
-         changed since. If true, the job continues although its output will have missing records or duplicates, and \
+         changed since, or the job would drop or skip the uncommitted output of an earlier one. If true, the job \
+         continues although its output will have missing records or duplicates, and \
          logs what is affected. If false, the job fails before it writes anything.";
     STATE_RECOVERY_CLAIM_MODE: ClaimMode = "execution.state-recovery.claim-mode", "NO_CLAIM",
         "Owner of the files that a job starts from, as with `--claimMode`. `NO_CLAIM`: the user. `CLAIM`: the job, \
@@ -350,13 +359,14 @@ options! {
     // --- restarts
     RESTART_STRATEGY: Option<RestartStrategyType> = "restart-strategy.type", "",
         "Decides if and when a job restarts after a failure. If unset, a job with checkpoints restarts as with \
-         `exponential-delay`, but usually at once if a process or machine was lost; a job without checkpoints \
-         restarts only after such a loss, and fails if a task fails.";
+         `exponential-delay`, but usually at once if a process or machine was lost. Without checkpoints, a bounded \
+         job restarts only after such a loss, and an unbounded job never restarts.";
     RESTART_ATTEMPTS_WITHOUT_PROGRESS: Option<u32> = "restart-strategy.attempts-without-progress", "",
         "Restarts in a row that failed tasks may cause on a cluster; one more failure fails the job. A checkpoint \
          in which a source has advanced, 1 s or more after a restart, resets the count. Lost processes and machines do not \
          count. The default is 5 for a bounded SQL job without a checkpoint interval and without `restart-strategy` \
-         options; deployments and other jobs have no limit.";
+         options, and 0 for a Rust job without an interval and without a strategy. Deployments and other jobs have \
+         no limit.";
     RESTART_FIXED_DELAY_ATTEMPTS: u32 = "restart-strategy.fixed-delay.attempts", "1",
         "Restarts allowed with `fixed-delay`; the next failure fails the job.";
     RESTART_FIXED_DELAY_DELAY: Duration = "restart-strategy.fixed-delay.delay", "1 s",

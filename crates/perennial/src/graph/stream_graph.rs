@@ -22,6 +22,14 @@ pub(crate) struct StreamGraph {
     pub(crate) edges: Vec<StreamEdge>,
 }
 
+impl StreamGraph {
+    /// Whether all its sources are declared to end. An enumerator ends before its readers do.
+    pub(crate) fn is_bounded(&self) -> bool {
+        let mut sources = self.nodes.iter().filter(|node| node.kind == NodeKind::Source && node.enumerates.is_none());
+        sources.all(|source| source.is_bounded)
+    }
+}
+
 /// One transformation.
 #[derive(Debug, Clone)]
 pub(crate) struct StreamNode {
@@ -34,6 +42,8 @@ pub(crate) struct StreamNode {
     pub(crate) uid: Option<String>,
     /// The operator whose splits it enumerates: without a uid of its own it has one that follows from that one's.
     pub(crate) enumerates: Option<NodeId>,
+    /// Whether it is a source that is declared to end.
+    pub(crate) is_bounded: bool,
     /// The watermark group of an operator that assigns aligned watermarks.
     pub(crate) alignment: Option<AlignmentSettings>,
     /// Version of the schema of its state.

@@ -24,6 +24,7 @@ impl Sketch {
             states: Vec::new(),
             migrations: Vec::new(),
             enumerates: None,
+            is_bounded: false,
             alignment: None,
             state_version: 0,
             parallelism: 2,

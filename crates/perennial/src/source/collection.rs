@@ -14,6 +14,7 @@ impl StreamExecutionEnvironment {
         self.add_single_source("Collection Source", move |_| {
             Ok::<_, UserError>(Collection { records: records.clone(), next: 0 })
         })
+        .declare_bounded()
     }
 }
 

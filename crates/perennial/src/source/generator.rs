@@ -59,6 +59,9 @@ impl<T: Record> Generated<T> {
     /// Ends the stream after `count` records over all subtasks.
     pub fn count(self, count: u64) -> Self {
         self.settings.count.store(count, Ordering::Relaxed);
+        if count < u64::MAX {
+            _ = self.stream.declare_bounded();
+        }
         self
     }
 

@@ -13,10 +13,12 @@ impl StreamExecutionEnvironment {
     /// The numbers of a range; each subtask emits a contiguous share in order. Flink's `fromSequence`, but the end of the
     /// range is not part of it, as everywhere in Rust.
     pub fn from_sequence(&self, range: Range<u64>) -> DataStream<u64> {
-        self.add_source("Sequence Source", move |context| {
+        let ends = range.end < u64::MAX;
+        let stream = self.add_source("Sequence Source", move |context| {
             let share = Share::of(context);
             Ok::<_, UserError>(Sequence { share, left: part_of(std::slice::from_ref(&range), share).into() })
-        })
+        });
+        if ends { stream.declare_bounded() } else { stream }
     }
 }
 

@@ -365,6 +365,12 @@ impl<T: Record> DataStream<T> {
         parallelism
     }
 
+    /// Declares that this source ends. A job that has only such sources is bounded: without checkpoints, it starts over after the
+    /// loss of a process instead of failing, and `cancel` does not commit its partial output.
+    pub fn declare_bounded(&self) -> Self {
+        self.set("declare_bounded", |node| node.is_bounded = true)
+    }
+
     fn set(&self, setting: &str, change: impl FnOnce(&mut StreamNode)) -> Self {
         match self.ports.as_slice() {
             [Port { node, output: 0, partition: None }] => self.env.update(*node, change),

@@ -67,7 +67,8 @@ impl Bench {
         let interval = format!("execution.checkpointing.interval={}ms", self.options.interval_ms);
         let directory = format!("execution.checkpointing.dir=file://{}", self.directory().display());
         let flags = ["-D", interval.as_str(), "-D", directory.as_str()];
-        let flags = checkpoints.map_or_else(Vec::new, |more| [&flags, more].concat());
+        let flags = checkpoints
+            .map_or_else(|| vec!["-D", "execution.checkpointing.interval=0"], |more| [&flags, more].concat());
         let job = self.cluster.submit_with(name, SLOTS, &flags, args)?;
         self.cluster.wait_state(&job, "RUNNING", LIMIT)?;
         Ok(job)

@@ -21,7 +21,8 @@ pub(super) fn measure(bench: &mut Bench, report: &mut Report) -> Result<()> {
     let keys = bench.options.keys * u64::from(SLOTS);
     let directory = format!("execution.checkpointing.dir=file://{}", bench.directory().display());
     let keys_text = keys.to_string();
-    let job = bench.cluster.submit_with("keyed_count", SLOTS, &["-D", &directory], &["--keys", &keys_text])?;
+    let flags = ["-D", &directory, "-D", "execution.checkpointing.interval=0"];
+    let job = bench.cluster.submit_with("keyed_count", SLOTS, &flags, &["--keys", &keys_text])?;
     wait_for("every key to be counted some times", LIMIT, || {
         let counted = counted(bench, &job)?;
         ensure!(counted >= keys * WARM_UP_RECORDS, "{counted} records were counted");

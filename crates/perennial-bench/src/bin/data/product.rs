@@ -49,7 +49,10 @@ struct ClusterJob {
 impl ClusterJob {
     fn start(job: &str, keys: &str, binary: &Path) -> Result<Self> {
         let directory = Directory::new()?;
-        let mut cluster = ClusterBuilder::new(binary).taskmanagers(SLOTS as usize, 1).start()?;
+        let mut cluster = ClusterBuilder::new(binary)
+            .config("execution.checkpointing.interval", "0")
+            .taskmanagers(SLOTS as usize, 1)
+            .start()?;
         let counters = directory.counters().display().to_string();
         let artifact = std::env::current_exe()?;
         let arguments = ["--keys", keys, "--counters", &counters];

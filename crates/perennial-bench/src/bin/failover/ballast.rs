@@ -20,6 +20,8 @@ pub(crate) fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(),
     let (keys, changing): (u64, u64) = (args.parse_or("keys", 1)?, args.parse_or("changing", 1)?);
     let progress = args.require("progress")?.to_owned();
     env.set_option("execution.checkpointing.incremental", &args.has("incremental").to_string());
+    // The benchmark requests each checkpoint itself.
+    env.set_option("execution.checkpointing.interval", "0");
     if let Some(directory) = args.get("directory") {
         env.set_option("execution.checkpointing.dir", directory);
     }

@@ -35,7 +35,11 @@ pub(crate) struct Scene {
 
 impl Scene {
     pub(crate) async fn new(binary: &Path) -> Result<Self> {
-        let cluster = ClusterBuilder::new(binary).jobmanagers(3).taskmanagers(0, 1).start()?;
+        let cluster = ClusterBuilder::new(binary)
+            .config("execution.checkpointing.interval", "0")
+            .jobmanagers(3)
+            .taskmanagers(0, 1)
+            .start()?;
         let taskmanager = FakeTaskManager::new("tm-a", SLOTS).with_heartbeats();
         let attached = cluster.rpc_addresses().into_iter().map(|address| taskmanager.attach(address)).collect();
         let endpoints: Vec<String> = cluster.endpoints().split(',').map(str::to_owned).collect();

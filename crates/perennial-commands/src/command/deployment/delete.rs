@@ -83,11 +83,10 @@ async fn with_state(
     let jobs = remove(client, name, timeout, slots).await?;
     let retained = client.retained_snapshots().await?;
     let mut problems = retained.problems;
-    for snapshot in retained.snapshots.iter().filter(|it| jobs.contains(&it.job) && !it.uncommitted_sinks.is_empty()) {
-        let sinks = snapshot.uncommitted_sinks.join("`, `");
-        eprintln!("warning: output that `{sinks}` has not committed is deleted with {}", snapshot.location);
-    }
-    for location in checkpoints_of(&jobs, retained.snapshots) {
+    // The flag is about state. Output goes only when the user names its checkpoint.
+    problems.extend(uncommitted_output(&jobs, &retained.snapshots));
+    let committed = retained.snapshots.into_iter().filter(|it| it.uncommitted_sinks.is_empty()).collect();
+    for location in checkpoints_of(&jobs, committed) {
         match client.dispose_savepoint(location.clone()).await {
             Ok(()) | Err(DisposeSavepointError::Missing { .. }) => {
                 output::line(format_args!("Deleted checkpoint {location}"))?;

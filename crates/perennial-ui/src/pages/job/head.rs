@@ -121,6 +121,13 @@ fn cancel_effect(context: &Context<'_>, job: &JobOverview, has_deployment: bool)
     } else {
         context.text("The job's checkpoints are deleted.", "其檢查點會被刪除。")
     };
+    if job.graph.has_transactions() && !has_deployment {
+        let commits = context.text(
+            "The job ends without a savepoint. If it leaves uncommitted output, its last checkpoint is retained.",
+            "作業會結束，不會建立 savepoint。若仍有未提交的輸出，會保留其最後的檢查點。",
+        );
+        return commits.to_owned();
+    }
     let stops = context.text("The job stops immediately, without a savepoint.", "作業會立即結束，不會建立 savepoint。");
     format!("{stops} {state}")
 }

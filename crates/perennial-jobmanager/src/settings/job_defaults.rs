@@ -1,9 +1,11 @@
-//! The options that the leader gives a SQL job without a checkpoint interval.
+//! The options that the leader gives a new job. The job stores them, so they stay the same under every later leader.
 
 use std::collections::BTreeMap;
 
 use perennial_types::JobGraph;
 use perennial_types::config::options;
+
+use super::options_of;
 
 /// The same as with `perennial sql --local`.
 const CHECKPOINT_INTERVAL: &str = "10 s";
@@ -23,16 +25,23 @@ pub(crate) enum Origin {
 
 /// Adds the defaults to a job's own options. `config` has its effective options.
 pub(crate) fn apply(config: &BTreeMap<String, String>, graph: &mut JobGraph, origin: Origin) {
-    let interval = options::CHECKPOINTING_INTERVAL.key;
-    if !graph.config.contains_key(options::PIPELINE_SQL_SCRIPT.key) || config.contains_key(interval) {
+    let (interval, strategy) = (options::CHECKPOINTING_INTERVAL.key, options::RESTART_STRATEGY.key);
+    if config.contains_key(interval) {
+        // Restarted without state, an unbounded job would repeat or skip rows.
+        let has_checkpoints = options_of(config, interval).checkpointing_interval().is_some();
+        if !has_checkpoints && !graph.is_bounded() && !config.contains_key(strategy) {
+            graph.config.insert(strategy.to_owned(), "none".to_owned());
+        }
         return;
     }
     graph.config.insert(interval.to_owned(), CHECKPOINT_INTERVAL.to_owned());
-    if origin == Origin::Deployment || config.keys().any(|key| key.starts_with("restart-strategy.")) {
+    if origin == Origin::Deployment || config.contains_key(strategy) || config.contains_key(LIMIT_KEY) {
         return;
     }
     // Checkpoints turn on unlimited restarts, but a script that waits for the job must learn of its failure.
-    if graph.config.get(options::PIPELINE_SQL_BOUNDED.key).is_some_and(|value| value == "true") {
+    if !graph.config.contains_key(options::PIPELINE_SQL_SCRIPT.key) {
+        graph.config.insert(LIMIT_KEY.to_owned(), 0.to_string());
+    } else if graph.is_bounded() && !config.keys().any(|key| key.starts_with("restart-strategy.")) {
         graph.config.insert(LIMIT_KEY.to_owned(), ATTEMPTS_WITHOUT_PROGRESS.to_owned());
     }
 }
@@ -64,14 +73,33 @@ mod tests {
             (&[sql, bounded, (options::RESTART_STRATEGY.key, "fixed-delay")], None),
             (&[sql, bounded, (LIMIT_KEY, "9")], Some(9)),
             (&[sql], None),
-            (&[], None),
+            (&[], Some(0)),
+            (&[(options::CHECKPOINTING_INTERVAL.key, "10 s")], None),
         ] {
             let graph = with_defaults(own, Origin::Submission);
             assert_eq!(attempts_without_progress(&graph.config), expected, "{own:?}");
         }
-        for own in [&[sql][..], &[sql, bounded]] {
+        for own in [&[sql][..], &[sql, bounded], &[]] {
             let deployed = with_defaults(own, Origin::Deployment);
             assert_eq!(attempts_without_progress(&deployed.config), None, "{own:?}");
+        }
+    }
+
+    #[test]
+    fn no_unbounded_job_restarts_without_state_unless_it_names_a_strategy() {
+        let (interval, strategy) = (options::CHECKPOINTING_INTERVAL.key, options::RESTART_STRATEGY.key);
+        let off = (interval, "0");
+        for (own, expected) in [
+            (&[][..], [Some("10 s"), None]),
+            (&[(interval, "1 s")], [Some("1 s"), None]),
+            (&[off], [Some("0"), Some("none")]),
+            (&[off, (options::PIPELINE_BOUNDED.key, "true")], [Some("0"), None]),
+            (&[off, (strategy, "fixed-delay")], [Some("0"), Some("fixed-delay")]),
+        ] {
+            for origin in [Origin::Submission, Origin::Deployment] {
+                let config = with_defaults(own, origin).config;
+                assert_eq!([interval, strategy].map(|key| config.get(key).map(String::as_str)), expected, "{own:?}");
+            }
         }
     }
 }
