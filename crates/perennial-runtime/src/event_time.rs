@@ -4,6 +4,7 @@ mod alignment;
 mod generator;
 mod group;
 mod groups;
+mod saved;
 mod splits;
 #[cfg(test)]
 mod tests;
@@ -15,8 +16,9 @@ use perennial_types::OperatorId;
 use perennial_types::planted::Bug;
 
 use self::alignment::Alignment;
+use self::saved::{Saved, Subtask};
 use self::splits::Splits;
-use crate::{ChainEvent, Gauge, OperatorMeters, Output, TaskBuilder, TaskClock, TaskError};
+use crate::{ChainEvent, Gauge, OperatorMeters, Output, StateContext, TaskBuilder, TaskClock, TaskError};
 
 pub use self::alignment::AlignmentSettings;
 pub(crate) use self::alignment::PausedSplits;
@@ -60,6 +62,8 @@ pub struct WatermarkSettings {
 /// A source that says which split its records are from gets a watermark for each split, and the least of them goes on. So a split that is
 /// far behind the others makes none of its records late. Other operators may stand in between, if none of them is behind an exchange.
 ///
+/// Checkpoints have the watermark and the idle time of each split, so event time continues after a restore without new records.
+///
 /// Watermarks from before end here, for those made here say more; but not the one at the end of the input.
 pub struct AssignWatermarks<T> {
     timestamps: Arc<dyn Timestamps<T>>,
@@ -81,6 +85,10 @@ pub struct AssignWatermarks<T> {
     /// Until the input ends, if the source is aligned.
     alignment: Option<Alignment>,
     meters: Arc<OperatorMeters>,
+    /// Whose state the watermarks are.
+    state: Option<(StateContext, Subtask)>,
+    /// The restored watermark is not emitted yet.
+    is_restoring: bool,
     next: Box<dyn Output<T>>,
 }
 
@@ -118,12 +126,25 @@ impl<T> AssignWatermarks<T> {
             lag: None,
             alignment: None,
             meters: Arc::default(),
+            state: None,
+            is_restoring: false,
             next,
         };
         if makes_any && !settings.interval.is_zero() {
             operator.look_again(operator.clock.now_ms());
         }
         operator
+    }
+
+    /// Keeps the watermarks in checkpoints, and continues from those that `of` has. `subtask` is its index and the parallelism.
+    pub fn checkpointed(mut self, mut of: StateContext, subtask: (u32, u32)) -> Result<Self, TaskError> {
+        let elements = of.take_union_list().unwrap_or_default();
+        if let Some(saved) = Saved::restore(&elements, subtask).map_err(|error| of.error(error))? {
+            self.splits.restore(saved);
+            self.is_restoring = true;
+            self.clock.wake_at(self.clock.now_ms());
+        }
+        Ok(Self { state: Some((of, subtask)), ..self })
     }
 
     /// Shows how far records are behind the clock. Flink's `currentEmitEventTimeLag`.
@@ -225,6 +246,11 @@ impl<T: Send> Output<T> for AssignWatermarks<T> {
             }
             ChainEvent::From(split) => {
                 self.splits.turn_to(*split);
+                // An async operator stores the splits of its waiting records.
+                self.next.control(event)
+            }
+            ChainEvent::StableSplits => {
+                self.splits.set_stable();
                 Ok(())
             }
             ChainEvent::Backlog(splits) => {
@@ -235,15 +261,25 @@ impl<T: Send> Output<T> for AssignWatermarks<T> {
                 self.input_paused = true;
                 self.next.control(event)
             }
-            // The windows that the existing input closes belong to the first checkpoint of a backfill.
-            ChainEvent::Snapshot(writer) if self.is_backfill && !writer.is_finished() => {
-                self.splits.look(Duration::ZERO);
-                self.tell()?;
+            ChainEvent::Snapshot(writer) if !writer.is_finished() => {
+                // The windows that the existing input closes belong to the first checkpoint of a backfill.
+                if self.is_backfill {
+                    self.splits.look(Duration::ZERO);
+                    self.tell()?;
+                }
+                if let Some((of, subtask)) = &self.state
+                    && let Some(saved) = self.splits.save(self.watermark)
+                {
+                    writer.union_list(of, vec![saved.encode(*subtask)]);
+                }
                 self.next.control(event)
             }
             ChainEvent::Time(now_ms) => {
                 let now_ms = *now_ms;
                 let input_paused = std::mem::take(&mut self.input_paused);
+                if std::mem::take(&mut self.is_restoring) {
+                    self.tell()?;
+                }
                 if now_ms < self.due_ms {
                     self.clock.wake_at(self.due_ms);
                 } else {

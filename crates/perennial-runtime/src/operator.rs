@@ -144,6 +144,8 @@ pub enum ChainEvent<'a> {
     Idle,
     /// The source reads these splits from now on, and no others: each has an event time of its own. Exchanges do not pass it on.
     Splits(&'a [u64]),
+    /// Comes before the first [`Splits`](Self::Splits) if a split has the same number in every subtask and attempt.
+    StableSplits,
     /// The records that follow are from this split.
     From(u64),
     /// From now on these splits, and no others, have records that the source has not emitted yet. They are not idle.

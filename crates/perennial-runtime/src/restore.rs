@@ -113,6 +113,23 @@ impl StateContext {
         Self { info, name: name.to_owned(), restored, meters, home: StateHome::alone(u64::MAX) }
     }
 
+    /// An operator that continues from the state without keys that these subtasks have written.
+    #[cfg(test)]
+    pub(crate) fn restored_from(writers: impl IntoIterator<Item = crate::SnapshotWriter>) -> Self {
+        let of = Self::fresh(OperatorId::of_uid("restored"), "restored");
+        let parts = Vec::from_iter(writers.into_iter().flat_map(|writer| writer.parts.into_values()));
+        let restore = OperatorRestore {
+            operator: of.info.id,
+            taken: None,
+            keyed: Vec::new(),
+            list: parts.iter().flat_map(|part| part.list.clone()).collect(),
+            union_list: parts.iter().flat_map(|part| part.union_list.clone()).collect(),
+            broadcast: parts.iter().find_map(|part| part.broadcast.as_deref().map(Arc::from)),
+        };
+        let state = OperatorState::open(&Places::default(), &restore, CheckpointId(1), of.home.groups).unwrap();
+        Self { restored: Restored::From(state), ..of }
+    }
+
     /// The elements of its list state, or none for an operator that begins with nothing.
     pub fn take_list(&mut self) -> Option<Vec<Vec<u8>>> {
         match &mut self.restored {

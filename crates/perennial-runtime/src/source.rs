@@ -85,6 +85,25 @@ pub trait Source<T>: Send {
         false
     }
 
+    /// Whether a split has the same number for [`SourceOutput::set_splits`] in every subtask and after every restore. Each split then
+    /// continues from its own watermark. Otherwise all continue from that of their subtask, or after a rescale from the lowest of all.
+    fn has_stable_split_numbers(&self) -> bool {
+        false
+    }
+
+    /// Describes the order of the splits that `snapshot` has just returned. Older releases ignore it.
+    #[doc(hidden)]
+    fn split_order(&self) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// Takes the [`split_order`](Self::split_order) of all subtasks, before `open`. Not called for a source that divides all splits.
+    #[doc(hidden)]
+    fn restore_split_order(&mut self, orders: Vec<Vec<u8>>) -> Result<(), UserError> {
+        let _ = orders;
+        Ok(())
+    }
+
     /// Whether splits are stored without a description of their type, so that a restore neither checks nor converts them.
     ///
     /// A source returns true to restore savepoints in which its splits are plain bytes. The encoding of [`Split`](Self::Split) has to

@@ -11,7 +11,7 @@ use perennial_kafka::{Cluster, Consumer, Event, Fetched, Position, Start, TopicP
 use perennial_types::metrics::{ASSIGNED_SPLITS, PENDING_RECORDS};
 
 use super::source::Plan;
-use super::split::{KafkaSplit, is_mine};
+use super::split::{KafkaSplit, is_mine, split_number};
 use super::{BadRecord, KafkaError, KafkaRecordDeserializationSchema, cluster};
 use crate::sort::Sort;
 
@@ -61,8 +61,8 @@ pub(super) struct KafkaReader<D, S> {
     /// The partitions of all subtasks in the checkpoint that the job goes on from.
     restored: Option<Vec<KafkaSplit>>,
     readings: BTreeMap<TopicPartition, Reading>,
-    /// The number of the next split.
-    splits: u64,
+    /// Counts deleted topics, so that a new topic does not get the watermarks of the old one.
+    generation: u64,
     /// Topics whose partitions are known. Others of them have been added since.
     topics: BTreeSet<Arc<str>>,
     /// Whether a topic that is not among these was created while the job ran: the source has a pattern, and is open.
@@ -97,7 +97,7 @@ impl<D, S> KafkaReader<D, S> {
             consumer: None,
             restored: None,
             readings: BTreeMap::new(),
-            splits: 0,
+            generation: 0,
             topics: BTreeSet::new(),
             adds_topics: false,
             is_divided_anew: false,
@@ -148,8 +148,8 @@ impl<D, S> KafkaReader<D, S> {
             let restored_end = restored.and_then(|split| split.end).filter(|_| self.plan.bounded);
             let end = ends.get(partition).map(|end| end.offset).or(restored_end);
             let lag = restored.map_or(0, |split| split.lag);
-            self.readings.insert(partition.clone(), Reading { split: self.splits, next: *next, lag, end });
-            self.splits += 1;
+            let split = split_number(partition, self.generation);
+            self.readings.insert(partition.clone(), Reading { split, next: *next, lag, end });
         }
         self.topics.extend(partitions.iter().map(|partition| Arc::clone(&partition.topic)));
         self.is_divided_anew = true;
@@ -170,12 +170,15 @@ impl<D, S> KafkaReader<D, S> {
     fn begin_anew(&mut self, topic: &Arc<str>) -> Result<(), KafkaError> {
         let is_old = |partition: &TopicPartition| partition.topic == *topic;
         let count = self.readings.iter().filter(|(partition, _)| is_old(partition)).map(|(_, it)| it.unread()).sum();
+        if count > 0 && (self.plan.bounded || self.plan.settings.consumer.reset == perennial_kafka::Reset::Fail) {
+            return Err(KafkaError::Unread { topic: topic.to_string(), count });
+        }
         if self.plan.bounded {
-            // It has all that it was to read, or never gets it.
-            return if count == 0 { Ok(()) } else { Err(KafkaError::Unread { topic: topic.to_string(), count }) };
+            return Ok(());
         }
         let before = self.readings.len();
         self.readings.retain(|partition, _| !is_old(partition));
+        self.generation += u64::from(self.readings.len() < before);
         self.restored.iter_mut().for_each(|splits| splits.retain(|split| *split.topic != **topic));
         self.checkpoints.values_mut().for_each(|offsets| offsets.retain(|partition, _| !is_old(partition)));
         self.topics.insert(Arc::clone(topic));
@@ -456,6 +459,10 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> S
             consumer.commit(offsets);
         }
         Ok(())
+    }
+
+    fn has_stable_split_numbers(&self) -> bool {
+        true
     }
 
     fn divides_all(&self) -> bool {

@@ -37,11 +37,20 @@ impl KafkaSplit {
 
 /// Whether this subtask reads the partition. Neighbouring partitions go to neighbouring subtasks, and topics begin with different ones.
 pub(super) fn is_mine(partition: &TopicPartition, subtask: u32, parallelism: u32) -> bool {
+    assignment_number(partition).checked_rem(u64::from(parallelism)) == Some(u64::from(subtask))
+}
+
+/// The number of a partition for watermarks, which changes only with `generation`. A rescale sends the records that wait for a lookup
+/// to the subtask that its lower 40 bits choose, so these have to agree with [`is_mine`].
+pub(super) fn split_number(partition: &TopicPartition, generation: u64) -> u64 {
+    (xxhash_rust::xxh3::xxh3_64_with_seed(partition.topic.as_bytes(), generation) << 40) | assignment_number(partition)
+}
+
+fn assignment_number(partition: &TopicPartition) -> u64 {
     // FNV-1a: stays the same from one version to the next, so that a restart without a checkpoint reads as before.
     let hash =
         partition.topic.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    let number = u64::from(hash) + u64::from(partition.partition.unsigned_abs());
-    number.checked_rem(u64::from(parallelism)) == Some(u64::from(subtask))
+    u64::from(hash) + u64::from(partition.partition.unsigned_abs())
 }
 
 #[cfg(test)]

@@ -2,23 +2,56 @@
 //!
 //! State belongs to operators: it is found under their ids, whatever vertex they are chained into, then and now. Keyed state goes
 //! where its key groups go now; the elements of lists are dealt out in turn, unless there are as many subtasks as before:
-//! then each gets its own. The pending transactions of a sink subtask stay together.
+//! then each gets its own. Pending transactions and records that wait for a lookup have an order, which their division keeps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use perennial_types::layout::{REQUESTS, SPLITS, decoded, encoded};
 use perennial_types::{
     CheckpointMetadata, ExecutionAttemptId, JobGraph, JobVertex, KeyGroupRange, MaxParallelism, OperatorId,
-    OperatorRestore, OperatorSnapshot, TaskRestore, VertexId, VertexSnapshot,
+    OperatorInfo, OperatorRestore, OperatorSnapshot, TaskRestore, VertexId, VertexSnapshot,
 };
 
 use super::StoredCheckpoint;
-use super::changes::Moves;
+use super::changes::{Moves, stored};
 use super::fit::{CannotRestore, adapt_vertex, taken_as};
+
+/// Begins the union state of an operator that makes watermarks. A job may drop that state without asking, so the operator needs no uid.
+pub const WATERMARKS_TAG: &[u8] = b"\xffwatermarks 1";
+
+/// Name of a state without contents. An async operator declares it to get the waiting records of all subtasks, as union state.
+pub const KEYED_REQUESTS: &str = "requests by key";
+
+/// The bits of a split's number that choose the subtask of its waiting records, modulo the parallelism. Kafka's source assigns its
+/// partitions in the same way.
+const SPLIT_OWNER_MASK: u64 = (1 << 40) - 1;
+
+/// Whether a snapshot holds only the watermarks that its operator has made.
+pub(super) fn is_watermarks(snapshot: &OperatorSnapshot) -> bool {
+    snapshot.union_list.first().is_some_and(|element| element.starts_with(WATERMARKS_TAG))
+}
 
 /// The vertex that an operator with state was part of.
 pub(super) fn taken_with(metadata: &CheckpointMetadata, operator: OperatorId) -> Option<&VertexSnapshot> {
-    metadata.vertices.iter().find(|vertex| snapshots(vertex, operator).next().is_some())
+    metadata.vertices.iter().find(|vertex| snapshots(vertex, operator).any(|(_, snapshot)| !is_watermarks(snapshot)))
+}
+
+/// The vertex in which an operator has stored its watermarks.
+fn watermarked_with<'a>(metadata: &'a CheckpointMetadata, operator: &OperatorInfo) -> Option<&'a VertexSnapshot> {
+    let has_them =
+        |vertex: &&VertexSnapshot| snapshots(vertex, operator.id).any(|(_, snapshot)| is_watermarks(snapshot));
+    metadata.vertices.iter().find(has_them).filter(|_| operator.states.is_empty())
+}
+
+/// Whether the job has a source or keyed operator that starts empty. Stored watermarks would make the records of a new source late, and
+/// would pass a wrong timestamp on to the operator that replaces its victim.
+fn has_new_state(metadata: &CheckpointMetadata, moves: &Moves, graph: &JobGraph) -> bool {
+    let stored = stored(metadata);
+    let operators = graph.vertices.iter().flat_map(|vertex| &vertex.operators);
+    operators
+        .filter(|operator| operator.states.iter().any(|state| state.key.is_some() || state.name == SPLITS))
+        .any(|operator| taken_as(metadata, moves, operator).is_none_or(|id| !stored.contains_key(&id)))
 }
 
 /// What the subtasks of a vertex have written of an operator, each with the number of its subtask.
@@ -89,7 +122,8 @@ fn divide(of: &StoredCheckpoint, graph: &JobGraph, vertex: &JobVertex) -> Result
     let mut tasks: Vec<TaskRestore> = (0..vertex.parallelism).map(stateless).collect();
     for operator in &vertex.operators {
         let Some(id) = taken_as(metadata, moves, operator) else { continue };
-        let Some(taken) = taken_with(metadata, id) else { continue };
+        let watermarks = || watermarked_with(metadata, operator).filter(|_| !has_new_state(metadata, moves, graph));
+        let Some(taken) = taken_with(metadata, id).or_else(watermarks) else { continue };
         let common = OperatorRestore {
             operator: operator.id,
             taken: taken.operators.iter().find(|info| info.id == id).cloned(),
@@ -100,12 +134,17 @@ fn divide(of: &StoredCheckpoint, graph: &JobGraph, vertex: &JobVertex) -> Result
         };
         let mut shares = vec![common; tasks.len()];
         divide_keyed(taken, id, vertex, location, &mut shares);
-        if operator.has_transactions() {
+        let has = |name| operator.states.iter().any(|state| state.name == name);
+        if has(KEYED_REQUESTS) {
+            share_requests(taken, id, &mut shares);
+        } else if has(REQUESTS) {
+            divide_requests(taken, id, &mut shares);
+        } else if operator.has_transactions() {
             divide_transactions(taken, id, &mut shares);
         } else {
             divide_list(taken, id, &mut shares);
+            keep_own_broadcast(taken, id, &mut shares);
         }
-        keep_own_broadcast(taken, id, &mut shares);
         for (task, share) in tasks.iter_mut().zip(shares) {
             task.operators.push(share);
         }
@@ -153,6 +192,38 @@ fn divide_transactions(taken: &VertexSnapshot, operator: OperatorId, shares: &mu
         if let Some(share) = owner.checked_rem(shares.len()).and_then(|subtask| shares.get_mut(subtask)) {
             share.list.extend_from_slice(&snapshot.list);
         }
+    }
+}
+
+/// Gives the waiting records of all subtasks to each, in their order. Only the job can compute their keys.
+fn share_requests(taken: &VertexSnapshot, operator: OperatorId, shares: &mut [OperatorRestore]) {
+    let all: Arc<[Vec<u8>]> = snapshots(taken, operator).flat_map(|(_, snapshot)| &snapshot.list).cloned().collect();
+    for share in shares {
+        (share.union_list, share.broadcast) = (Arc::clone(&all), None);
+    }
+}
+
+/// Divides waiting records that have no key. After a rescale they follow their splits, and the others of a subtask stay together.
+///
+/// The broadcast state of each subtask has the split of each of its records.
+fn divide_requests(taken: &VertexSnapshot, operator: OperatorId, shares: &mut [OperatorRestore]) {
+    let is_rescaled = taken.subtasks.len() != shares.len();
+    let mut divided: Vec<Vec<(Vec<u8>, Option<u64>)>> = vec![Vec::new(); shares.len()];
+    for (owner, snapshot) in snapshots(taken, operator) {
+        let splits = snapshot.broadcast.as_deref().and_then(|bytes| decoded::<Vec<Option<u64>>>(bytes).ok());
+        for (record, split) in snapshot.list.iter().zip(splits.into_iter().flatten().chain(std::iter::repeat(None))) {
+            let number = split.filter(|_| is_rescaled).map_or(owner as u64, |split| split & SPLIT_OWNER_MASK);
+            if let Some(share) =
+                number.checked_rem(shares.len() as u64).and_then(|subtask| divided.get_mut(subtask as usize))
+            {
+                share.push((record.clone(), split));
+            }
+        }
+    }
+    for (share, requests) in shares.iter_mut().zip(divided) {
+        let (list, splits): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
+        share.list = list;
+        share.broadcast = splits.iter().any(Option::is_some).then(|| encoded(&splits).into());
     }
 }
 
@@ -383,6 +454,61 @@ mod tests {
                 assert_eq!(share(&stored, &sink(parallelism), subtask).1, expected, "{subtask} of {parallelism}");
             }
         }
+    }
+
+    /// A job of one operator that declares these states.
+    fn declaring(parallelism: u32, states: &[&str]) -> JobGraph {
+        let mut graph = job(&[(parallelism, &["ask"])]);
+        graph.vertices[0].operators[0].states = states.iter().map(|name| StateLayout::opaque(name)).collect();
+        graph
+    }
+
+    fn restored(of: &StoredCheckpoint, graph: &JobGraph, subtask: u32) -> Vec<OperatorRestore> {
+        let attempt = ExecutionAttemptId { vertex: graph.vertices[0].id, subtask, attempt: 0 };
+        assign(of, graph, attempt).unwrap().operators
+    }
+
+    #[test]
+    fn waiting_records_follow_their_splits_or_stay_together() {
+        let mut stored = taken(&declaring(2, &[REQUESTS]), &[], &[]);
+        let splits = vec![Some((7_u64 << 40) + 2), Some(3)];
+        stored.metadata.vertices[0].subtasks[0].operators[0].broadcast = Some(encoded(&splits));
+        let lists = |parallelism| {
+            let graph = declaring(parallelism, &[REQUESTS]);
+            Vec::from_iter((0..parallelism).map(|subtask| share(&stored, &graph, subtask).1))
+        };
+        assert_eq!(lists(1), [[[0, 0], [0, 1], [1, 0], [1, 1]]]);
+        assert_eq!(lists(2), [[[0, 0], [0, 1]], [[1, 0], [1, 1]]]);
+        assert_eq!(lists(3), [vec![[0, 1]], vec![[1, 0], [1, 1]], vec![[0, 0]]]);
+        let first = restored(&stored, &declaring(3, &[REQUESTS]), 0).remove(0);
+        assert_eq!(decoded(&first.broadcast.unwrap()), Ok(vec![Some(3_u64)]), "for the next rescale");
+    }
+
+    #[test]
+    fn a_keyed_operator_gets_all_waiting_records_also_of_one_that_had_no_keys() {
+        let stored = taken(&declaring(2, &[REQUESTS]), &[], &[]);
+        for parallelism in [2, 3] {
+            let share = restored(&stored, &declaring(parallelism, &[REQUESTS, KEYED_REQUESTS]), 1).remove(0);
+            assert!(share.list.is_empty());
+            assert_eq!(*share.union_list, [[0, 0], [0, 1], [1, 0], [1, 1]]);
+        }
+    }
+
+    #[test]
+    fn watermarks_are_restored_unless_a_source_is_new_and_never_missed() {
+        let before = job(&[(2, &["watermarks"])]);
+        let mut stored = taken(&before, &[], &[]);
+        for subtask in &mut stored.metadata.vertices[0].subtasks {
+            let snapshot = &mut subtask.operators[0];
+            (snapshot.keyed, snapshot.list, snapshot.broadcast) = (Vec::new(), Vec::new(), None);
+            snapshot.union_list = vec![WATERMARKS_TAG.to_vec()];
+        }
+        assert_eq!(restored(&stored, &job(&[(3, &["watermarks"])]), 2)[0].union_list.len(), 2);
+        let mut with_source = job(&[(2, &["watermarks", "source"])]);
+        with_source.vertices[0].operators[1].states = vec![StateLayout::opaque(SPLITS)];
+        assert!(restored(&stored, &with_source, 0).is_empty());
+        let taken = Taken { metadata: &stored.metadata, keyed: &[] };
+        assert_eq!(adapt(&taken, &mut job(&[(2, &["other"])]), false), Ok(()));
     }
 
     #[test]

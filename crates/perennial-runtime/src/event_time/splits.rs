@@ -1,12 +1,16 @@
 //! How far event time is in each split that a subtask reads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::saved::{Saved, SplitTime};
 use super::{GeneratorFactory, WatermarkGenerator, WatermarkSettings, millis};
 
 /// Milliseconds without records after which a split is told of as silent.
 const SILENT_MS: i64 = 5_000;
+
+/// How long a restored split is read before it is idle again. Records may have arrived while the job was down, and would be late.
+const RESTORED_IDLENESS_MS: i64 = 2_000;
 
 /// Event time of one split.
 struct Split<T> {
@@ -16,6 +20,8 @@ struct Split<T> {
     /// Time of the latest record.
     latest: i64,
     watermark: i64,
+    /// The restored watermark that the next look emits.
+    pending: i64,
     /// Records came since the last look.
     records_came: bool,
     /// Ms without records, as seen from one look to the next. Time in which the task could not run counts as one interval.
@@ -27,7 +33,7 @@ impl<T> Split<T> {
     fn new(id: Option<u64>, generator: Option<&GeneratorFactory<T>>) -> Self {
         let generator = generator.map(|make| make());
         let (latest, watermark) = (i64::MIN, i64::MIN);
-        Self { id, generator, latest, watermark, records_came: false, quiet_ms: 0, idle: false }
+        Self { id, generator, latest, watermark, pending: i64::MIN, records_came: false, quiet_ms: 0, idle: false }
     }
 
     /// The watermark that trails the latest record by `bound`.
@@ -35,8 +41,24 @@ impl<T> Split<T> {
         bound.map(|bound| self.latest.saturating_sub(millis(bound)).saturating_sub(1))
     }
 
-    fn advance(&mut self, watermark: Option<i64>) {
-        self.watermark = self.watermark.max(watermark.unwrap_or(i64::MIN));
+    /// What the next look makes of the records so far.
+    fn periodic(&mut self, bound: Option<Duration>) -> i64 {
+        let made = match &mut self.generator {
+            Some(generator) => generator.on_periodic_emit(),
+            None => self.trailing(bound),
+        };
+        self.watermark.max(self.pending).max(made.unwrap_or(i64::MIN))
+    }
+
+    fn save(&mut self, settings: WatermarkSettings) -> SplitTime {
+        let pending =
+            if settings.interval.is_zero() { self.watermark } else { self.periodic(settings.out_of_orderness) };
+        SplitTime { watermark: self.watermark, pending, quiet_ms: if self.records_came { 0 } else { self.quiet_ms } }
+    }
+
+    fn restore(&mut self, time: SplitTime, idleness: Option<Duration>) {
+        let quiet_max = idleness.map_or(0, |idleness| (millis(idleness) - RESTORED_IDLENESS_MS).max(0));
+        (self.watermark, self.pending, self.quiet_ms) = (time.watermark, time.pending, time.quiet_ms.min(quiet_max));
     }
 }
 
@@ -52,13 +74,56 @@ pub(super) struct Splits<T> {
     /// Whether alignment has paused the whole subtask, and which splits it has paused otherwise.
     all_paused: bool,
     paused: Vec<u64>,
+    /// Whether the numbers of the splits mean the same after a restore.
+    is_stable: bool,
+    /// Until the source has named its splits.
+    restored: Option<Saved>,
+    /// After a restore: the highest watermark of the splits that are no longer read here.
+    inherited: Option<i64>,
 }
 
 impl<T> Splits<T> {
     pub(super) fn new(settings: WatermarkSettings, generator: Option<GeneratorFactory<T>>) -> Self {
         let whole = Split::new(None, generator.as_ref());
         let (backlog, paused) = (BTreeSet::new(), Vec::new());
-        Self { settings, generator, splits: vec![whole], current: 0, backlog, all_paused: false, paused }
+        Self {
+            settings,
+            generator,
+            splits: vec![whole],
+            current: 0,
+            backlog,
+            all_paused: false,
+            paused,
+            is_stable: false,
+            restored: None,
+            inherited: None,
+        }
+    }
+
+    /// Continues from a checkpoint, before the source has named its splits.
+    pub(super) fn restore(&mut self, saved: Saved) {
+        self.splits.iter_mut().for_each(|whole| whole.restore(saved.time, self.settings.idleness));
+        (self.inherited, self.restored) = (Some(saved.highest), Some(saved));
+    }
+
+    /// What a checkpoint has of a subtask that has emitted this watermark; none without splits.
+    pub(super) fn save(&mut self, emitted: i64) -> Option<Saved> {
+        let settings = self.settings;
+        let times = Vec::from_iter(self.splits.iter_mut().map(|split| (split.id, split.save(settings))));
+        let lowest = times.iter().map(|(_, time)| *time).reduce(SplitTime::min)?;
+        let time =
+            SplitTime { watermark: lowest.watermark.max(emitted), pending: lowest.pending.max(emitted), ..lowest };
+        let highest = times.iter().map(|(_, time)| time.pending).fold(self.highest_watermark(), i64::max);
+        let splits = match &self.restored {
+            Some(restored) => restored.splits.clone(),
+            None if self.is_stable => times.into_iter().filter_map(|(id, time)| Some((id?, time))).collect(),
+            None => BTreeMap::new(),
+        };
+        Some(Saved { time, highest, splits })
+    }
+
+    pub(super) fn set_stable(&mut self) {
+        self.is_stable = true;
     }
 
     pub(super) fn is_generated(&self) -> bool {
@@ -67,10 +132,16 @@ impl<T> Splits<T> {
 
     /// These are read from now on, and no others. What is known of those that stay is kept.
     pub(super) fn set(&mut self, ids: &[u64]) {
+        let restored = self.restored.take();
+        self.inherited = self.inherited.map(|_| self.highest_watermark());
         self.splits.retain(|split| split.id.is_some_and(|id| ids.contains(&id)));
         for id in ids {
             if !self.splits.iter().any(|split| split.id == Some(*id)) {
-                self.splits.push(Split::new(Some(*id), self.generator.as_ref()));
+                let mut split = Split::new(Some(*id), self.generator.as_ref());
+                if let Some(Saved { time, splits, .. }) = &restored {
+                    split.restore(*splits.get(id).filter(|_| self.is_stable).unwrap_or(time), self.settings.idleness);
+                }
+                self.splits.push(split);
             }
         }
         self.current = 0;
@@ -106,6 +177,10 @@ impl<T> Splits<T> {
 
     /// The next records are from this split.
     pub(super) fn turn_to(&mut self, id: u64) {
+        // Without a list of splits, all records count as one.
+        if self.splits.first().is_some_and(|split| split.id.is_none()) {
+            return;
+        }
         self.current = self.splits.iter().position(|split| split.id == Some(id)).unwrap_or_else(|| {
             self.splits.push(Split::new(Some(id), self.generator.as_ref()));
             self.splits.len() - 1
@@ -151,11 +226,7 @@ impl<T> Splits<T> {
                 split.quiet_ms = split.quiet_ms.saturating_add(millis(reading));
                 split.idle |= idleness.is_some_and(|idleness| split.quiet_ms >= millis(idleness));
             }
-            let watermark = match &mut split.generator {
-                Some(generator) => generator.on_periodic_emit(),
-                None => split.trailing(out_of_orderness),
-            };
-            split.advance(watermark);
+            split.watermark = split.periodic(out_of_orderness);
         }
     }
 
@@ -168,7 +239,7 @@ impl<T> Splits<T> {
 
     /// The watermark of the split that is furthest ahead.
     pub(super) fn highest_watermark(&self) -> i64 {
-        self.splits.iter().map(|split| split.watermark).max().unwrap_or(i64::MIN)
+        self.splits.iter().map(|split| split.watermark).chain(self.inherited).max().unwrap_or(i64::MIN)
     }
 
     /// How far all of them are; none when there is none to wait for.

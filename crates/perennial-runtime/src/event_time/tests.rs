@@ -1,9 +1,10 @@
 use std::sync::Mutex;
 use std::time::Instant;
 
-use perennial_types::OperatorId;
+use perennial_types::{CheckpointId, OperatorId, SnapshotKind};
 
 use super::*;
+use crate::SnapshotWriter;
 use crate::meters::TaskMeters;
 
 /// Notes what reaches it.
@@ -254,4 +255,74 @@ fn an_empty_split_that_becomes_idle_last_releases_the_watermark() {
     operator.control(&mut ChainEvent::Backlog(&[])).unwrap();
     (6..=9).for_each(|at| tell(&mut operator, at * 200));
     assert_eq!(notes.take(), ["watermark 9", "idle"]);
+}
+
+/// The snapshot of a subtask whose splits had one record each, at these times, and then none for `quiet_ms`.
+fn snapshot(subtask: (u32, u32), is_stable: bool, splits: &[(u64, i64)], quiet_ms: i64) -> SnapshotWriter {
+    let (operator, _, mut tell) = operator(Some(0), Some(40_000));
+    let mut operator = operator.checkpointed(StateContext::restored_from([]), subtask).unwrap();
+    if is_stable {
+        operator.control(&mut ChainEvent::StableSplits).unwrap();
+    }
+    operator.control(&mut ChainEvent::Splits(&Vec::from_iter(splits.iter().map(|(id, _)| *id)))).unwrap();
+    for (id, time) in splits {
+        operator.control(&mut ChainEvent::From(*id)).unwrap();
+        operator.push(&mut vec![*time]).unwrap();
+    }
+    (1..=quiet_ms / 200).for_each(|step| tell(&mut operator, step * 200));
+    let mut writer = SnapshotWriter::new(CheckpointId(1), SnapshotKind::Checkpoint);
+    operator.control(&mut ChainEvent::Snapshot(&mut writer)).unwrap();
+    writer
+}
+
+/// What a restored subtask that gets no records emits in 3 s, with the time of each event.
+fn resumed(
+    snapshots: impl IntoIterator<Item = SnapshotWriter>,
+    subtask: (u32, u32),
+    splits: &[u64],
+    backlog: &[u64],
+) -> Vec<String> {
+    let (operator, notes, mut tell) = operator(Some(0), Some(40_000));
+    let mut operator = operator.checkpointed(StateContext::restored_from(snapshots), subtask).unwrap();
+    let mut emitted = Vec::new();
+    for now_ms in (0..=3_000).step_by(200) {
+        tell(&mut operator, now_ms);
+        emitted.extend(notes.take().iter().map(|note| format!("{now_ms}: {note}")));
+        if now_ms == 0 {
+            for mut event in [ChainEvent::StableSplits, ChainEvent::Splits(splits), ChainEvent::Backlog(backlog)] {
+                operator.control(&mut event).unwrap();
+            }
+        }
+    }
+    emitted
+}
+
+#[test]
+fn a_restored_subtask_emits_its_watermark_without_a_record() {
+    let after = |quiet_ms| resumed([snapshot((0, 1), false, &[(0, 100)], quiet_ms)], (0, 1), &[0], &[]);
+    assert_eq!(after(200), ["0: watermark 99"]);
+    assert_eq!(after(0), ["200: watermark 99"], "it was not due yet");
+}
+
+#[test]
+fn an_idle_split_is_soon_idle_again_unless_it_has_records() {
+    let idle = || [snapshot((0, 1), true, &[(1, 100), (2, 500)], 41_000)];
+    assert_eq!(resumed(idle(), (0, 1), &[1, 2], &[]), ["0: watermark 499", "2000: idle"]);
+    assert_eq!(resumed(idle(), (0, 1), &[1, 2], &[1]), ["0: watermark 499"]);
+}
+
+#[test]
+fn a_split_with_a_stable_number_takes_its_watermark_to_another_subtask() {
+    let before = |is_stable| {
+        [snapshot((0, 2), is_stable, &[(1, 100), (2, 500)], 200), snapshot((1, 2), is_stable, &[(3, 300)], 200)]
+    };
+    assert_eq!(resumed(before(true), (1, 3), &[2, 3], &[]), ["0: watermark 99", "200: watermark 299"]);
+    assert_eq!(resumed(before(false), (1, 3), &[2, 3], &[]), ["0: watermark 99"]);
+    assert_eq!(resumed(before(false), (1, 2), &[3], &[]), ["0: watermark 299"]);
+}
+
+#[test]
+fn idle_subtasks_reach_the_highest_watermark_again_after_a_rescale() {
+    let before = [snapshot((0, 2), false, &[(0, 100)], 41_000), snapshot((1, 2), false, &[(0, 300)], 41_000)];
+    assert_eq!(resumed(before, (0, 1), &[0], &[]), ["0: watermark 99", "2000: watermark 299", "2000: idle"]);
 }

@@ -6,16 +6,19 @@ mod queue;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Borrow;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use perennial_coordination::checkpoint::KEYED_REQUESTS;
 use perennial_exchange::EventTime;
-use perennial_types::Record;
-use perennial_types::layout::{REQUESTS, StateLayout, encoded};
+use perennial_state::KeySelector;
+use perennial_types::layout::{REQUESTS, StateLayout, decoded, encoded};
+use perennial_types::{Key, Record, key_group};
 
-use self::queue::{Due, Queue};
+use self::queue::{Due, Marker, Queue};
 use crate::builder::Hold;
-use crate::{ChainEvent, Output, RuntimeContext, StateContext, TaskClock, TaskError, Waker, pacing};
+use crate::{ChainEvent, Output, Restored, RuntimeContext, StateContext, TaskClock, TaskError, Waker, pacing};
 
 pub use self::blocking::Blocking;
 pub(crate) use self::function::Answer;
@@ -27,6 +30,27 @@ const DRAIN_POLL: Duration = Duration::from_millis(10);
 /// What an [`AsyncWait`] keeps.
 pub fn requests_state<T: Record>() -> StateLayout {
     StateLayout::plain::<T>(REQUESTS)
+}
+
+/// What an [`AsyncWait`] on a keyed stream declares besides [`requests_state`]. It has to call [`claim_requests`].
+pub fn keyed_requests_state() -> StateLayout {
+    StateLayout::opaque(KEYED_REQUESTS)
+}
+
+/// Of the restored records of all subtasks, keeps those whose keys this subtask gets from now on.
+pub fn claim_requests<T: Record, S: KeySelector<T>>(of: &mut StateContext, selector: &S) -> Result<(), TaskError> {
+    let mut own = Vec::new();
+    for bytes in of.take_union_list().unwrap_or_default() {
+        let record: T = of.decode(REQUESTS, &bytes)?;
+        let hash = Borrow::<S::Key>::borrow(&selector.key(&record)).key_hash();
+        if of.home.groups.contains(key_group(hash, of.home.max_parallelism)) {
+            own.push(bytes);
+        }
+    }
+    if let Restored::From(state) = &mut of.restored {
+        state.list.append(&mut own);
+    }
+    Ok(())
 }
 
 /// How an async function is called. Flink's parameters of `AsyncDataStream`, and its `AsyncRetryStrategy`.
@@ -73,7 +97,8 @@ pub enum ResultOrder {
 
 /// Calls an [`AsyncFunction`] with each record and emits its results. Flink's `AsyncWaitOperator`.
 ///
-/// Records without results are in checkpoints: after a restore the function is called with them again.
+/// Records without results are in checkpoints: after a restore the function is called with them again. After a rescale they have to
+/// be in the subtask that gets the later records of their key or split, which would otherwise overtake them.
 pub struct AsyncWait<T, U, F> {
     of: StateContext,
     function: F,
@@ -110,7 +135,14 @@ where
         next: Box<dyn Output<U>>,
     ) -> Result<Self, TaskError> {
         let mut queue = Queue::new(settings, order);
+        let splits = of.take_broadcast().map(|bytes| decoded::<Vec<Option<u64>>>(&bytes)).transpose();
+        let mut splits = splits.map_err(|error| of.error(error))?.into_iter().flatten();
+        let mut current = None;
         for bytes in of.take_list().unwrap_or_default() {
+            if let Some(split) = splits.next().flatten().filter(|split| current != Some(*split)) {
+                queue.turn_to(split);
+                current = Some(split);
+            }
             queue.push(of.decode(REQUESTS, &bytes)?);
         }
         let (sender, answers) = channel();
@@ -218,12 +250,15 @@ where
     fn emit(&mut self) -> Result<bool, TaskError> {
         loop {
             let most = if pacing::is_active() { self.portion } else { usize::MAX };
-            let time = self.queue.emit(&mut self.results, most);
+            let marker = self.queue.emit(&mut self.results, most);
             let count = self.results.len();
             self.push_results()?;
-            match time {
-                Some(EventTime::Watermark(time)) => self.next.control(&mut ChainEvent::Watermark(time))?,
-                Some(EventTime::Idle) => self.next.control(&mut ChainEvent::Idle)?,
+            match marker {
+                Some(Marker::From(split)) => self.next.control(&mut ChainEvent::From(split))?,
+                Some(Marker::Time(EventTime::Watermark(time))) => {
+                    self.next.control(&mut ChainEvent::Watermark(time))?
+                }
+                Some(Marker::Time(EventTime::Idle)) => self.next.control(&mut ChainEvent::Idle)?,
                 None if count < most => return Ok(false),
                 None => {}
             }
@@ -260,14 +295,23 @@ where
                 self.queue.time(EventTime::Idle);
                 return self.proceed();
             }
-            // Results come in an order of their own.
-            ChainEvent::Splits(_) | ChainEvent::From(_) | ChainEvent::Backlog(_) => return Ok(()),
+            ChainEvent::From(split) => {
+                self.queue.turn_to(*split);
+                return self.proceed();
+            }
+            // The results get no watermarks per split.
+            ChainEvent::Splits(_) | ChainEvent::StableSplits | ChainEvent::Backlog(_) => return Ok(()),
             ChainEvent::Time(_) => self.proceed()?,
             ChainEvent::Snapshot(writer) => {
                 if self.is_backfill || self.drains_on_stop && writer.kind().ends_job() {
                     self.drain(DRAIN_POLL)?;
                 }
-                writer.list(&self.of, self.queue.records().map(encoded).collect());
+                let (records, splits): (Vec<_>, Vec<_>) =
+                    self.queue.records().map(|(record, split)| (encoded(record), split)).unzip();
+                writer.list(&self.of, records);
+                if splits.iter().any(Option::is_some) {
+                    writer.broadcast(&self.of, encoded(&splits));
+                }
             }
             _ => {}
         }

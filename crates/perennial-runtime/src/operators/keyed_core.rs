@@ -10,7 +10,7 @@ use super::outputs::Outputs;
 use super::ttl::{StateTtlConfig, Ttl};
 use crate::pacing::{self, Burst, Firing};
 use crate::timers::{TimeDomain, Timer, Timers};
-use crate::windows::progress;
+use crate::windows::progress::Progress;
 use crate::{ChainEvent, StateContext, TaskClock, TaskError, UserError, cancellation};
 
 /// The state of a whole batch would not stay in the CPU's cache and TLB until it is used.
@@ -49,6 +49,7 @@ struct CallScope<K, U> {
     ttl: Option<Ttl<K>>,
     clock: TaskClock,
     watermark: i64,
+    restored: Progress,
     /// Dropped since they were last reported.
     late_records: usize,
     outputs: Outputs<U>,
@@ -66,14 +67,15 @@ impl<K: Key, U> CallScope<K, U> {
         timestamp: Option<i64>,
         function: impl FnOnce(&mut KeyContext<'_, K>, &mut KeyState<'_, S>, &mut Collector<'_, U>) -> Result<(), UserError>,
     ) -> Result<bool, TaskError> {
-        let Self { pages, timers, ttl, clock, watermark, late_records, outputs } = self;
+        let Self { pages, timers, ttl, clock, watermark, restored, late_records, outputs } = self;
         pages.begin(key, value);
         let is_expired = ttl.as_ref().is_some_and(|ttl| ttl.is_expired(key));
         if is_expired {
             *value = S::default();
         }
         let mut state = KeyState::new(value);
-        let mut context = KeyContext { key, timestamp, watermark: *watermark, clock, timers, late_records };
+        let watermark = restored.of_key(key, *watermark);
+        let mut context = KeyContext { key, timestamp, watermark, clock, timers, late_records };
         outputs.call(|out| function(&mut context, &mut state, out))?;
         let has_state = !state.is_absent(is_made || is_expired);
         let is_written = state.is_written();
@@ -94,8 +96,9 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
         let ((table, pages), timers) = (of.take_values()?, Timers::restore(&mut of)?);
         let ttl = ttl.map(|config| Ttl::restore(&mut of, config, clock.clone(), &table)).transpose()?;
         let lifecycle = Lifecycle::new(clock.clone(), tick_interval);
-        let watermark = progress::restore_if_saved(&mut of);
-        let scope = CallScope { pages, timers, ttl, clock, watermark, late_records: 0, outputs };
+        let restored = Progress::restore_if_saved(&mut of);
+        let watermark = restored.lowest();
+        let scope = CallScope { pages, timers, ttl, clock, watermark, restored, late_records: 0, outputs };
         let core = Self { of, table, scope, firing: Firing::default(), lifecycle };
         core.ask_for_time();
         Ok(core)
@@ -251,7 +254,10 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
                 }
             }
             ChainEvent::Snapshot(writer) if operator.checkpoints_watermark() => {
-                progress::save(writer, &self.of, self.scope.watermark);
+                let CallScope { watermark, restored, .. } = &self.scope;
+                if restored.highest().max(*watermark) > i64::MIN {
+                    restored.save(writer, &self.of, *watermark);
+                }
             }
             _ => {}
         }

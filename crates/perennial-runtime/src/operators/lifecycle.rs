@@ -28,9 +28,9 @@ pub trait Operator<U>: Send {
     }
 
     /// Whether checkpoints store the watermark of a keyed operator. `KeyContext::current_watermark` then continues from it after a
-    /// restore, at any parallelism, so that late records stay late.
+    /// restore, at any parallelism, so that late records stay late. An operator that never reads it can return `false`.
     fn checkpoints_watermark(&self) -> bool {
-        false
+        true
     }
 
     /// Called after the last of the records that have arrived together. An operator that emits all it buffers here delays no record,

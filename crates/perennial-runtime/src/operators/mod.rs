@@ -24,7 +24,10 @@ mod sink;
 mod ttl;
 mod two_phase;
 
-pub use async_wait::{AsyncFunction, AsyncSettings, AsyncWait, Blocking, ResultFuture, ResultOrder, requests_state};
+pub use async_wait::{
+    AsyncFunction, AsyncSettings, AsyncWait, Blocking, ResultFuture, ResultOrder, claim_requests, keyed_requests_state,
+    requests_state,
+};
 pub use broadcast::{
     BroadcastProcess, BroadcastProcessFunction, KeyedBroadcastProcess, KeyedBroadcastProcessFunction, broadcast_state,
 };

@@ -18,7 +18,7 @@ use crate::event_time::PausedSplits;
 use crate::head::records;
 use crate::pacing::CallCost;
 use crate::settings::configuration;
-use crate::{ChainEvent, Delivered, Head, Output, RuntimeContext, StateContext, SuppressRestarts, TaskError};
+use crate::{ChainEvent, Delivered, Head, Output, Restored, RuntimeContext, StateContext, SuppressRestarts, TaskError};
 
 /// Decodes a batch from the enumerator and adds its splits to the source.
 type AddSplits<S> = Box<dyn FnMut(&mut S, usize, &mut Payload) -> Result<Delivered, TaskError> + Send>;
@@ -28,6 +28,8 @@ struct SplitInput<S> {
     add: AddSplits<S>,
     /// The source has not returned `Finished` since its last split arrived.
     has_more: bool,
+    /// After a restore, a reader must not become idle before the enumerator has sent the splits that appeared meanwhile.
+    awaits_enumerator: bool,
 }
 
 /// The operators that store the splits of a source with several outputs.
@@ -44,6 +46,8 @@ pub struct SourceHead<T, S: Source<T>> {
     owners: Option<SplitOwners<S::Split>>,
     source: S,
     input: Option<SplitInput<S>>,
+    /// The source is an enumerator, and has not yet sent all splits that existed at its start.
+    is_listing: bool,
     /// The newest checkpoint that this attempt has a part in.
     taken: CheckpointId,
     output: SourceOutput<T>,
@@ -63,12 +67,15 @@ impl<T: Send + 'static, S: Source<T>> SourceHead<T, S> {
     /// Feeds `first` from `source`, which goes on from where the checkpoint is that `of` is restored from.
     pub fn new(
         mut of: StateContext,
-        source: S,
+        mut source: S,
         context: &RuntimeContext,
         counters: Arc<Counters>,
         first: Box<dyn Output<T>>,
     ) -> Result<Self, TaskError> {
         let list = if source.divides_all() { of.take_union_list() } else { of.take_list() };
+        if let Some(orders) = of.take_union_list().filter(|orders| !orders.is_empty()) {
+            source.restore_split_order(orders).map_err(|error| of.error(error))?;
+        }
         let decode = |list: Vec<Vec<u8>>| list.iter().map(|bytes| of.decode(SPLITS, bytes)).collect();
         let restored = list.map(decode).transpose()?;
         Self::open(of, restored, source, context, counters, first)
@@ -104,8 +111,11 @@ impl<T: Send + 'static, S: Source<T>> SourceHead<T, S> {
         mut source: S,
         context: &RuntimeContext,
         counters: Arc<Counters>,
-        first: Box<dyn Output<T>>,
+        mut first: Box<dyn Output<T>>,
     ) -> Result<Self, TaskError> {
+        if source.has_stable_split_numbers() {
+            first.control(&mut ChainEvent::StableSplits)?;
+        }
         let restored = restored.filter(|_| !Bug::SourceForgetsPosition.is_planted());
         source.open(context, restored).map_err(|error| TaskError::user(&of.name, error))?;
         let config = configuration(context.config()).ok();
@@ -114,6 +124,7 @@ impl<T: Send + 'static, S: Source<T>> SourceHead<T, S> {
             owners: None,
             source,
             input: None,
+            is_listing: false,
             taken: CheckpointId(0),
             output: SourceOutput::new(0),
             poll_cost: CallCost::default(),
@@ -147,7 +158,13 @@ impl<T: Send + 'static, S: Source<T>> SourceHead<T, S> {
             // Splits do not count as records.
             Ok(Delivered { records: 0, bytes: 0, ..delivered })
         });
-        Self { input: Some(SplitInput { add, has_more: true }), ..self }
+        let awaits_enumerator = matches!(self.of.restored, Restored::From(_));
+        Self { input: Some(SplitInput { add, has_more: true, awaits_enumerator }), ..self }
+    }
+
+    /// Runs the source as an enumerator, which becomes idle for its readers once they have all splits that existed at its start.
+    pub fn enumerating(self) -> Self {
+        Self { is_listing: true, ..self }
     }
 
     /// Tells the source which splits watermark alignment has paused, if they have changed.
@@ -200,6 +217,10 @@ impl<T: Send + 'static, S: Source<T>> Head for SourceHead<T, S> {
             Counters::add(&self.counters.records_in, output.records.len() as u64);
             self.first.push(&mut output.records)?;
         }
+        if self.is_listing && status != SourceStatus::More && !self.source.has_initial_input() {
+            self.is_listing = false;
+            self.first.control(&mut ChainEvent::Idle)?;
+        }
         // A split that has just resumed may have records, which the source did not know when it asked to wait.
         let has_resumed = matches!(status, SourceStatus::Wait(_)) && self.paused.has_changed();
         Ok(if has_resumed { SourceStatus::More } else { status })
@@ -231,6 +252,10 @@ impl<T: Send + 'static, S: Source<T>> Head for SourceHead<T, S> {
         if let ChainEvent::Snapshot(writer) = event {
             self.taken = self.taken.max(writer.checkpoint());
         }
+        if let (ChainEvent::Idle, Some(input)) = (&*event, &mut self.input) {
+            input.awaits_enumerator = false;
+            return Ok(());
+        }
         let user = |error| TaskError::user(&self.of.name, error);
         match event {
             // A source that has come to its end has no position.
@@ -245,7 +270,10 @@ impl<T: Send + 'static, S: Source<T>> Head for SourceHead<T, S> {
                     None if self.source.divides_all() => {
                         writer.union_list(&self.of, splits.iter().map(encoded).collect())
                     }
-                    None => writer.list(&self.of, splits.iter().map(encoded).collect()),
+                    None => {
+                        writer.list(&self.of, splits.iter().map(encoded).collect());
+                        writer.union_list(&self.of, Vec::from_iter(self.source.split_order()));
+                    }
                 }
             }
             // One taken without this attempt is of the attempt that has replaced it.
@@ -258,6 +286,9 @@ impl<T: Send + 'static, S: Source<T>> Head for SourceHead<T, S> {
                 if backlog != self.backlog {
                     self.first.control(&mut ChainEvent::Backlog(&backlog))?;
                     self.backlog = backlog;
+                }
+                if self.input.as_ref().is_some_and(|input| input.awaits_enumerator) {
+                    self.first.control(&mut ChainEvent::InputPaused)?;
                 }
             }
             _ => {}

@@ -1,12 +1,14 @@
 //! Pairs of records whose times are close to each other.
 
+use std::borrow::Borrow;
+
 use perennial_state::{KeySelector, KeyedStore, Pages, TimeQueue};
 use perennial_types::layout::{Shape, StateLayout, Types, kept};
 use perennial_types::{DecodeError, Key, Record};
 
 use super::join_buffer::JoinBuffer;
 use super::pages::RecordPages;
-use super::progress;
+use super::progress::Progress;
 use super::results::Results;
 use super::sided::{Side, Sided};
 use crate::batch::push_in_parts;
@@ -94,6 +96,7 @@ pub struct IntervalJoin<A, B, Sel: KeySelector<Sided<A, B>>, F, U> {
     /// Has each key at its [`next_look`](Waiting::next_look). Other entries are stale.
     looks: TimeQueue<Sel::Key>,
     watermark: i64,
+    restored: Progress,
     results: Results<U>,
 }
 
@@ -113,7 +116,8 @@ where
         sides: SideOutputs,
         next: Box<dyn Output<U>>,
     ) -> Result<Self, TaskError> {
-        let watermark = progress::restore(&mut setup.of)?;
+        let restored = Progress::restore(&mut setup.of)?;
+        let watermark = restored.lowest();
         let (mut table, pages) = setup.of.take_buffers::<Sel::Key, Waiting<A, B>>(RECORDS, true)?;
         let bounds = (setup.lower, setup.upper);
         let name = format!("expiry of pairs from {} to {} ms", setup.lower, setup.upper);
@@ -121,14 +125,15 @@ where
             waiting.next_look(bounds).into_iter().for_each(due)
         })?;
         let results = Results::new(&setup.of, sides, next);
-        Ok(Self { setup, selector, function, table, pages, looks, watermark, results })
+        Ok(Self { setup, selector, function, table, pages, looks, watermark, restored, results })
     }
 
     fn take(&mut self, record: Sided<A, B>) -> Result<(), TaskError> {
-        let Self { setup, selector, function, table, pages, looks, watermark, results } = self;
+        let Self { setup, selector, function, table, pages, looks, watermark, restored, results } = self;
         let IntervalJoinSetup { lower, upper, left_late, right_late, .. } = setup;
         let time = record.time;
-        if time <= *watermark {
+        let of_key = || restored.of_key(Borrow::<Sel::Key>::borrow(&selector.key(&record)), *watermark);
+        if time <= *watermark || time <= restored.highest() && time <= of_key() {
             match record.side {
                 Side::Left(left) => results.late(left_late.as_ref(), std::iter::once(left)),
                 Side::Right(right) => results.late(right_late.as_ref(), std::iter::once(right)),
@@ -232,7 +237,7 @@ where
         self.pages.control(&self.setup.of, event)?;
         match event {
             ChainEvent::Watermark(time) if *time > self.watermark => self.advance(*time)?,
-            ChainEvent::Snapshot(writer) => progress::save(writer, &self.setup.of, self.watermark),
+            ChainEvent::Snapshot(writer) => self.restored.save(writer, &self.setup.of, self.watermark),
             _ => {}
         }
         self.results.control(event)

@@ -7,13 +7,14 @@ use perennial_state::{KeySelector, KeyedStore, TimeQueue};
 use perennial_types::layout::StateLayout;
 use perennial_types::{Key, Record};
 
+use super::AggregateFunction;
 use super::buffer::{attach_pages, delete_pages};
 use super::geometry::{Panes, TimeWindow};
 use super::key_windows::{Ends, KeyWindows, Open, UNKNOWN};
 use super::pages::RecordPages;
+use super::progress::Progress;
 use super::results::{Results, WindowContext, WindowSetup};
 use super::trigger::{Both, Domain, Timers, Trigger, TriggerContext, TriggerResult};
-use super::{AggregateFunction, progress};
 use crate::batch::push_in_parts;
 use crate::operators::{Collector, SideOutputs};
 use crate::pacing::{self, Burst, Firing};
@@ -70,7 +71,9 @@ struct Core<T, A, Tr, E, U> {
     aggregate: A,
     trigger: Tr,
     emit: E,
+    /// That of the subtask, or of the current key while that is ahead.
     watermark: i64,
+    restored: Progress,
     now_ms: i64,
     results: Results<U>,
 }
@@ -93,15 +96,16 @@ where
         sides: SideOutputs,
         next: Box<dyn Output<U>>,
     ) -> Result<Self, TaskError> {
-        let progress = progress::restore(&mut setup.of)?;
-        let watermark = if setup.is_event_time() { progress } else { i64::MIN };
+        let restored =
+            if setup.is_event_time() { Progress::restore(&mut setup.of)? } else { Progress::none(&setup.of) };
+        let watermark = restored.lowest();
         let (now_ms, results) = (setup.clock.now_ms(), Results::new(&setup.of, sides, next));
         let ends = Ends { is_event_time: setup.is_event_time(), allowed_lateness: setup.allowed_lateness };
         let (mut table, pages) =
             setup.of.take_buffers::<Sel::Key, KeyWindows<A::Accumulator, Tr::State>>(WINDOWS, A::BUFFERS_RECORDS)?;
         let mut queue = |domain| restore_queue(&setup.of, &mut table, ends, domain);
         let looks = Both { event: queue(Domain::Event)?, processing: queue(Domain::Processing)? };
-        let core = Core { setup, ends, pages, aggregate, trigger, emit, watermark, now_ms, results };
+        let core = Core { setup, ends, pages, aggregate, trigger, emit, watermark, restored, now_ms, results };
         let operator = Self { windows, selector, table, looks, firing: Firing::default(), times: Vec::new(), core };
         operator.schedule();
         Ok(operator)
@@ -111,6 +115,7 @@ where
         let Self { windows, selector, table, looks, core, .. } = self;
         let (key, of_key, _) = table.entry(&record, selector, |_| KeyWindows::default());
         let queued = of_key.queued_looks(core.ends);
+        let watermark = core.turn_to(key);
         let taken = match windows {
             Windows::Global => {
                 of_key.select(&[TimeWindow::GLOBAL], core.ends);
@@ -136,6 +141,7 @@ where
                 }
             }
         };
+        core.watermark = watermark;
         if A::BUFFERS_RECORDS && (core.pages.is_paging() || core.pages.is_used()) {
             let mut contents = of_key.open.iter_mut().flat_map(|open| &mut open.contents);
             contents.try_for_each(|contents| A::page_out(contents, key, &mut core.pages))?;
@@ -172,7 +178,7 @@ where
                 let is_done = self.advance(Domain::Processing, self.core.now_ms)?;
                 self.fired(is_done, event)?;
             }
-            ChainEvent::Snapshot(writer) => progress::save(writer, &self.core.setup.of, self.core.watermark),
+            ChainEvent::Snapshot(writer) => self.core.restored.save(writer, &self.core.setup.of, self.core.watermark),
             _ => {}
         }
         self.core.results.control(event)
@@ -205,7 +211,9 @@ where
             *of_key.looks.of(domain) = i64::MAX;
             let mut queued = of_key.queued_looks(core.ends);
             *queued.of(domain) = i64::MAX;
+            let watermark = core.turn_to(&key);
             core.fire_timers(&key, of_key, domain, time)?;
+            core.watermark = watermark;
             core.look_again(&key, of_key, queued, looks);
             if of_key.is_empty() {
                 table.remove(&key);
@@ -261,6 +269,13 @@ where
     Tr: Trigger<T>,
     U: Send,
 {
+    /// Takes on the watermark of a key. Returns that of the subtask, which the caller puts back.
+    #[inline(always)]
+    fn turn_to(&mut self, key: &impl Key) -> i64 {
+        let of_key = self.restored.of_key(key, self.watermark);
+        std::mem::replace(&mut self.watermark, of_key)
+    }
+
     /// Whether a window takes no more records.
     fn is_over(&self, window: &TimeWindow) -> bool {
         self.setup.is_event_time() && self.ends.of(window) <= self.watermark

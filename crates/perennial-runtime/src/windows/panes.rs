@@ -1,5 +1,6 @@
 //! Tumbling and sliding windows that fire when time has passed them.
 
+use std::borrow::Borrow;
 use std::mem;
 use std::ops::ControlFlow;
 use std::vec::Drain;
@@ -11,8 +12,9 @@ use perennial_types::{Key, Record};
 use super::buffer::{attach_pages, delete_pages};
 use super::geometry::{Pane, Panes};
 use super::pages::RecordPages;
+use super::progress::Progress;
 use super::results::{Results, WindowContext, WindowSetup};
-use super::{AggregateFunction, TimeWindow, progress};
+use super::{AggregateFunction, TimeWindow};
 use crate::operators::{Collector, SideOutputs};
 use crate::pacing::{self, Burst, Firing};
 use crate::restore::Stores;
@@ -67,6 +69,8 @@ pub struct PaneOperator<T, Sel: KeySelector<T>, A: AggregateFunction<T>, E, U> {
     pages: RecordPages,
     /// Every window up to here has fired.
     progress: i64,
+    /// The keys for which later windows had fired in the checkpoint.
+    fired: Progress,
     firing: Firing,
     /// Of the first window after `progress`, if the slice has ended in the middle of it.
     scan: Option<Scan<Sel::Key, A::Accumulator>>,
@@ -94,7 +98,8 @@ where
         sides: SideOutputs,
         next: Box<dyn Output<U>>,
     ) -> Result<Self, TaskError> {
-        let progress = progress::restore(&mut setup.of)?;
+        let fired = Progress::restore(&mut setup.of)?;
+        let progress = fired.lowest();
         let watermark = if setup.is_event_time() { progress } else { i64::MIN };
         let results = Results::new(&setup.of, sides, next);
         let (restored, pages) = setup.of.take_buffer_parts(PANES, A::BUFFERS_RECORDS)?;
@@ -109,6 +114,7 @@ where
             spare: Vec::new(),
             pages,
             progress,
+            fired,
             firing: Firing::default(),
             scan: None,
             deletion: None,
@@ -161,15 +167,21 @@ where
         event.keyed_parts(&setup.of, PANES, panes.iter_mut().map(|(pane, table)| (pane.start, table)))
     }
 
+    /// Whether no window of a pane takes records any more.
+    #[inline(always)]
+    fn is_over(&self, pane: Pane, progress: i64) -> bool {
+        self.windows.last_of_windows(pane.start).saturating_add(self.setup.allowed_lateness) <= progress
+    }
+
     /// Takes in so many records, which all lie in one pane.
     #[inline(always)]
     fn take(&mut self, pane: Pane, rest: &mut Drain<'_, T>, count: usize) -> Result<(), TaskError> {
-        let last = self.windows.last_of_windows(pane.start);
-        if last.saturating_add(self.setup.allowed_lateness) <= self.progress {
+        if self.is_over(pane, self.progress) {
             self.results.late(self.setup.late.as_ref(), rest.take(count));
             return Ok(());
         }
-        if self.windows.windows(pane.start).next().is_some_and(|first| first.max_timestamp() <= self.progress) {
+        let fired = self.progress.max(self.fired.highest());
+        if self.windows.windows(pane.start).next().is_some_and(|first| first.max_timestamp() <= fired) {
             return rest.take(count).try_for_each(|record| self.take_late(pane, record));
         }
         let Self { setup, panes, spare, pages, selector, aggregate, .. } = self;
@@ -187,13 +199,17 @@ where
         Ok(())
     }
 
-    /// Takes in a record some of whose windows have fired, and fires those again that still may.
+    /// Takes in a record some of whose windows may have fired, and fires those again that still may.
     #[cold]
     #[inline(never)]
     fn take_late(&mut self, pane: Pane, record: T) -> Result<(), TaskError> {
-        let Self {
-            setup, windows, selector, aggregate, emit, panes, spare, pages, progress, watermark, results, ..
-        } = self;
+        let progress = self.fired.of_key(Borrow::<Sel::Key>::borrow(&self.selector.key(&record)), self.progress);
+        if self.is_over(pane, progress) {
+            self.results.late(self.setup.late.as_ref(), std::iter::once(record));
+            return Ok(());
+        }
+        let Self { setup, windows, selector, aggregate, emit, panes, spare, pages, watermark, results, .. } = self;
+        let watermark = if setup.is_event_time() { progress.max(*watermark) } else { *watermark };
         let table = open(panes, spare, pane, &setup.of.home)?;
         table.begin(std::slice::from_ref(&record), selector)?;
         pages.follow(table);
@@ -204,11 +220,11 @@ where
         }
         let key = key.clone();
         let over = progress.saturating_sub(setup.allowed_lateness);
-        let fired = windows.windows_after(pane.start, over).take_while(|window| window.max_timestamp() <= *progress);
+        let fired = windows.windows_after(pane.start, over).take_while(|window| window.max_timestamp() <= progress);
         for window in fired {
             let whole = gather(aggregate, &key, within(panes, &window), u64::MAX)?;
             attach_pages::<T, A>(&whole, pages);
-            let context = WindowContext { window, watermark: *watermark };
+            let context = WindowContext { window, watermark };
             results.emit(|out| emit(&key, &context, &whole, out))?;
         }
         Ok(())
@@ -250,7 +266,7 @@ where
 
     /// Fires a window, or the rest of it, until the slice ends.
     fn fire(&mut self, window: TimeWindow, burst: &mut Burst) -> Result<ControlFlow<()>, TaskError> {
-        let Self { setup, aggregate, emit, panes, spare, pages, scan, watermark, results, .. } = self;
+        let Self { setup, aggregate, emit, panes, spare, pages, scan, progress, fired, watermark, results, .. } = self;
         let context = WindowContext { window, watermark: *watermark };
         let parts = within(panes, &window);
         let home = &setup.of.home;
@@ -270,8 +286,10 @@ where
             }
         };
         let mut fire_key = |key: &Sel::Key, whole: &A::Accumulator| {
-            attach_pages::<T, A>(whole, pages);
-            results.emit(|out| emit(key, &context, whole, out))?;
+            if fired.of_key(key, *progress) < window.max_timestamp() {
+                attach_pages::<T, A>(whole, pages);
+                results.emit(|out| emit(key, &context, whole, out))?;
+            }
             Ok::<_, TaskError>(if burst.should_stop() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         };
         let flow = match (&source, parts.first()) {
@@ -294,7 +312,7 @@ where
     #[inline(never)]
     fn act(&mut self, event: &mut ChainEvent<'_>) -> Result<(), TaskError> {
         if let ChainEvent::Watermark(time) = event {
-            self.watermark = *time;
+            self.watermark = self.watermark.max(*time);
         }
         if let Some(progress) = self.setup.progress(event).filter(|_| !self.firing.is_stopped()) {
             let is_done = self.advance(progress)?;
@@ -310,7 +328,7 @@ where
         }
         self.keep(event)?;
         if let ChainEvent::Snapshot(writer) = event {
-            progress::save(writer, &self.setup.of, self.progress);
+            self.fired.save(writer, &self.setup.of, self.progress);
         }
         self.results.control(event)
     }
@@ -476,7 +494,7 @@ where
             self.act(&mut earlier)?;
         }
         let mut times = mem::take(&mut self.times);
-        self.setup.times(batch, self.progress, &mut times);
+        self.setup.times(batch, self.progress.max(self.fired.highest()), &mut times);
         let open = self.panes.len();
         let mut records = batch.drain(..);
         let mut rest = times.as_slice();

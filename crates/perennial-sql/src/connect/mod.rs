@@ -12,6 +12,7 @@ mod iceberg;
 pub(crate) mod isolation;
 mod jdbc;
 mod kafka;
+mod lookup_key;
 mod mysql_cdc;
 mod nulled;
 mod partition;
@@ -27,10 +28,10 @@ use std::num::NonZeroU32;
 use perennial::{DataStream, DataStreamSink, Key, StreamExecutionEnvironment, SuppressRestarts};
 use perennial_sql_expr::{Row, RowKey, Zone};
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::physical::{Lookup, Operator, Plan, Source, Usage};
+use perennial_sql_planner::physical::{Lookup, Operator, Plan, Source, Step, Usage};
 use perennial_sql_planner::table::{Changes, ColumnKind, Table};
 use perennial_sql_planner::updates::{needs_transactions, splits_updates};
-use perennial_types::config::options::PIPELINE_SQL_BACKFILL;
+use perennial_types::config::options::{CHECKPOINTING_INTERVAL, PIPELINE_SQL_BACKFILL};
 
 pub(crate) use cdc::Readers;
 pub use cdc::replication_slots;
@@ -161,12 +162,41 @@ pub(crate) fn is_blackhole(table: &Table) -> bool {
 
 /// Whether all sources of a plan end.
 pub fn is_bounded(plan: &Plan) -> bool {
-    plan.steps.iter().all(|step| match &step.operator {
+    are_bounded(&plan.steps, &plan.settings.zone)
+}
+
+fn are_bounded(steps: &[Step], zone: &Zone) -> bool {
+    steps.iter().all(|step| match &step.operator {
         Operator::Source(source) => {
-            registry::source(&Scan::new(&source.table, &plan.settings.zone)).is_ok_and(|source| source.is_bounded)
+            registry::source(&Scan::new(&source.table, zone)).is_ok_and(|source| source.is_bounded)
         }
         _ => true,
     })
+}
+
+/// Whether a sink waits for checkpoints although its table could declare otherwise, and has not chosen this.
+fn is_transactional_by_default(table: &Table, needs_transactions: bool) -> bool {
+    let zone = &Zone::default();
+    let target =
+        Target { table, zone, is_updating: true, needs_transactions, materialized_table: None, is_backfill: false };
+    matches!(registry::delivery_guarantee(&Options::new(table, "")), Ok(None))
+        && registry::sink(&target).is_ok_and(|sink| sink.buffering.is_transactional && !sink.has_committer)
+}
+
+/// Refuses a sink that would never commit, because its job neither ends nor takes checkpoints.
+fn check_commits(env: &StreamExecutionEnvironment, target: &Target<'_>, steps: &[Step]) -> Result<(), SqlError> {
+    let &Target { table, zone, needs_transactions, is_backfill, .. } = target;
+    let is_disabled = env.option(CHECKPOINTING_INTERVAL.key).is_some() && env.checkpointing_interval().is_none();
+    if is_disabled
+        && !is_backfill
+        && is_transactional_by_default(table, needs_transactions)
+        && !are_bounded(steps, zone)
+    {
+        let message = format!("rows appear in `{}` with checkpoints, and this unbounded job takes none", table.name);
+        return Err(SqlError::new(table.span, message)
+            .hint("set execution.checkpointing.interval above 0, or 'sink.delivery-guarantee' to 'at-least-once'"));
+    }
+    Ok(())
 }
 
 /// The rows of a table, with its watermarks if `has_watermarks`.
@@ -218,6 +248,7 @@ pub(crate) fn sink(rows: &DataStream<Row>, table: &Table, context: &Context<'_>)
     let (zone, is_updating) = (&context.settings.zone, context.is_updating(0));
     let target = Target { table, zone, is_updating, needs_transactions, materialized_table, is_backfill };
     let TableSink { changes, order_key, buffering, has_committer, swaps, add } = registry::sink(&target)?;
+    check_commits(rows.environment(), &target, context.steps)?;
     let parallelism = parallelism(table, SINK_PARALLELISM)?;
     let rows = enforce_not_null(rows, table, changes, context.settings.drop_nulls);
     let key = &table.primary_key;
@@ -255,7 +286,8 @@ pub(crate) fn lookup(
     context: &Context<'_>,
 ) -> Result<DataStream<Row>, SqlError> {
     let is_updating = context.is_updating(0);
-    let joined = registry::lookup(&lookup.table, &context.settings.zone)?.join(rows, lookup, is_updating)?;
+    let input_key = context.inputs.first().and_then(|input| lookup_key::of(input, context.steps));
+    let joined = registry::lookup(&lookup.table, &context.settings.zone)?.join(rows, lookup, is_updating, input_key)?;
     // Rows that wait for an answer are in savepoints. A query with other input columns must not restore them.
     let columns = context.describe_rows(0).key_hash();
     let joined = joined.uid(&format!("{}-{columns:08x}", context.step.uid)).name(&context.name);

@@ -60,7 +60,8 @@ impl StreamExecutionEnvironment {
         E: Into<UserError>,
         F: Fn(&TaskContext) -> Result<S, E> + Send + Sync + 'static,
     {
-        let node = self.add_source_node(&format!("{name} Enumerator"), type_name::<()>(), make, identity);
+        let node =
+            self.add_source_node(&format!("{name} Enumerator"), type_name::<()>(), make, SourceHead::enumerating);
         let balanced = Partition::with_route::<T>(ShipStrategy::Custom, move || {
             let mut given = Vec::new();
             Route::Custom(Box::new(move |split, readers| to_the_least(&mut given, weight(split), readers)))

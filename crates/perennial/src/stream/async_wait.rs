@@ -1,16 +1,20 @@
 //! Results that come later.
 
-use perennial_runtime::operators::{AsyncFunction, AsyncSettings, AsyncWait, ResultOrder, requests_state};
+use perennial_runtime::operators::{
+    AsyncFunction, AsyncSettings, AsyncWait, ResultOrder, claim_requests, keyed_requests_state, requests_state,
+};
+use perennial_runtime::{KeySelector, StateContext, TaskError};
 use perennial_types::Record;
 
-use super::DataStream;
+use super::{DataStream, KeyedStream};
 use crate::graph::code::erased;
 
 impl<T: Record> DataStream<T> {
     /// Asks somebody outside the job about each record, many at a time, and gives the results in the order of the records. Flink's
     /// `AsyncDataStream.orderedWait`.
     ///
-    /// Records that wait for their results are in checkpoints, and are asked for again after a failure.
+    /// Records that wait for their results are in checkpoints, and are asked for again after a failure. To keep the order of each
+    /// key through a rescale, use [`KeyedStream::ordered_wait`].
     ///
     /// ```
     /// # use std::time::Duration;
@@ -34,7 +38,7 @@ impl<T: Record> DataStream<T> {
         U: Record,
         F: AsyncFunction<T, U> + Clone + Sync + 'static,
     {
-        self.async_wait((settings, ResultOrder::Ordered), function)
+        self.async_wait((settings, ResultOrder::Ordered), function, |_| Ok(())).keeping(vec![requests_state::<T>()])
     }
 
     /// As [`ordered_wait`](Self::ordered_wait), but a result goes on as soon as it is there. Results and watermarks do not overtake each other.
@@ -44,20 +48,42 @@ impl<T: Record> DataStream<T> {
         U: Record,
         F: AsyncFunction<T, U> + Clone + Sync + 'static,
     {
-        self.async_wait((settings, ResultOrder::Unordered), function)
+        self.async_wait((settings, ResultOrder::Unordered), function, |_| Ok(())).keeping(vec![requests_state::<T>()])
     }
 
-    fn async_wait<U, F>(&self, settings: (AsyncSettings, ResultOrder), function: F) -> DataStream<U>
+    /// `prepare` gets the restored state before the operator.
+    fn async_wait<U, F>(
+        &self,
+        settings: (AsyncSettings, ResultOrder),
+        function: F,
+        prepare: impl Fn(&mut StateContext) -> Result<(), TaskError> + Send + Sync + 'static,
+    ) -> DataStream<U>
     where
         U: Record,
         F: AsyncFunction<T, U> + Clone + Sync + 'static,
     {
-        let results = self.add_operator("async wait operator", move |context, outputs| {
+        self.add_operator("async wait operator", move |context, outputs| {
             let function = context.opened(function.clone(), F::open)?;
             let (runtime, builder) = (context.runtime(), context.builder);
             let surroundings = (&runtime, builder.clock(), builder.hold());
-            Ok(erased::<T>(AsyncWait::new(context.state()?, function, settings, surroundings, outputs.split()?.0)?))
-        });
-        results.keeping(vec![requests_state::<T>()])
+            let mut state = context.state()?;
+            prepare(&mut state)?;
+            Ok(erased::<T>(AsyncWait::new(state, function, settings, surroundings, outputs.split()?.0)?))
+        })
+    }
+}
+
+impl<T: Record, S: KeySelector<T> + Clone + Sync> KeyedStream<T, S> {
+    /// As [`DataStream::ordered_wait`], and the results of each key keep their order through a rescale: a record that waits for its
+    /// result moves with its key.
+    pub fn ordered_wait<U, F>(&self, settings: AsyncSettings, function: F) -> DataStream<U>
+    where
+        U: Record,
+        F: AsyncFunction<T, U> + Clone + Sync + 'static,
+    {
+        let selector = self.selector().clone();
+        let claim = move |state: &mut StateContext| claim_requests::<T, S>(state, &selector);
+        let results = self.stream().async_wait((settings, ResultOrder::Ordered), function, claim);
+        results.keeping(vec![requests_state::<T>(), keyed_requests_state()])
     }
 }

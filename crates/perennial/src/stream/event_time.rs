@@ -37,6 +37,8 @@ impl<T: Record> DataStream<T> {
             let (timestamps, clock) = (Arc::clone(&timestamps), context.builder.clock());
             let (next, lag) = (outputs.main()?, context.runtime().metrics().gauge("currentEmitEventTimeLag"));
             let assign = AssignWatermarks::with_generator(timestamps, settings, generator.clone(), clock, next);
+            let assign =
+                assign.checkpointed(context.state()?, (context.task.attempt.subtask, context.task.parallelism))?;
             let assign = assign.aligned(alignment.as_ref(), context.builder, context.operator.id);
             Ok(erased::<T>(assign.showing_lag(lag).measured_by(context.builder.operator(context.operator.id))))
         });

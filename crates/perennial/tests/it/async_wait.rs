@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use perennial::prelude::*;
+use perennial::testing::TestJob;
 
 const RECORDS: u64 = 5_000;
 
@@ -72,4 +73,67 @@ fn the_end_of_an_input_holds_up_no_other_task() {
     let others = env.generate(|n| n).count(1_000_000);
     others.map(move |n| done.fetch_or(n == 999_999, Ordering::Relaxed)).discard();
     env.execute("both").unwrap();
+}
+
+/// Answers each record with the index of its subtask, or never. Sets `is_far` at the record `far`.
+#[derive(Clone)]
+struct Locate {
+    answers: bool,
+    subtask: u32,
+    far: u64,
+    is_far: Arc<AtomicBool>,
+}
+
+impl AsyncFunction<u64, (u64, u32)> for Locate {
+    fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
+        self.subtask = context.subtask();
+        Ok(())
+    }
+
+    fn async_invoke(&mut self, record: u64, result: ResultFuture<(u64, u32)>) -> Result<(), UserError> {
+        self.is_far.fetch_or(record >= self.far, Ordering::Relaxed);
+        if self.answers {
+            result.complete([(record, self.subtask)])
+        } else {
+            std::mem::forget(result)
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn waiting_records_move_with_their_keys_in_a_rescale() {
+    let job = |parallelism, answers, far| {
+        let (env, is_far) = (crate::local_env(parallelism), Arc::new(AtomicBool::new(false)));
+        env.enable_checkpointing(Duration::from_secs(3600));
+        let function = Locate { answers, subtask: 0, far, is_far: Arc::clone(&is_far) };
+        let numbers = env.generate(|number| number).rate(2_000.0).set_parallelism(1);
+        let located = numbers.key_by(|number| number % 10).ordered_wait(settings().with_capacity(1 << 20), function);
+        let results = located.collect();
+        let wait = move || {
+            let deadline = Instant::now() + Duration::from_secs(60);
+            while !is_far.load(Ordering::Relaxed) {
+                assert!(Instant::now() < deadline, "record {far} has not come");
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        };
+        (env, results, wait)
+    };
+    let (env, _, wait) = job(1, false, 100);
+    let first = TestJob::start(&env).unwrap();
+    wait();
+    let savepoint = first.savepoint().unwrap();
+    drop(first);
+    let (env, results, wait) = job(3, true, 1_000);
+    let second = TestJob::start_from(&savepoint, &env).unwrap();
+    wait();
+    second.stop().unwrap();
+    let results = results.take();
+    for key in 0..10 {
+        let (numbers, subtasks): (Vec<u64>, Vec<u32>) =
+            results.iter().copied().filter(|(number, _)| number % 10 == key).unzip();
+        assert!(numbers.len() >= 10, "{numbers:?}");
+        assert_eq!(numbers, Vec::from_iter((key..).step_by(10).take(numbers.len())));
+        assert!(subtasks.iter().all(|subtask| *subtask == subtasks[0]), "{subtasks:?}");
+    }
 }

@@ -9,10 +9,18 @@ use super::function::Call;
 use super::{AsyncSettings, ResultOrder};
 use crate::UserError;
 
-/// A record, or how far event time is, in the order in which they came.
+/// An event that keeps its position among the records.
+#[derive(Clone, Copy)]
+pub(super) enum Marker {
+    Time(EventTime),
+    /// The records that follow are from this split.
+    From(u64),
+}
+
+/// A record or an event, in the order in which they came.
 enum Item<T> {
     Record(T),
-    Time(EventTime),
+    Marker(Marker),
 }
 
 /// An item whose turn has come.
@@ -23,7 +31,7 @@ enum Entry<T, U> {
         attempt: u32,
         deadline: i64,
     },
-    Time(EventTime),
+    Marker(Marker),
     /// Its results have gone on before others in front of it.
     Gone,
 }
@@ -57,6 +65,8 @@ pub(super) struct Queue<T, U> {
     records: usize,
     /// When something has to be done though no answer comes.
     due_at: i64,
+    /// The split of the first entry.
+    split: Option<u64>,
 }
 
 fn after(now_ms: i64, time: Duration) -> i64 {
@@ -66,7 +76,7 @@ fn after(now_ms: i64, time: Duration) -> i64 {
 impl<T: Clone, U> Queue<T, U> {
     pub(super) fn new(settings: AsyncSettings, order: ResultOrder) -> Self {
         let (waiting, entries) = (VecDeque::new(), VecDeque::new());
-        Self { settings, order, waiting, entries, first: 0, records: 0, due_at: i64::MAX }
+        Self { settings, order, waiting, entries, first: 0, records: 0, due_at: i64::MAX, split: None }
     }
 
     pub(super) fn push(&mut self, record: T) {
@@ -74,7 +84,14 @@ impl<T: Clone, U> Queue<T, U> {
     }
 
     pub(super) fn time(&mut self, time: EventTime) {
-        self.waiting.push_back(Item::Time(time));
+        self.waiting.push_back(Item::Marker(Marker::Time(time)));
+    }
+
+    /// The next records are from this split. Unordered results belong to none.
+    pub(super) fn turn_to(&mut self, split: u64) {
+        if self.order == ResultOrder::Ordered {
+            self.waiting.push_back(Item::Marker(Marker::From(split)));
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -91,17 +108,26 @@ impl<T: Clone, U> Queue<T, U> {
         self.due_at
     }
 
-    /// The records whose results have not gone on, oldest first.
-    pub(super) fn records(&self) -> impl Iterator<Item = &T> {
+    /// The records whose results have not gone on, oldest first, each with its split.
+    pub(super) fn records(&self) -> impl Iterator<Item = (&T, Option<u64>)> {
         let called = self.entries.iter().filter_map(|entry| match entry {
-            Entry::Record { record, .. } => Some(record),
-            Entry::Time(_) | Entry::Gone => None,
+            Entry::Record { record, .. } => Some(Item::Record(record)),
+            Entry::Marker(marker) => Some(Item::Marker(*marker)),
+            Entry::Gone => None,
         });
-        let waiting = self.waiting.iter().filter_map(|item| match item {
-            Item::Record(record) => Some(record),
-            Item::Time(_) => None,
+        let waiting = self.waiting.iter().map(|item| match item {
+            Item::Record(record) => Item::Record(record),
+            Item::Marker(marker) => Item::Marker(*marker),
         });
-        called.chain(waiting)
+        let mut split = self.split;
+        called.chain(waiting).filter_map(move |item| match item {
+            Item::Record(record) => Some((record, split)),
+            Item::Marker(Marker::From(next)) => {
+                split = Some(next);
+                None
+            }
+            Item::Marker(Marker::Time(_)) => None,
+        })
     }
 
     /// What is to be done next, until there is nothing.
@@ -114,7 +140,7 @@ impl<T: Clone, U> Queue<T, U> {
         }
         while self.records < self.settings.capacity {
             match self.waiting.pop_front()? {
-                Item::Time(time) => self.entries.push_back(Entry::Time(time)),
+                Item::Marker(marker) => self.entries.push_back(Entry::Marker(marker)),
                 Item::Record(record) => {
                     let call = Call { record: self.first + self.entries.len() as u64, attempt: 0 };
                     let deadline = after(now_ms, self.settings.timeout);
@@ -189,13 +215,13 @@ impl<T: Clone, U> Queue<T, U> {
         }
     }
 
-    /// Appends the results that may go on now, up to where event time goes on, which comes back. Stops early once `out` has `most` results.
-    pub(super) fn emit(&mut self, out: &mut Vec<U>, most: usize) -> Option<EventTime> {
+    /// Appends the results that may go on now, up to the next marker, which comes back. Stops early once `out` has `most` results.
+    pub(super) fn emit(&mut self, out: &mut Vec<U>, most: usize) -> Option<Marker> {
         if self.order == ResultOrder::Unordered {
             for entry in &mut self.entries {
                 match entry {
                     _ if out.len() >= most => break,
-                    Entry::Time(_) => break,
+                    Entry::Marker(_) => break,
                     Entry::Record { state: State::Done(results), .. } => {
                         out.append(results);
                         *entry = Entry::Gone;
@@ -213,10 +239,13 @@ impl<T: Clone, U> Queue<T, U> {
                 }
                 Entry::Record { .. } => return None,
                 Entry::Gone => {}
-                Entry::Time(time) => {
-                    let time = *time;
+                Entry::Marker(marker) => {
+                    let marker = *marker;
+                    if let Marker::From(split) = marker {
+                        self.split = Some(split);
+                    }
                     self.pop();
-                    return Some(time);
+                    return Some(marker);
                 }
             }
             self.pop();

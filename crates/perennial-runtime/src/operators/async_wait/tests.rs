@@ -76,8 +76,11 @@ struct Bench {
 
 impl Bench {
     fn new(settings: AsyncSettings, order: ResultOrder) -> Self {
+        Self::with_state(StateContext::fresh(OperatorId::of_uid("ask"), "ask"), settings, order)
+    }
+
+    fn with_state(of: StateContext, settings: AsyncSettings, order: ResultOrder) -> Self {
         let (asked, notes, clock) = (Asked::default(), Notes::default(), TaskClock::standing(0));
-        let of = StateContext::fresh(OperatorId::of_uid("ask"), "ask");
         let (context, next) = (RuntimeContext::for_tests(), Box::new(notes.clone()));
         let surroundings = (&context, clock.clone(), Hold::default());
         let operator = AsyncWait::new(of, asked.clone(), (settings, order), surroundings, next).unwrap();
@@ -90,10 +93,14 @@ impl Bench {
         self.operator.control(&mut ChainEvent::Time(now_ms))
     }
 
-    fn unfinished(&mut self) -> Vec<u64> {
+    fn snapshot(&mut self) -> SnapshotWriter {
         let mut writer = SnapshotWriter::new(CheckpointId(1), SnapshotKind::Checkpoint);
         self.operator.control(&mut ChainEvent::Snapshot(&mut writer)).unwrap();
-        let part = writer.parts.into_values().next().unwrap();
+        writer
+    }
+
+    fn unfinished(&mut self) -> Vec<u64> {
+        let part = self.snapshot().parts.into_values().next().unwrap();
         part.list.iter().map(|bytes| u64::decode(&mut bytes.as_slice()).unwrap()).collect()
     }
 }
@@ -205,4 +212,21 @@ fn a_watermark_without_records_in_front_goes_on_at_once() {
         bench.operator.control(&mut ChainEvent::Watermark(i64::MAX)).unwrap();
         bench.operator.finish().unwrap();
     }
+}
+
+#[test]
+fn the_splits_of_waiting_records_keep_their_bytes() {
+    let settings = AsyncSettings::new(SECOND).with_capacity(2);
+    let mut bench = Bench::new(settings, ResultOrder::Ordered);
+    for (split, mut records) in [(7, vec![1, 2]), (9, vec![3])] {
+        bench.operator.control(&mut ChainEvent::From(split)).unwrap();
+        bench.operator.push(&mut records).unwrap();
+    }
+    bench.asked.call(1).complete([10]);
+    bench.at(1).unwrap();
+    let mut restored =
+        Bench::with_state(StateContext::restored_from([bench.snapshot()]), settings, ResultOrder::Ordered);
+    assert_eq!(restored.unfinished(), [2, 3]);
+    let splits = restored.snapshot().parts.into_values().next().unwrap().broadcast.unwrap();
+    assert_eq!(splits, [2, 0, 0, 0, 1, 7, 0, 0, 0, 0, 0, 0, 0, 1, 9, 0, 0, 0, 0, 0, 0, 0]);
 }

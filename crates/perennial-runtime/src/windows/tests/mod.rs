@@ -4,6 +4,7 @@ mod interval_join;
 mod operator;
 mod paging;
 mod panes;
+mod progress;
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

@@ -69,7 +69,7 @@ impl Model {
     }
 }
 
-fn operator(
+pub(super) fn operator(
     of: StateContext,
     panes: Panes,
     allowed_lateness: i64,

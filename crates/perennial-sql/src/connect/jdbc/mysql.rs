@@ -1,11 +1,12 @@
 //! The dialect of MySQL and MariaDB.
 
 use perennial::{DataStream, JobError, SuppressRestarts, UserError};
+use perennial_connectors::DeliveryGuarantee;
 use perennial_connectors::mysql::{self, Address, Change, Lookup, LookupKey, MySqlError, TableName};
 use perennial_sql_expr::{DataType, Row, Timestamp, Value, Zone, text};
 use perennial_sql_planner::SqlError;
 
-use super::query::{Key, Matcher, ROWS_MAX, async_settings};
+use super::query::{Key, Matcher, ROWS_MAX, look_up};
 use super::{Batching, Database, values};
 use crate::connect::AddSink;
 use crate::options::Options;
@@ -74,10 +75,17 @@ fn refusal(error: MySqlError) -> JobError {
 
 impl Database {
     /// `key` has indexes of declared columns.
-    pub(super) fn mysql_sink(self, table: mysql::Table, key: &[usize], batching: Batching) -> AddSink {
+    pub(super) fn mysql_sink(
+        self,
+        table: mysql::Table,
+        key: &[usize],
+        batching: Batching,
+        guarantee: DeliveryGuarantee,
+    ) -> AddSink {
         let (columns, zone) = (self.columns, zone_of(&table, &self.zone));
         let key = key.iter().filter_map(|index| columns.iter().position(|column| column.index == *index)).collect();
-        let sink = mysql::TableSink { table, key, batch_size: batching.rows, batch_interval: batching.interval };
+        let sink =
+            mysql::TableSink { table, key, batch_size: batching.rows, batch_interval: batching.interval, guarantee };
         let encode = move |row: Row| Change {
             is_delete: row.kind.is_retraction(),
             values: columns.iter().map(|column| write(row.get(column.index), &column.ty, &zone)).collect(),
@@ -107,7 +115,7 @@ impl Database {
             cache_time: self.cache.ttl,
         };
         matcher.rechecked = keys.iter().map(|key| (key.left, key.column.index)).collect();
-        let key_zone = zone.clone();
+        let (key_zone, input_key) = (zone.clone(), matcher.input_key.clone());
         let function = lookup.join(
             move |row: &Row| keys.iter().map(|key| write(row.get(key.left), &key.column.ty, &key_zone)).collect(),
             move |texts| {
@@ -125,6 +133,6 @@ impl Database {
             },
             move |row, found| Ok(matcher.join(row, found)?),
         );
-        rows.ordered_wait(async_settings(), function)
+        look_up(rows, input_key.as_deref(), function)
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use perennial::{AsyncSettings, DataStream, StreamExecutionEnvironment, SuppressRestarts, UserError};
+use perennial::{AsyncFunction, AsyncSettings, DataStream, StreamExecutionEnvironment, SuppressRestarts, UserError};
 use perennial_connectors::PostgresLookup;
 use perennial_sql_expr::{DataType, Evaluator, Row, Value};
 use perennial_sql_planner::SqlError;
@@ -15,8 +15,8 @@ use super::{Database, Server, StoredColumn, values};
 use crate::connect::columns::set;
 use crate::connect::watermark::Emit;
 use crate::connect::{Input, Scan, TableSource};
-use crate::operators::Context;
 use crate::operators::sorted::results;
+use crate::operators::{Context, key_by};
 use crate::options::Options;
 
 /// The result of a query is in memory at once.
@@ -96,8 +96,17 @@ pub(super) fn scan(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     })
 }
 
-pub(super) fn async_settings() -> AsyncSettings {
-    AsyncSettings::new(TIMEOUT).with_drain_on_stop()
+/// Calls `function` for each row. A row that waits at a rescale moves with its values in `input_key`.
+pub(super) fn look_up(
+    rows: &DataStream<Row>,
+    input_key: Option<&[usize]>,
+    function: impl AsyncFunction<Row, Row> + Clone + Sync + 'static,
+) -> DataStream<Row> {
+    let settings = AsyncSettings::new(TIMEOUT).with_drain_on_stop();
+    match input_key {
+        Some(columns) => key_by(rows, columns, None).ordered_wait(settings, function),
+        None => rows.ordered_wait(settings, function),
+    }
 }
 
 /// A column that has to equal a column of the input.
@@ -132,6 +141,7 @@ impl Database {
         rows: &DataStream<Row>,
         lookup: &Lookup,
         is_updating: bool,
+        input_key: Option<Vec<usize>>,
     ) -> Result<DataStream<Row>, SqlError> {
         let mut keys = Vec::new();
         for key in &lookup.keys {
@@ -142,7 +152,7 @@ impl Database {
         }
         let condition = lookup.condition.as_ref().map(|condition| Evaluator::new(condition, &self.zone));
         let padding = lookup.outer.then(|| vec![Value::Null; self.width]);
-        Ok(self.query(rows, keys, Matcher { rechecked: Vec::new(), condition, padding, is_updating }))
+        Ok(self.query(rows, keys, Matcher { rechecked: Vec::new(), condition, padding, is_updating, input_key }))
     }
 
     /// Runs a query for each row.
@@ -160,13 +170,13 @@ impl Database {
         let selected = selected.collect::<Vec<_>>().join(", ");
         let query = format!("SELECT {selected} FROM {} WHERE {filter} LIMIT {}", self.table, ROWS_MAX + 1);
         let lookup = PostgresLookup::new(&address, &query).with_cache(self.cache.keys as usize, self.cache.ttl);
-        let zone = self.zone.clone();
+        let (zone, input_key) = (self.zone.clone(), matcher.input_key.clone());
         let function = lookup.try_join(
             move |row: &Row| keys.iter().map(|key| values::write(row.get(key.left), &key.column.ty, &zone)).collect(),
             move |json| self.read(json),
             move |row, found| Ok(matcher.join(row, found)?),
         );
-        rows.ordered_wait(async_settings(), function)
+        look_up(rows, input_key.as_deref(), function)
     }
 
     /// Reads a JSON object whose keys are the indexes of columns.
@@ -198,6 +208,8 @@ pub(super) struct Matcher {
     /// The nulls that a `LEFT JOIN` appends to a row without a match.
     padding: Option<Vec<Value>>,
     is_updating: bool,
+    /// The columns within whose values the rows of the input have an order.
+    pub(super) input_key: Option<Vec<usize>>,
 }
 
 impl Matcher {
