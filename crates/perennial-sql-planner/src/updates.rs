@@ -1,5 +1,7 @@
 //! What the updates of a plan mean for a sink that has a primary key.
 
+mod volatile;
+
 use crate::physical::{Operator, Step};
 use crate::table::Changes;
 
@@ -43,9 +45,12 @@ pub fn splits_updates(steps: &[Step], sink: &Step) -> bool {
     takes_updates(&sink) && (!drops_update_before(steps, sink) || revising_steps(steps, sink).iter().any(takes_updates))
 }
 
-/// Whether a replay may not delete a row that was written before a failure: it depends on the order of arrival which rows ever exist.
+/// Whether a replay may not delete a row that was written before a failure: which rows ever exist depends on the order of arrival,
+/// or on the moment of the replay.
 pub fn needs_transactions(steps: &[Step], sink: &Step) -> bool {
-    (splits_updates(steps, sink) && !revising_steps(steps, sink).is_empty()) || reads_snapshot(steps, sink)
+    (splits_updates(steps, sink) && !revising_steps(steps, sink).is_empty())
+        || reads_snapshot(steps, sink)
+        || volatile::has_volatile_key(steps, sink)
 }
 
 /// A resumed snapshot sees a later state of its table, and never retracts the rows that were deleted in between.

@@ -451,6 +451,17 @@ fn a_sink_needs_transactions_if_a_replay_may_not_delete_its_rows() {
         ("SELECT k, v FROM positive", false),
         ("SELECT n, k FROM counts", true),
         ("SELECT c.k, n FROM cdc c JOIN counts o ON v = o.k", true),
+        ("SELECT k, UNIX_TIMESTAMP() FROM t", false),
+        ("SELECT UNIX_TIMESTAMP(), k FROM t", true),
+        ("SELECT r, COUNT(*) FROM (SELECT RAND_INTEGER(9) AS r FROM t) GROUP BY r", true),
+        ("SELECT t.k, d.v FROM t JOIN dim FOR SYSTEM_TIME AS OF t.pt d ON t.k = d.k", false),
+        ("SELECT d.v, t.k FROM t JOIN dim FOR SYSTEM_TIME AS OF t.pt d ON t.k = d.k", true),
+        ("SELECT HOUR(window_start), COUNT(*) FROM w GROUP BY window_start, window_end", false),
+        (
+            "SELECT HOUR(window_start), COUNT(*) FROM TUMBLE(TABLE t, DESCRIPTOR(pt), INTERVAL '1' HOUR)
+             GROUP BY window_start, window_end",
+            true,
+        ),
     ] {
         let steps = plan(&format!("INSERT INTO db {query}")).steps;
         assert_eq!(needs_transactions(&steps, steps.last().unwrap()), expected, "{query}");
