@@ -61,7 +61,11 @@ mod sort;
 mod start;
 #[cfg(any(feature = "http", feature = "mysql", feature = "postgres"))]
 mod tls;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod transactional;
 mod turn;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod upsert_key;
 
 #[cfg(any(feature = "mysql-cdc", feature = "postgres-cdc"))]
 pub use cdc::{CapturedRow, ChangeKind, OutputOptions, StartupMode};

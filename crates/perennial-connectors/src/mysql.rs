@@ -4,16 +4,19 @@
 //! as text in the forms of PostgreSQL, so that one parser serves both databases.
 
 mod address;
+mod at_least_once;
 mod batch;
 #[cfg(feature = "mysql-cdc")]
 mod cdc;
 mod column;
 mod connection;
 mod error;
+mod exactly_once;
 mod fencing;
 mod lookup;
 mod session;
 mod sink;
+mod staging;
 mod table;
 
 pub use address::{Address, AddressError};

@@ -14,6 +14,7 @@ mod error;
 mod exactly_once;
 mod fencing;
 mod floats;
+mod key;
 mod lookup;
 mod repeated;
 mod row;
@@ -37,11 +38,12 @@ pub use sink::PostgresSink;
 pub use statement::is_postgres_table_name;
 
 use at_least_once::AtLeastOnceSink;
-use exactly_once::ExactlyOnceSink;
+use exactly_once::Postgres;
 use session::{Session, Transaction};
 
 use crate::DeliveryGuarantee;
 use crate::resumable::Resumable;
+use crate::transactional::ExactlyOnceSink;
 
 /// Sinks that write to PostgreSQL.
 pub trait PostgresSinks<T> {
@@ -61,8 +63,17 @@ impl<T: Record + Serialize> PostgresSinks<T> for DataStream<T> {
         };
         let sink = match settings.guarantee {
             DeliveryGuarantee::AtLeastOnce => self.try_sink_to(move |_| AtLeastOnceSink::new(Arc::clone(&settings))),
-            DeliveryGuarantee::ExactlyOnce => self
-                .two_phase_sink_to(move |context| ExactlyOnceSink::new(Arc::clone(&settings), context).map(Resumable)),
+            DeliveryGuarantee::ExactlyOnce => {
+                let config = settings.config.clone();
+                self.environment().check_at_submission(move || {
+                    exactly_once::check_at_submission(&config)
+                        .map_or(Ok(()), |obstacle| Err(JobError::Builder(obstacle.into())))
+                });
+                self.two_phase_sink_to(move |context| {
+                    Postgres::new(Arc::clone(&settings))
+                        .map(|database| Resumable(ExactlyOnceSink::new(database, context)))
+                })
+            }
         };
         sink.name(NAME)
     }

@@ -29,7 +29,7 @@ impl Start {
     }
 
     /// The job of a snapshot without lineage. If the leader did not name it, it is the job of a restored transaction.
-    #[cfg(any(feature = "kafka", feature = "postgres"))]
+    #[cfg(any(feature = "kafka", feature = "mysql", feature = "postgres"))]
     pub(crate) fn infer_restored_job(&mut self, of_transaction: Option<&str>) -> Option<&str> {
         if self.restored.turn.name().is_empty() {
             self.restored = History::of(Turn::uncounted(of_transaction?.to_owned()));
@@ -69,7 +69,7 @@ impl Start {
     }
 
     /// Whether the restored checkpoint knows nothing of what was written.
-    #[cfg(any(feature = "kafka", feature = "postgres"))]
+    #[cfg(any(feature = "kafka", feature = "mysql", feature = "postgres"))]
     pub(crate) fn is_since(&self, checkpoint: u64, written: &Written) -> bool {
         self.restored.misses(checkpoint, written)
     }

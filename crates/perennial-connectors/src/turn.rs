@@ -41,7 +41,7 @@ impl Turn {
     }
 
     /// Whether the job does not count turns.
-    #[cfg(any(feature = "kafka", feature = "postgres"))]
+    #[cfg(any(feature = "kafka", feature = "mysql", feature = "postgres"))]
     pub(crate) fn is_uncounted(&self) -> bool {
         self.number == 0
     }

@@ -15,6 +15,7 @@ use ureq::http::{HeaderMap, HeaderValue, header};
 pub use batch::{BulkAction, BulkOperation};
 
 use super::client::{Certificates, Client, agent, parse_url};
+use crate::DeliveryGuarantee;
 use crate::pauses::PAUSES;
 use writer::{BulkWriter, Emit};
 
@@ -41,6 +42,7 @@ struct Settings {
     batch_interval: Duration,
     backoff: Vec<Duration>,
     skips_rejected: bool,
+    guarantee: Option<DeliveryGuarantee>,
 }
 
 impl<T> ElasticsearchSink<T> {
@@ -60,6 +62,7 @@ impl<T> ElasticsearchSink<T> {
             batch_interval: Duration::from_secs(1),
             backoff: PAUSES.to_vec(),
             skips_rejected: false,
+            guarantee: None,
         };
         Self { emit: Arc::new(emit), settings }
     }
@@ -104,6 +107,12 @@ impl<T> ElasticsearchSink<T> {
     /// The pauses before retries. The task fails if no action succeeds during all of them. By default they add up to 30 seconds.
     pub fn with_backoff(mut self, pauses: impl IntoIterator<Item = Duration>) -> Self {
         self.settings.backoff = pauses.into_iter().collect();
+        self
+    }
+
+    /// `AtLeastOnce` allows [`BulkAction::append`], whose documents a retry or restart can repeat. `ExactlyOnce` is not supported.
+    pub fn with_delivery_guarantee(mut self, guarantee: DeliveryGuarantee) -> Self {
+        self.settings.guarantee = Some(guarantee);
         self
     }
 
@@ -154,15 +163,19 @@ pub trait ElasticsearchSinks<T> {
 
 impl<T: Record> ElasticsearchSinks<T> for DataStream<T> {
     fn sink_to_elasticsearch(&self, ElasticsearchSink { emit, settings }: ElasticsearchSink<T>) -> DataStreamSink {
-        let Some(clients) = settings.clients(BULK_PATH) else {
-            let (problem, remedy) = (
-                "an Elasticsearch host is missing or \
-                    invalid"
-                    .to_owned(),
-                "use the form https://HOST:PORT".to_owned(),
+        let refuse = |problem: &str, remedy: &str| {
+            let (operator, problem, remedy) = (NAME.to_owned(), problem.to_owned(), remedy.to_owned());
+            self.environment().fail(JobError::Operator { operator, problem, remedy });
+            self.discard()
+        };
+        if settings.guarantee == Some(DeliveryGuarantee::ExactlyOnce) {
+            return refuse(
+                "Elasticsearch has no transactions",
+                "give each document an id, so that a replay overwrites it",
             );
-            self.environment().fail(JobError::Operator { operator: NAME.to_owned(), problem, remedy });
-            return self.discard();
+        }
+        let Some(clients) = settings.clients(BULK_PATH) else {
+            return refuse("an Elasticsearch host is missing or invalid", "use the form https://HOST:PORT");
         };
         let clients = Arc::<[Client]>::from(clients);
         self.sink_to(move |_| BulkWriter::new(Arc::clone(&emit), settings.clone(), Arc::clone(&clients))).name(NAME)

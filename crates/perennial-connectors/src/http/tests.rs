@@ -165,6 +165,20 @@ fn a_bulk_request_retries_only_its_failed_actions_and_before_later_changes() {
     assert_eq!(seen[0].header("authorization"), "Basic dXNlcjpwYXNzd29yZA==".to_lowercase());
 }
 
+#[cfg(feature = "elasticsearch")]
+#[test]
+fn a_document_without_an_id_needs_a_declared_guarantee() {
+    use crate::{BulkAction, ElasticsearchSink, ElasticsearchSinks};
+
+    let (address, seen) = server(&["200 OK\r\n\r\n{\"items\": [{\"create\": {\"status\": 201}}]}"]);
+    let env = StreamExecutionEnvironment::local();
+    let sink = ElasticsearchSink::new([address], |_: &u64| Ok(BulkAction::append("i", b"{}".to_vec())));
+    env.from_collection([1_u64]).sink_to_elasticsearch(sink);
+    let error = perennial_types::error_chain(&env.execute("bulk").unwrap_err());
+    assert!(error.contains("DeliveryGuarantee::AtLeastOnce"), "{error}");
+    assert_eq!(seen.try_iter().count(), 0);
+}
+
 /// Appends `{0}` to `{7}` in one batch, with one retry and skipping rejected documents. Returns the documents of each request.
 #[cfg(feature = "elasticsearch")]
 fn bulk(answers: &'static [&'static str]) -> (Result<(), String>, Vec<String>) {
@@ -173,6 +187,7 @@ fn bulk(answers: &'static [&'static str]) -> (Result<(), String>, Vec<String>) {
     let (address, seen) = server(answers);
     let sink = ElasticsearchSink::new([address], |n: &u64| Ok(BulkAction::append("i", format!("{{{n}}}").into())));
     let sink = sink.skipping_rejected_documents().with_backoff([Duration::ZERO]);
+    let sink = sink.with_delivery_guarantee(crate::DeliveryGuarantee::AtLeastOnce);
     let env = StreamExecutionEnvironment::local();
     env.set_parallelism(1);
     env.from_sequence(0..8).sink_to_elasticsearch(sink.with_batch_interval(Duration::from_secs(3600)));

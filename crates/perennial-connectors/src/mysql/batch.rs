@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use super::Change;
-use super::column::{Column, Value};
+use super::column::{Column, Kind, Value, literal};
 use super::error::Failure;
 use super::table::{TableName, list, quote};
+use crate::upsert_key::COLLISION;
 
 /// The server tests each row against each key of a statement. With very many, it also gives up the index and locks the whole table.
 const DELETED_KEYS_MAX: usize = 200;
+
+const ON_DUPLICATE: &str = " ON DUPLICATE KEY UPDATE ";
 
 /// The order in which the changes of a batch are written, which the table's constraints decide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +26,7 @@ pub(super) enum Order {
 
 /// Rows as tuples of literals, and keys as conditions.
 pub(super) struct Batch {
-    columns: Vec<Column>,
+    pub(super) columns: Vec<Column>,
     key: Vec<usize>,
     pub(super) order: Order,
     insert: String,
@@ -59,7 +62,7 @@ impl Batch {
             columns,
             key,
             insert: format!("INSERT INTO {table} ({}) VALUES ", list(names)),
-            on_duplicate: format!(" ON DUPLICATE KEY UPDATE {assignments}"),
+            on_duplicate: format!("{ON_DUPLICATE}{assignments}"),
             delete: format!("DELETE FROM {table} WHERE "),
             appended: Vec::new(),
             keyed: BTreeMap::new(),
@@ -68,6 +71,45 @@ impl Batch {
             records: 0,
             bytes: 0,
         }
+    }
+
+    /// An empty batch that appends the same columns to another table.
+    pub(super) fn appending_to(&self, table: &TableName) -> Self {
+        Self::new(table, self.columns.clone(), Vec::new())
+    }
+
+    /// With their indexes.
+    pub(super) fn key_columns(&self) -> impl Iterator<Item = (usize, &Column)> {
+        self.key.iter().filter_map(|index| Some((*index, self.columns.get(*index)?)))
+    }
+
+    /// Makes an upsert fail if it meets a row that does not have exactly its key. The guard is the first assignment, so it sees the old
+    /// row. In strict mode, its cast fails with a text that names both keys.
+    pub(super) fn guard_upserts(&mut self, table: &TableName) {
+        let Some(first) = self.key_columns().next().map(|(_, column)| quote(&column.name)) else { return };
+        let (mut same, mut existing, mut new) = (Vec::new(), Vec::new(), Vec::new());
+        for (_, column) in self.key_columns() {
+            let old = quote(&column.name);
+            let value = format!("VALUES({old})");
+            same.push(if column.collation.is_empty() {
+                format!("{old} <=> {value}")
+            } else {
+                format!("CAST({old} AS BINARY) <=> CAST({value} AS BINARY)")
+            });
+            let shown = |value: &str| match column.kind {
+                Kind::Binary => format!("HEX({value})"),
+                _ => format!("CONVERT({value} USING utf8mb4) COLLATE utf8mb4_bin"),
+            };
+            existing.push(shown(&old));
+            new.push(shown(&value));
+        }
+        let (same, existing, new) = (same.join(" AND "), list(existing), list(new));
+        let start = literal(&format!("{COLLISION}{table} has the key ("));
+        let error = format!(
+            "CONCAT({start}, CONCAT_WS(', ', {existing}), '), and an upsert has (', CONCAT_WS(', ', {new}), ')')"
+        );
+        let guard = format!("{first} = IF(CAST(IF({same}, '0', {error}) AS SIGNED), {first}, {first}), ");
+        self.on_duplicate.insert_str(ON_DUPLICATE.len(), &guard);
     }
 
     pub(super) fn push(&mut self, change: &Change) {
@@ -162,10 +204,7 @@ fn split(
         match statements.last_mut() {
             Some(statement) if fits(statement) => statement.extend([separator, tuple]),
             _ if fits(head) => statements.push(format!("{head}{tuple}")),
-            _ => {
-                let problem = format!("a row of {} bytes does not fit into a statement", tuple.len());
-                return Err(Failure::unsuitable(problem, "raise the server's `max_allowed_packet`"));
-            }
+            _ => return Err(Failure::too_large(tuple.len())),
         }
     }
     Ok(statements.into_iter().map(|statement| statement + tail).collect())

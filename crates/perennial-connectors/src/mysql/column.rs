@@ -2,10 +2,13 @@
 
 use std::fmt::Write;
 
-use super::table::quote;
+use perennial::Record;
 
-/// A value for the server, which converts it to the type of its column.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+use super::table::quote;
+use crate::upsert_key::Precision;
+
+/// A value for the server, which converts it to the type of its column. Staged batches store its encoding.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Record)]
 pub enum Value {
     Null,
     /// Also numbers, dates and times.
@@ -105,7 +108,20 @@ impl Column {
         matches!(self.kind, Kind::Date | Kind::DateTime | Kind::Timestamp) && text.starts_with("0000-00-00")
     }
 
-    /// Appends a condition for the row that was written with this key, which the server may have rounded or padded.
+    /// `None` if the column stores each value that it accepts, apart from padding.
+    pub(super) fn precision(&self) -> Option<Precision> {
+        match self.kind {
+            Kind::Integer | Kind::Decimal => Some(Precision::Digits(self.scale.into())),
+            Kind::DateTime | Kind::Timestamp | Kind::Time => Some(Precision::Seconds(self.scale.into())),
+            Kind::Date => Some(Precision::Days),
+            Kind::Float => Some(Precision::Float),
+            Kind::Double => Some(Precision::Double),
+            Kind::Text => self.varchar_length.map(Precision::Chars),
+            Kind::Json | Kind::Enum | Kind::Binary => None,
+        }
+    }
+
+    /// Appends a condition for the row that was written with this key, which the server may have padded.
     pub(super) fn write_match(&self, value: &Value, out: &mut String) {
         let name = quote(&self.name);
         // If a key changes from 'a' to 'A', another subtask may write the new row before this one deletes the old row.
@@ -155,6 +171,12 @@ impl Column {
 fn is_number(text: &str) -> bool {
     let mut parts = text.strip_prefix('-').unwrap_or(text).splitn(2, '.');
     parts.all(|digits| !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit()))
+}
+
+pub(super) fn literal(text: &str) -> String {
+    let mut literal = String::new();
+    write_string(text, &mut literal);
+    literal
 }
 
 pub(super) fn write_string(text: &str, out: &mut String) {

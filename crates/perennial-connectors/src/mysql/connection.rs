@@ -8,6 +8,7 @@ use rustls::RootCertStore;
 use tokio::time::timeout;
 
 use super::address::{Address, Tls};
+use super::column::literal;
 use super::error::Failure;
 
 /// Includes DNS and TLS.
@@ -48,7 +49,7 @@ impl Connection {
         for (host, port) in &address.hosts {
             let open = async {
                 let mut connection = Self::open_host(address, host, *port).await?;
-                connection.check_access(address, access).await.map(|()| connection)
+                connection.check_access(access).await.map(|()| connection)
             };
             match open.await {
                 Err(failure) if failure.is_transient() && address.hosts.len() > 1 => {
@@ -60,13 +61,13 @@ impl Connection {
         Err(Failure::NoHost(failures))
     }
 
-    /// A user with all rights can write to a replica, so the server's refusal is no protection. A single host is the user's choice.
-    pub(super) async fn check_access(&mut self, address: &Address, access: Access) -> Result<(), Failure> {
-        let is_replica = access == Access::Write && address.hosts.len() > 1 && self.is_read_only().await?;
+    /// A user with all rights can write to a replica, so the server's refusal is no protection.
+    pub(super) async fn check_access(&mut self, access: Access) -> Result<(), Failure> {
+        let is_replica = access == Access::Write && self.is_read_only().await?;
         if is_replica { Err(Failure::ReadOnly) } else { Ok(()) }
     }
 
-    pub(super) async fn is_read_only(&mut self) -> Result<bool, Failure> {
+    async fn is_read_only(&mut self) -> Result<bool, Failure> {
         let settings: [String; 2] = self.first("SELECT @@read_only, @@innodb_read_only").await?;
         Ok(settings.iter().any(|value| !matches!(value.as_str(), "0" | "OFF")))
     }
@@ -101,6 +102,11 @@ impl Connection {
 
     pub(super) async fn execute(&mut self, statement: &str) -> Result<(), Failure> {
         self.rows(statement).await.map(drop)
+    }
+
+    /// Checks the names in a statement and the rights for it, without running it.
+    pub(super) async fn check(&mut self, statement: &str) -> Result<(), Failure> {
+        self.execute(&format!("PREPARE checked FROM {}", literal(statement))).await
     }
 
     pub(super) async fn rows(&mut self, query: &str) -> Result<Vec<mysql_async::Row>, Failure> {

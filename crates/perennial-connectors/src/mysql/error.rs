@@ -7,6 +7,8 @@ use perennial::{SuppressRestarts, UserError};
 
 use super::Address;
 use crate::fence::FenceError;
+use crate::transactional::Obstacle;
+use crate::upsert_key::{COLLISION_REMEDY, collision};
 
 /// Why a request to MySQL failed.
 #[derive(Debug, thiserror::Error)]
@@ -20,7 +22,7 @@ pub struct MySqlError {
 pub(super) enum Failure {
     #[error("the server is not available: {0}")]
     Unavailable(String),
-    #[error("the server is read-only")]
+    #[error("the server is read-only, and a write would make a replica diverge from its primary")]
     ReadOnly,
     /// With the transient failure of each host.
     #[error("no host can be used ({})", .0.join("; "))]
@@ -36,6 +38,10 @@ pub(super) enum Failure {
     Client(String),
     #[error(transparent)]
     Fenced(#[from] FenceError),
+    #[error(transparent)]
+    Obstacle(#[from] Obstacle),
+    #[error("{0}. {COLLISION_REMEDY}")]
+    KeyCollision(String),
     /// The table, a value or a setting of the server does not suit the job.
     #[error("{problem}; {remedy}")]
     Unsuitable { problem: String, remedy: String },
@@ -51,7 +57,10 @@ impl From<Error> for Failure {
                  the column a DATETIME, or write NULL instead",
                 )
             }
-            Error::Server(error) => Self::Refused { code: error.code, state: error.state, message: error.message },
+            Error::Server(error) => match collision(&error.message) {
+                Some(keys) => Self::KeyCollision(keys),
+                None => Self::Refused { code: error.code, state: error.state, message: error.message },
+            },
             Error::Io(IoError::Tls(error)) => Self::Tls(error.to_string()),
             Error::Io(IoError::Io(error)) if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) => {
                 Self::Tls(error.to_string())
@@ -80,6 +89,11 @@ impl Failure {
         Self::Unsuitable { problem: problem.into(), remedy: remedy.into() }
     }
 
+    pub(super) fn too_large(row_bytes: usize) -> Self {
+        let problem = format!("a row of {row_bytes} bytes does not fit into a statement");
+        Self::unsuitable(problem, "raise the server's `max_allowed_packet`")
+    }
+
     pub(super) fn at(self, address: &Address) -> MySqlError {
         MySqlError { server: address.to_string(), failure: self }
     }
@@ -102,7 +116,7 @@ impl Failure {
     /// Whether a restart would fail in the same way. Rights, tables and the parent rows of foreign keys may appear later.
     pub(super) fn is_permanent(&self) -> bool {
         match self {
-            Self::Unsuitable { .. } => true,
+            Self::Unsuitable { .. } | Self::KeyCollision(_) => true,
             Self::Refused { code: 1451 | 1452, .. } => false,
             // Unknown or generated columns, invalid values and failed checks, whose SQLSTATE says nothing.
             Self::Refused { code: 1054 | 1265 | 1364 | 1366 | 1906 | 3105 | 3819 | 3988, .. } => true,

@@ -36,11 +36,19 @@ impl Session {
     }
 
     /// Like [`run`](Self::run), and commits the transaction that `work` has begun if the fence allows it.
-    pub(super) fn run_and_commit(
+    pub(super) fn run_and_commit<R>(
         &mut self,
-        work: impl AsyncFn(&mut Connection) -> Result<(), Failure>,
-    ) -> Result<(), MySqlError> {
+        work: impl AsyncFn(&mut Connection) -> Result<R, Failure>,
+    ) -> Result<R, MySqlError> {
         self.repeat(&work, Some("COMMIT"))
+    }
+
+    /// The same without retries.
+    pub(super) fn try_once<R>(
+        &mut self,
+        work: impl AsyncFn(&mut Connection) -> Result<R, Failure>,
+    ) -> Result<R, Failure> {
+        self.attempt(&work, Some("COMMIT"))
     }
 
     fn repeat<R>(
@@ -55,6 +63,12 @@ impl Session {
                     if failure.is_transient()
                         && self.retries.back_off(attempt, &self.address.to_string(), &failure) =>
                 {
+                    attempt += 1;
+                }
+                Err(collision @ Failure::KeyCollision(_)) => {
+                    if !self.retries.back_off_from_collision(attempt, &self.address.to_string(), &collision) {
+                        return Err(collision.at(&self.address));
+                    }
                     attempt += 1;
                 }
                 result => return result.map_err(|failure| failure.at(&self.address)),
@@ -95,7 +109,7 @@ impl Session {
         let done = runtime.block_on(work(&mut connection))?;
         if let Some(end) = end {
             // A switchover can demote the server without closing its connections.
-            runtime.block_on(connection.check_access(&self.address, self.access))?;
+            runtime.block_on(connection.check_access(self.access))?;
             self.fence.iter().try_for_each(Fence::before_commit)?;
             runtime.block_on(connection.execute(end))?;
         }

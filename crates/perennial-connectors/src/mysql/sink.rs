@@ -1,21 +1,34 @@
-//! Writes each batch in a transaction, at least once.
+//! What a sink has to know about its table, and how it writes a batch.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial::{DataStream, DataStreamSink, Record, RuntimeContext, Sink, UserError, WriteMode};
+use perennial::{DataStream, DataStreamSink, Record, RuntimeContext, UserError, WriteMode};
 
+use super::at_least_once::AtLeastOnceSink;
 use super::batch::{Batch, Order};
-use super::column::{Column, Value, write_string};
+use super::column::{Column, Value};
 use super::connection::{Access, Connection};
 use super::error::{Failure, MySqlError};
+use super::exactly_once::MySql;
 use super::session::Session;
+use super::staging::Tables;
 use super::table::{Table, list, quote};
+use crate::DeliveryGuarantee;
 use crate::batch_limits::BatchLimits;
 use crate::fence::Fence;
+use crate::resumable::Resumable;
+use crate::transactional::ExactlyOnceSink;
+use crate::upsert_key::{KeyError, Precision, warn_of_dependent_rows};
 
 const DUPLICATE_ENTRY: u16 = 1062;
 
+pub(super) const NOT_OPEN: &str = "internal error: the sink is not open";
+
+pub(super) type Encode<T> = Arc<dyn Fn(T) -> Change + Send + Sync>;
+
+/// Staged batches store its encoding.
+#[derive(Clone, Debug, PartialEq, Eq, Record)]
 pub struct Change {
     pub is_delete: bool,
     /// For each column of the [`Table`].
@@ -30,6 +43,36 @@ pub struct TableSink {
     pub key: Vec<usize>,
     pub batch_size: Option<usize>,
     pub batch_interval: Option<Duration>,
+    pub guarantee: DeliveryGuarantee,
+}
+
+/// A sink's table, as the server describes it.
+pub(super) struct Target {
+    /// Empty.
+    pub(super) batch: Batch,
+    /// Whether a deletion changes other rows of the table.
+    cascades: bool,
+}
+
+/// Refuses the changes that could affect the row of another key unnoticed.
+pub(super) struct KeyCheck {
+    /// Index, name and precision of each key column that rounds values.
+    precisions: Vec<(usize, String, Precision)>,
+    refuses_deletions: bool,
+}
+
+impl KeyCheck {
+    pub(super) fn check(&self, change: &Change) -> Result<(), UserError> {
+        if change.is_delete && self.refuses_deletions {
+            return Err(KeyError::UnorderedCascade.for_task());
+        }
+        for (index, name, precision) in &self.precisions {
+            if let Some(Value::Text(text) | Value::Timestamp { local: text, .. }) = change.values.get(*index) {
+                precision.check(name, text).map_err(KeyError::for_task)?;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl TableSink {
@@ -38,113 +81,115 @@ impl TableSink {
         records: &DataStream<T>,
         encode: impl Fn(T) -> Change + Send + Sync + 'static,
     ) -> DataStreamSink {
-        let BatchLimits { records: size, interval } = BatchLimits::default();
-        let limits =
-            BatchLimits { records: self.batch_size.unwrap_or(size), interval: self.batch_interval.unwrap_or(interval) };
-        let encode = Arc::new(encode);
-        records.sink_to(move |_| Writer {
-            session: Session::new(&self.table.address, Access::Write),
-            sink: self.clone(),
-            limits,
-            encode: Arc::clone(&encode),
-            opened: None,
-        })
+        let encode: Encode<T> = Arc::new(encode);
+        match self.guarantee {
+            DeliveryGuarantee::AtLeastOnce => {
+                records.sink_to(move |_| AtLeastOnceSink::new(self.clone(), Arc::clone(&encode)))
+            }
+            DeliveryGuarantee::ExactlyOnce => records.two_phase_sink_to(move |context| {
+                let database = MySql::new(self.clone(), Arc::clone(&encode));
+                Ok::<_, UserError>(Resumable(ExactlyOnceSink::new(database, context)))
+            }),
+        }
     }
 
-    /// Checks names, rights and indexes without writing.
+    /// Checks names, rights, engines and indexes without writing.
     pub fn check(&self) -> Result<(), MySqlError> {
         Session::check(&self.table.address, Access::Write, async |connection| {
-            self.prepare(connection, 1).await.map(drop)
+            self.prepare(connection).await?;
+            if self.guarantee == DeliveryGuarantee::ExactlyOnce {
+                Tables::of(&self.table).check(connection, &self.table).await?;
+            }
+            Ok(())
         })
     }
 
-    /// An empty batch, and the warnings for a sink with so many subtasks.
-    async fn prepare(&self, connection: &mut Connection, parallelism: u32) -> Result<(Batch, Vec<String>), Failure> {
-        let columns = self.table.describe(connection, &self.table.columns).await?;
-        let (mut warnings, order) =
-            if self.key.is_empty() { (Vec::new(), Order::Key) } else { self.check_key(connection, &columns).await? };
-        let table = &self.table.name;
-        if order != Order::Key && parallelism > 1 {
-            warnings.push(format!(
-                "the rows of {table} depend on each other through a unique index or foreign key, and parallel subtasks \
-                 write them in any order: set the table's 'sink.parallelism' to 1"
-            ));
-        }
-        if connection.is_read_only().await? {
-            warnings.push(format!(
-                "the server of {table} is read-only; if it is a replica and the user may override `read_only`, the \
-                 sink makes it diverge from its primary"
-            ));
-        }
-        let values = vec![Value::Null; columns.len()];
-        let mut batch = Batch::new(&self.table.name, columns, self.key.clone());
-        batch.order = order;
-        // The server checks rights when it prepares a statement.
-        for is_delete in [false, true] {
-            batch.push(&Change { is_delete, values: values.clone() });
-            for statement in batch.statements(usize::MAX)? {
-                let mut prepare = "PREPARE checked FROM ".to_owned();
-                write_string(&statement, &mut prepare);
-                connection.execute(&prepare).await?;
-            }
-            batch.clear();
-        }
-        Ok((batch, warnings))
+    pub(super) fn limits(&self) -> BatchLimits {
+        let BatchLimits { records, interval } = BatchLimits::default();
+        BatchLimits { records: self.batch_size.unwrap_or(records), interval: self.batch_interval.unwrap_or(interval) }
     }
 
-    /// Returns warnings, and the order that the table's constraints need.
-    async fn check_key(
-        &self,
-        connection: &mut Connection,
-        columns: &[Column],
-    ) -> Result<(Vec<String>, Order), Failure> {
-        let table = &self.table.name;
-        let key = Vec::from_iter(self.key.iter().filter_map(|index| columns.get(*index)));
-        let mut warnings = Vec::new();
-        let mut is_unique = false;
+    /// Checks the table for a subtask, and returns an empty batch.
+    pub(super) fn open(&self, session: &mut Session, task: &RuntimeContext) -> Result<(Batch, KeyCheck), UserError> {
+        let Target { batch, cascades } =
+            session.run(async |connection| self.prepare(connection).await).map_err(MySqlError::for_task)?;
+        let is_parallel = task.parallelism() > 1;
+        if batch.order != Order::Key && is_parallel && task.subtask() == 0 {
+            warn_of_dependent_rows(&self.table.name.to_string());
+        }
+        let rounding = |(index, column): (usize, &Column)| Some((index, column.name.clone(), column.precision()?));
+        let precisions = batch.key_columns().filter_map(rounding).collect();
+        Ok((batch, KeyCheck { precisions, refuses_deletions: cascades && is_parallel }))
+    }
+
+    /// Describes the table, and checks the rights on it.
+    async fn prepare(&self, connection: &mut Connection) -> Result<Target, Failure> {
+        let mut target = self.describe(connection).await?;
+        for is_delete in [false, true] {
+            target.batch.push(&Change { is_delete, values: vec![Value::Null; self.table.columns.len()] });
+            for statement in target.batch.statements(usize::MAX)? {
+                connection.check(&statement).await?;
+            }
+            target.batch.clear();
+        }
+        Ok(target)
+    }
+
+    pub(super) async fn describe(&self, connection: &mut Connection) -> Result<Target, Failure> {
+        let columns = self.table.describe(connection, &self.table.columns).await?;
+        let mut batch = Batch::new(&self.table.name, columns, self.key.clone());
+        if self.key.is_empty() {
+            return Ok(Target { batch, cascades: false });
+        }
+        let has_second_index = self.check_indexes(connection, &batch).await?;
+        let delete_rules = self.table.rules_of_own_foreign_keys(connection).await?;
+        batch.order = match (delete_rules.is_empty(), has_second_index) {
+            (false, _) => Order::Arrival,
+            (true, true) => Order::Upserts,
+            (true, false) => Order::Key,
+        };
+        if has_second_index || batch.key_columns().any(|(_, column)| !column.collation.is_empty()) {
+            batch.guard_upserts(&self.table.name);
+        }
+        Ok(Target { batch, cascades: delete_rules.iter().any(|rule| rule == "CASCADE" || rule == "SET NULL") })
+    }
+
+    /// Requires a unique index on the key. Returns whether rows with different keys can collide in an index.
+    async fn check_indexes(&self, connection: &mut Connection, batch: &Batch) -> Result<bool, Failure> {
+        let key = Vec::from_iter(batch.key_columns().map(|(_, column)| &column.name));
+        let (mut is_unique, mut can_collide) = (false, false);
         for (name, index) in self.table.unique_indexes(connection).await? {
-            let covers_key = key.iter().all(|column| index.columns.contains(&column.name));
+            let covers_key = key.iter().all(|column| index.columns.contains(*column));
             is_unique |= covers_key && index.columns.len() == key.len();
             // A primary key that the job does not write is generated, and so never collides.
-            let is_generated = name == "PRIMARY" && !columns.iter().any(|column| index.columns.contains(&column.name));
-            if (!covers_key || index.has_prefix) && !is_generated {
-                warnings.push(format!(
-                    "if rows with different primary keys collide in the unique index `{name}` of {table}, an upsert \
-                     overwrites the row of another key, or fails"
-                ));
-            }
+            let is_written = batch.columns.iter().any(|column| index.columns.contains(&column.name));
+            can_collide |= (!covers_key || index.has_prefix) && (name != "PRIMARY" || is_written);
         }
         if !is_unique {
-            let key = list(key.iter().map(|column| quote(&column.name)));
+            let (table, key) = (&self.table.name, list(key.iter().map(|column| quote(column))));
             let problem = format!(
                 "{table} has no unique index on the declared primary key, so upserts would add rows \
                 instead of updating them"
             );
             return Err(Failure::unsuitable(problem, format!("run ALTER TABLE {table} ADD UNIQUE ({key})")));
         }
-        let order = match (self.table.refers_to_itself(connection).await?, warnings.is_empty()) {
-            (true, _) => Order::Arrival,
-            (false, false) => Order::Upserts,
-            (false, true) => Order::Key,
-        };
-        for Column { name, collation, .. } in key.into_iter().filter(|column| column.collation.ends_with("_ci")) {
-            warnings.push(format!(
-                "the key column `{name}` of {table} has the collation {collation}, so keys such as 'a' and 'A' share \
-                 a row: give the column a binary collation"
-            ));
-        }
-        Ok((warnings, order))
+        Ok(can_collide)
     }
 
-    fn fence(&self, task: &RuntimeContext) -> Fence {
+    pub(super) fn fenced_session(&self, task: &RuntimeContext) -> Session {
         let mode = if self.key.is_empty() { WriteMode::Append } else { WriteMode::Upsert };
-        Fence::new(task, &format!("{}.{}", self.table.database(), self.table.name.table), mode)
+        let mut session = Session::new(&self.table.address, Access::Write);
+        session.retries.end_with(task);
+        session.fence = Some(Fence::new(task, &format!("{}.{}", self.table.database(), self.table.name.table), mode));
+        session
     }
 
-    /// Leaves its transaction open.
-    async fn write(&self, connection: &mut Connection, batch: &Batch) -> Result<(), Failure> {
+    /// Writes a batch within an open transaction.
+    pub(super) async fn write(&self, connection: &mut Connection, batch: &Batch) -> Result<(), Failure> {
         let statements = batch.statements(connection.statement_bytes_max)?;
-        connection.execute("BEGIN").await?;
+        if self.key.is_empty() {
+            connection.execute("SAVEPOINT batch").await?;
+        }
         let write_all = async {
             for statement in &statements {
                 connection.execute(statement).await?;
@@ -152,9 +197,9 @@ impl TableSink {
             Ok(())
         };
         match write_all.await {
-            // After a restart, the table may have some of the rows already. They are accepted if writing them changes nothing.
+            // At-least-once delivery may have written some of the rows already. They are accepted if writing them changes nothing.
             Err(duplicate @ Failure::Refused { code: DUPLICATE_ENTRY, .. }) if self.key.is_empty() => {
-                connection.execute("ROLLBACK AND CHAIN").await?;
+                connection.execute("ROLLBACK TO batch").await?;
                 for statement in batch.appends_as_upserts(connection.statement_bytes_max)? {
                     connection.execute(&statement).await?;
                     if has_changed_rows(connection) {
@@ -176,56 +221,6 @@ fn has_changed_rows(connection: &Connection) -> bool {
     changed.map_or(connection.client.affected_rows() > 1, |count| count != "0")
 }
 
-struct Writer<F> {
-    sink: TableSink,
-    session: Session,
-    limits: BatchLimits,
-    encode: Arc<F>,
-    opened: Option<Batch>,
-}
-
-impl<T, F: Fn(T) -> Change + Send + Sync> Sink<T> for Writer<F> {
-    fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
-        self.session.retries.count(context);
-        self.session.retries.end_with(context);
-        self.session.fence = Some(self.sink.fence(context));
-        let prepare = async |connection: &mut Connection| self.sink.prepare(connection, context.parallelism()).await;
-        let (batch, warnings) = self.session.run(prepare).map_err(MySqlError::for_task)?;
-        warnings.iter().filter(|_| context.subtask() == 0).for_each(|warning| tracing::warn!("{warning}"));
-        self.opened = Some(batch);
-        Ok(())
-    }
-
-    fn write(&mut self, records: &mut Vec<T>) -> Result<(), UserError> {
-        for record in records.drain(..) {
-            let batch = self.opened.as_mut().ok_or("internal error: the sink is not open")?;
-            batch.push(&(self.encode)(record));
-            if self.limits.are_reached(batch.records, batch.bytes) {
-                self.flush()?;
-            }
-        }
-        Ok(())
-    }
-
-    fn flush(&mut self) -> Result<(), UserError> {
-        if let Some(batch) = self.opened.as_mut().filter(|batch| batch.records > 0) {
-            self.session
-                .run_and_commit(async |connection| self.sink.write(connection, batch).await)
-                .map_err(MySqlError::for_task)?;
-            batch.clear();
-        }
-        Ok(())
-    }
-
-    fn flush_interval(&self) -> Option<Duration> {
-        Some(self.limits.interval)
-    }
-
-    fn is_blocking(&self) -> bool {
-        true
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use perennial_test_servers::mysql::{PASSWORD, Server};
@@ -233,64 +228,55 @@ mod tests {
     use super::*;
     use crate::mysql::{Address, TableName};
 
-    fn keyed_sink(server: &Server) -> (Session, TableSink) {
+    /// Applies a change with this key to a new table `t` that has the row `(stored, 1)`. Returns the number of rows, and their sum.
+    fn apply(server: &Server, columns: &str, stored: &str, key: &str, is_delete: bool) -> Result<String, String> {
+        server.sql(&format!(
+            "SET NAMES utf8mb4; DROP TABLE IF EXISTS t; CREATE TABLE t ({columns}); INSERT INTO t (k, v) VALUES ('{stored}', 1)"
+        ));
         let mut address = Address::parse(&format!("etl@{}/shop", server.address())).unwrap();
         address.password = Some(PASSWORD.to_owned());
-        let session = Session::new(&address, Access::Write);
+        let mut session = Session::new(&address, Access::Write);
         let table = Table { address, name: TableName::parse("t").unwrap(), columns: vec!["k".into(), "v".into()] };
-        (session, TableSink { table, key: vec![0], batch_size: None, batch_interval: None })
+        let guarantee = DeliveryGuarantee::AtLeastOnce;
+        let sink = TableSink { table, key: vec![0], batch_size: None, batch_interval: None, guarantee };
+        let write = async |connection: &mut Connection| {
+            let mut batch = sink.prepare(connection).await?.batch;
+            batch.push(&Change { is_delete, values: [key, "2"].map(|text| Value::Text(text.to_owned())).into() });
+            sink.write(connection, &batch).await
+        };
+        session.run(write).map_err(|error| error.to_string())?;
+        Ok(server.sql("SELECT COUNT(*), COALESCE(SUM(v), 0) FROM t"))
     }
 
     #[test]
     #[ignore = "needs MySQL and MariaDB; tests/run runs it"]
-    fn a_delete_spares_a_row_whose_key_is_equal_only_in_the_collation() {
+    fn a_change_affects_only_the_row_with_exactly_its_key() {
         for server in [Server::mysql(), Server::mariadb()] {
-            let (mut session, sink) = keyed_sink(&server);
-            for (ty, stored, deleted, remaining) in [
-                ("varchar(2)", "a", "A", "1"),
-                ("varchar(2)", "a", "a ", "1"),
-                ("varchar(2)", "é ", "é ", "0"),
-                ("varchar(2)", "a ", "a  ", "0"),
-                ("char(2)", "a ", "a ", "0"),
+            let loose = |ty: &str| format!("k {ty} COLLATE utf8mb4_general_ci PRIMARY KEY, v int");
+            for (columns, stored, key, is_same) in [
+                (loose("varchar(2)"), "a", "A", false),
+                (loose("varchar(2)"), "a", "á", false),
+                (loose("varchar(2)"), "a", "a ", false),
+                (loose("varchar(2)"), "é ", "é ", true),
+                (loose("char(2)"), "a ", "a ", true),
+                ("k varchar(2) CHARSET latin1 PRIMARY KEY, v int".to_owned(), "é", "é", true),
+                ("k blob, v int, PRIMARY KEY (k(1))".to_owned(), "ab", "ac", false),
+                (
+                    "k datetime(3) PRIMARY KEY, v int UNIQUE".to_owned(),
+                    "2025-01-01 00:00:00.5",
+                    "2025-01-01 00:00:00.5",
+                    true,
+                ),
+                ("k int PRIMARY KEY, v int, c int DEFAULT 0 UNIQUE".to_owned(), "1", "2", false),
             ] {
-                server.sql(&format!(
-                    "SET NAMES utf8mb4; DROP TABLE IF EXISTS t; CREATE TABLE t (k {ty} COLLATE utf8mb4_general_ci PRIMARY KEY, v int);
-                     INSERT INTO t VALUES ('{stored}', 1)"
-                ));
-                let delete = async |connection: &mut Connection| {
-                    let (mut batch, _) = sink.prepare(connection, 1).await?;
-                    batch.push(&Change { is_delete: true, values: vec![Value::Text(deleted.to_owned()), Value::Null] });
-                    for statement in batch.statements(usize::MAX)? {
-                        connection.execute(&statement).await?;
-                    }
-                    connection.execute("COMMIT").await
-                };
-                session.run(delete).unwrap();
-                assert_eq!(server.sql("SELECT COUNT(*) FROM t").trim(), remaining, "{ty}: `{stored}`, `{deleted}`");
+                let case = format!("{columns}: `{stored}`, `{key}`");
+                let remaining = apply(&server, &columns, stored, key, true).unwrap();
+                assert_eq!(remaining, if is_same { "0|0" } else { "1|1" }, "{case}");
+                match apply(&server, &columns, stored, key, false) {
+                    Ok(rows) => assert!(is_same && rows == "1|2", "{case}: {rows}"),
+                    Err(error) => assert!(!is_same && error.contains("`t` has the key ("), "{case}: {error}"),
+                }
             }
-        }
-    }
-
-    #[test]
-    #[ignore = "needs MySQL and MariaDB; tests/run runs it"]
-    fn collations_and_indexes_that_merge_keys_get_a_warning() {
-        for server in [Server::mysql(), Server::mariadb()] {
-            let (mut session, sink) = keyed_sink(&server);
-            for (columns, expected) in [
-                ("k varchar(9) COLLATE utf8mb4_bin PRIMARY KEY, v int, UNIQUE (v, k)", None),
-                ("id int AUTO_INCREMENT PRIMARY KEY, k int UNIQUE, v int", None),
-                ("k varchar(9) PRIMARY KEY, v int", Some("the key column `k`")),
-                ("k int PRIMARY KEY, v int, UNIQUE by_v (v)", Some("the unique index `by_v`")),
-                ("k blob, v int, PRIMARY KEY (k(5))", Some("the unique index `PRIMARY`")),
-            ] {
-                server.sql(&format!("DROP TABLE IF EXISTS t; CREATE TABLE t ({columns})"));
-                let (_, warnings) = session.run(async |connection| sink.prepare(connection, 1).await).unwrap();
-                assert_eq!(warnings.len(), usize::from(expected.is_some()), "{columns}");
-                assert!(warnings.concat().contains(expected.unwrap_or_default()), "{warnings:?}");
-            }
-            server.sql("DROP TABLE t; CREATE TABLE t (k int PRIMARY KEY, v int, FOREIGN KEY (v) REFERENCES t (k))");
-            let (_, warnings) = session.run(async |connection| sink.prepare(connection, 2).await).unwrap();
-            assert!(warnings.concat().contains("'sink.parallelism'"), "{warnings:?}");
         }
     }
 }

@@ -5,10 +5,11 @@ use std::fmt;
 use std::sync::OnceLock;
 
 use super::Address;
-use super::column::{Column, write_string};
+use super::column::{Column, literal};
 use super::connection::{Access, Connection};
 use super::error::{Failure, MySqlError};
 use super::session::Session;
+use super::staging::Tables;
 
 /// It is displayed with quotes.
 #[derive(Clone, Debug)]
@@ -115,15 +116,27 @@ impl Table {
         Ok(indexes)
     }
 
-    /// Whether a foreign key of the table refers to the same table.
-    pub(super) async fn refers_to_itself(&self, connection: &mut Connection) -> Result<bool, Failure> {
-        let mut query = "SELECT 1 FROM information_schema.KEY_COLUMN_USAGE \
-                         WHERE REFERENCED_TABLE_SCHEMA = TABLE_SCHEMA AND REFERENCED_TABLE_NAME = TABLE_NAME AND TABLE_NAME = "
-            .to_owned();
-        write_string(&self.name.table, &mut query);
-        query.push_str(" AND TABLE_SCHEMA = ");
-        write_string(self.database(), &mut query);
-        Ok(!connection.rows(&query).await?.is_empty())
+    /// The `ON DELETE` action of each foreign key that refers to the same table.
+    pub(super) async fn rules_of_own_foreign_keys(&self, connection: &mut Connection) -> Result<Vec<String>, Failure> {
+        let (database, table) = (literal(self.database()), literal(&self.name.table));
+        let query = format!(
+            "SELECT DELETE_RULE FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE CONSTRAINT_SCHEMA = {database} \
+             AND TABLE_NAME = {table} AND UNIQUE_CONSTRAINT_SCHEMA = CONSTRAINT_SCHEMA AND REFERENCED_TABLE_NAME = TABLE_NAME"
+        );
+        Ok(connection.texts::<1>(&query).await?.concat())
+    }
+
+    /// `None` also for a view or a missing table.
+    pub(super) async fn engine_without_transactions(
+        &self,
+        connection: &mut Connection,
+    ) -> Result<Option<String>, Failure> {
+        let (database, table) = (literal(self.database()), literal(&self.name.table));
+        let query = format!(
+            "SELECT t.ENGINE FROM information_schema.TABLES t JOIN information_schema.ENGINES e ON e.ENGINE = t.ENGINE \
+             WHERE t.TABLE_SCHEMA = {database} AND t.TABLE_NAME = {table} AND e.TRANSACTIONS = 'NO'"
+        );
+        Ok(connection.texts::<1>(&query).await?.concat().pop())
     }
 
     pub(super) fn database(&self) -> &str {
@@ -164,7 +177,12 @@ impl Table {
         self.execute(&format!("CREATE TABLE IF NOT EXISTS {} LIKE {original}", self.name))
     }
 
+    /// Drops this table, and the rows that an exactly-once sink keeps about it.
     pub fn drop_table(&self) -> Result<(), MySqlError> {
+        let (tables, name) = (Tables::of(self), self.name.to_string());
+        // Those tables need not exist.
+        _ = Session::new(&self.address, Access::Write)
+            .try_once(async |connection| tables.forget(connection, &name).await);
         self.execute(&format!("DROP TABLE IF EXISTS {}", self.name))
     }
 

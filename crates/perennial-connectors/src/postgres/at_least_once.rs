@@ -31,7 +31,7 @@ fn write(session: &mut Session, output: &Output, json: &str) -> Result<(), Postg
 }
 
 /// Writes a batch that the table may already have.
-pub(super) fn write_batch(session: &mut Session, statements: &Statements, json: &str) -> Result<(), UserError> {
+fn write_batch(session: &mut Session, statements: &Statements, json: &str) -> Result<(), UserError> {
     let Statements { output, table, .. } = statements;
     let Err(error) = write(session, output, json) else { return Ok(()) };
     let missing = table.as_ref().and_then(|table| repeated::output(session, table, statements.row_count(), &error));
@@ -50,8 +50,7 @@ impl<T: Serialize> Sink<T> for AtLeastOnceSink<T> {
         self.session.count_retries(context);
         self.session.end_with(context);
         self.session.set_fence(self.settings.fence(context));
-        self.settings.open(&mut self.session).map_err(PostgresError::for_task)?;
-        self.settings.warn_of_parallelism(context);
+        self.batch = self.settings.open(&mut self.session, context).map_err(PostgresError::for_task)?;
         Ok(())
     }
 

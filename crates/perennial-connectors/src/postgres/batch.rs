@@ -3,6 +3,7 @@
 use std::mem;
 
 use super::row::FieldMapping;
+use crate::upsert_key::Precision;
 
 /// Records as a JSON array that grows.
 #[derive(Debug, Default)]
@@ -10,9 +11,15 @@ pub(super) struct Batch {
     json: String,
     pub(super) records: usize,
     pub(super) mapping: FieldMapping,
+    /// Whether a deletion could cascade to rows that another subtask is about to change.
+    pub(super) refuses_deletions: bool,
 }
 
 impl Batch {
+    pub(super) fn new(precisions: Vec<(usize, Precision)>, refuses_deletions: bool) -> Self {
+        Self { mapping: FieldMapping::checking(precisions), refuses_deletions, ..Self::default() }
+    }
+
     /// Adds the JSON of a record.
     pub(super) fn push(&mut self, record: &str) {
         self.json.push(if self.records == 0 { '[' } else { ',' });

@@ -10,6 +10,7 @@ use tokio_postgres::types::Type;
 use super::error::Failure;
 use super::session::Transaction;
 use super::statement::Table;
+use crate::upsert_key::collision;
 
 /// Whether rows with different keys can collide in an index. A primary key that the sink does not write is generated, and never does.
 const CAN_COLLIDE: &str = "SELECT EXISTS (SELECT FROM pg_index, LATERAL (SELECT ARRAY(SELECT attname::text FROM pg_attribute \
@@ -17,11 +18,13 @@ const CAN_COLLIDE: &str = "SELECT EXISTS (SELECT FROM pg_index, LATERAL (SELECT 
                            WHERE indrelid = $1::regclass AND (indisexclusion OR indisunique AND NOT names @> $2) \
                            AND (NOT indisprimary OR names && $3))";
 
+/// For each foreign key to the same table, whether a deletion changes the rows that refer to its row.
 const REFERS_TO_ITSELF: &str =
-    "SELECT EXISTS (SELECT FROM pg_constraint WHERE conrelid = $1::regclass AND confrelid = conrelid)";
+    "SELECT confdeltype IN ('c', 'n', 'd') FROM pg_constraint WHERE conrelid = $1::regclass AND confrelid = conrelid";
 
 /// The violations that another order of the changes may avoid.
-const VIOLATIONS: [SqlState; 4] = [
+const VIOLATIONS: [SqlState; 5] = [
+    SqlState::CARDINALITY_VIOLATION,
     SqlState::UNIQUE_VIOLATION,
     SqlState::EXCLUSION_VIOLATION,
     SqlState::FOREIGN_KEY_VIOLATION,
@@ -33,25 +36,32 @@ const VIOLATIONS: [SqlState; 4] = [
 pub(super) enum Dependency {
     #[default]
     None,
+    /// Their keys can be equal for the table. Written one by one, such keys meet the statement's guard.
+    LooseKey,
     /// They can collide in a unique index or an exclusion constraint.
     Index,
     /// They refer to each other, and may also collide.
-    ForeignKey,
+    ForeignKey { cascades: bool },
 }
 
 impl Dependency {
     pub(super) async fn of(request: &Transaction<'_>, table: &Table) -> Result<Self, Failure> {
-        let Table { name, key, columns, .. } = table;
+        let Table { name, key, columns, loose_key, .. } = table;
         if key.is_empty() {
             return Ok(Self::None);
         }
-        if request.query_one(REFERS_TO_ITSELF, &[(name, Type::TEXT)]).await? == Some(true) {
-            return Ok(Self::ForeignKey);
+        let foreign_keys: Vec<bool> = request.query(REFERS_TO_ITSELF, &[(name, Type::TEXT)]).await?;
+        if !foreign_keys.is_empty() {
+            return Ok(Self::ForeignKey { cascades: foreign_keys.contains(&true) });
         }
         let can_collide: Option<bool> = request
             .query_one(CAN_COLLIDE, &[(name, Type::TEXT), (key, Type::TEXT_ARRAY), (columns, Type::TEXT_ARRAY)])
             .await?;
-        Ok(if can_collide == Some(true) { Self::Index } else { Self::None })
+        Ok(match (can_collide, loose_key.is_empty()) {
+            (Some(true), _) => Self::Index,
+            (_, false) => Self::LooseKey,
+            (_, true) => Self::None,
+        })
     }
 }
 
@@ -69,7 +79,9 @@ pub(super) async fn write_in_order(
             transaction.control("RELEASE part").await?;
             continue;
         };
-        let is_violation = failure.refusal().is_some_and(|refusal| VIOLATIONS.contains(refusal.code()));
+        let is_violation = failure
+            .refusal()
+            .is_some_and(|refusal| VIOLATIONS.contains(refusal.code()) || collision(refusal.message()).is_some());
         let Some([first, second]) = is_violation.then(|| halves(&part)).flatten() else { return Err(failure) };
         transaction.control("ROLLBACK TO part; RELEASE part").await?;
         parts.extend([second, first]);

@@ -7,6 +7,7 @@ use perennial::{SuppressRestarts, UserError};
 use tokio_postgres::error::{DbError, SqlState};
 
 use crate::fence::FenceError;
+use crate::upsert_key::{COLLISION_REMEDY, collision};
 
 /// Why a sink could not write to PostgreSQL.
 #[derive(Debug, thiserror::Error)]
@@ -32,22 +33,14 @@ pub enum PostgresError {
         /// Its five characters.
         state: String,
     },
-    /// Rows that a checkpoint has prepared are not in the database: it is another one, or somebody has removed them.
-    #[error("PostgreSQL at {server} does not have the rows that checkpoint {checkpoint} has prepared")]
-    Lost {
+    /// An upsert would overwrite the row of another key, which the table takes for the same.
+    #[error("PostgreSQL at {server}: {keys}. {COLLISION_REMEDY}")]
+    #[non_exhaustive]
+    KeyCollision {
         /// Host, port and database.
         server: String,
-        /// The checkpoint of the rows.
-        checkpoint: i64,
-    },
-    /// A job that starts from a savepoint would write rows a second time.
-    #[error(
-        "the job continued after checkpoint {checkpoint} and wrote rows, which would be duplicated by a restore \
-        from that checkpoint"
-    )]
-    LaterRows {
-        /// The checkpoint that the job starts from.
-        checkpoint: i64,
+        /// The table and both keys, in words.
+        keys: String,
     },
     /// The system does not give what a connection needs.
     #[error("cannot prepare a connection to PostgreSQL")]
@@ -97,6 +90,9 @@ impl PostgresError {
     }
 
     pub(super) fn refused(server: String, refusal: &DbError) -> Self {
+        if let Some(keys) = collision(refusal.message()) {
+            return Self::KeyCollision { server, keys };
+        }
         let (message, state) = (refusal.message().to_owned(), refusal.code().code().to_owned());
         let what = match state.get(..2) {
             Some("28" | "3D") => "the connection",
@@ -109,6 +105,7 @@ impl PostgresError {
     pub(super) fn for_task(self) -> UserError {
         match &self {
             Self::Refused { state, .. } if is_for_good(state) => SuppressRestarts::new(self).into(),
+            Self::KeyCollision { .. } => SuppressRestarts::new(self).into(),
             _ => self.into(),
         }
     }

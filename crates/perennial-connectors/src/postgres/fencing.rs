@@ -1,15 +1,27 @@
 //! [Fencing](crate::fence) with shared advisory locks. Every role may see them, and may end its own sessions.
 
-use tokio_postgres::types::Type;
-
 use super::error::Failure;
 use super::session::Transaction;
 use crate::fence::{Mark, Sessions};
 
-/// Has a row if the server got this client's startup packet. A pooler opens its own sessions, and passes the name on with `SET`.
-const SERVER_IF_DIRECT: &str = "SELECT pg_postmaster_start_time()::text FROM pg_settings \
-    WHERE name = 'application_name' AND source = 'client' AND setting = $1 AND current_user = session_user \
+/// Has a row if the server got its name from a startup packet. A pooler opens its own sessions, and passes the name on with `SET`.
+const SERVER_AND_NAME: &str = "SELECT ARRAY[pg_postmaster_start_time()::text, setting] FROM pg_settings \
+    WHERE name = 'application_name' AND source = 'client' AND current_user = session_user \
     AND EXISTS (SELECT FROM pg_proc WHERE proname = 'pg_terminate_backend' AND has_function_privilege(oid, 'EXECUTE'))";
+
+/// The server cuts a name to 63 bytes, or to the last whole character within them.
+const CUT_NAME_BYTES_MIN: usize = 60;
+
+/// Whether the server has made `setting` of this name. It replaces each byte that is not printable ASCII: by an escape since
+/// PostgreSQL 16, and by `?` before.
+fn is_made_of(setting: &str, name: &str) -> bool {
+    let replacements: [fn(u8) -> String; 2] = [|byte| format!("\\x{byte:02x}"), |_| "?".to_owned()];
+    replacements.into_iter().any(|replace| {
+        let clean = |byte: u8| if (b' '..=b'~').contains(&byte) { char::from(byte).to_string() } else { replace(byte) };
+        let whole = String::from_iter(name.bytes().map(clean));
+        whole == setting || (setting.len() >= CUT_NAME_BYTES_MIN && whole.starts_with(setting))
+    })
+}
 
 /// A connection that has just logged in.
 pub(super) struct NewConnection<'a> {
@@ -27,11 +39,11 @@ fn writers(table: u32) -> String {
 
 impl NewConnection<'_> {
     async fn try_mark(&self, Mark { table, generation }: Mark) -> Result<Option<String>, Failure> {
-        let server =
-            self.request.query_one::<String>(SERVER_IF_DIRECT, &[(&self.application_name, Type::TEXT)]).await?;
-        if server.is_none() {
-            return Ok(None);
-        }
+        let found = self.request.query_one::<Vec<String>>(SERVER_AND_NAME, &[]).await?.unwrap_or_default();
+        let server = match found.as_slice() {
+            [server, setting] if is_made_of(setting, self.application_name) => Some(server.clone()),
+            _ => return Ok(None),
+        };
         self.request.control(&format!("SELECT pg_try_advisory_lock_shared({table}, {generation})")).await?;
         // Some compatible databases accept advisory locks and ignore them.
         let own = format!("SELECT true {} AND pid = pg_backend_pid()", writers(table));
@@ -59,5 +71,28 @@ impl Sessions for NewConnection<'_> {
         self.request
             .control(&format!("SELECT pg_terminate_backend(pid) {} AND pid = {session}", writers(mark.table)))
             .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_recognized_as_the_server_cuts_and_escapes_it() {
+        let (long, wide) = ("a".repeat(70), "é".repeat(40));
+        for (name, setting, expected) in [
+            ("orders", "orders".to_owned(), true),
+            (long.as_str(), "a".repeat(63), true),
+            ("größe", "gr????e".to_owned(), true),
+            ("né", r"n\xc3\xa9".to_owned(), true),
+            (wide.as_str(), "?".repeat(62), true),
+            (wide.as_str(), r"\xc3\xa9".repeat(31), true),
+            ("orders", "pooler".to_owned(), false),
+            ("orders", String::new(), false),
+            (long.as_str(), "a".to_owned(), false),
+        ] {
+            assert_eq!(is_made_of(&setting, name), expected, "{name} as {setting}");
+        }
     }
 }

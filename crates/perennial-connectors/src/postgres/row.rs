@@ -7,6 +7,7 @@ use perennial_formats::names::{AmbiguousName, match_columns};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::statement::DELETED;
+use crate::upsert_key::{KeyError, Precision};
 
 /// Levels of nesting whose keys are sorted.
 const DEPTH_MAX: u8 = 128;
@@ -23,6 +24,8 @@ pub(super) enum RowError {
     #[error("the value for the column `{0}` does not fit its type")]
     Value(String, #[source] serde_json::Error),
     #[error(transparent)]
+    Key(#[from] KeyError),
+    #[error(transparent)]
     Json(#[from] serde_json::Error),
 }
 
@@ -38,9 +41,15 @@ pub(super) struct FieldMapping {
     fields: Vec<String>,
     /// For each field, the index of its column.
     columns: Vec<Option<usize>>,
+    /// The key columns that round values, by their index.
+    precisions: Vec<(usize, Precision)>,
 }
 
 impl FieldMapping {
+    pub(super) fn checking(precisions: Vec<(usize, Precision)>) -> Self {
+        Self { precisions, ..Self::default() }
+    }
+
     /// Fields of a struct are found by name, those of a tuple by position.
     pub(super) fn row(
         &mut self,
@@ -56,6 +65,13 @@ impl FieldMapping {
         };
         if values.len() != columns.len() {
             return Err(RowError::Count(values.len(), columns.len()));
+        }
+        for (index, precision) in &self.precisions {
+            if let Some((column, value)) = columns.get(*index).zip(values.get(*index)) {
+                // A string with escapes keeps its quotes, and is neither a number nor a time.
+                let text = value.get();
+                precision.check(column, if text.contains('\\') { text } else { text.trim_matches('"') })?;
+            }
         }
         let mut row = BTreeMap::from_iter(deleted.then_some((DELETED, Cow::Borrowed(RawValue::TRUE))));
         // A deletion may have only its key, and a domain may forbid null.
@@ -74,7 +90,7 @@ impl FieldMapping {
     ) -> Result<Vec<&'a RawValue>, RowError> {
         if !record.keys().eq(&self.fields) {
             let fields: Vec<String> = record.keys().cloned().collect();
-            *self = Self { columns: match_columns(&fields, columns)?, fields };
+            (self.columns, self.fields) = (match_columns(&fields, columns)?, fields);
         }
         let mut values = vec![None; columns.len()];
         for (value, column) in record.values().zip(&self.columns) {

@@ -101,6 +101,11 @@ impl Session {
         self.attempt(Some("COMMIT"), &work)
     }
 
+    /// The same, and undoes it.
+    pub(super) fn try_rehearsal<R>(&mut self, work: impl Work<R>) -> Result<R, Failure> {
+        self.attempt(Some("ROLLBACK"), &work)
+    }
+
     /// Does `work` as [`transaction`](Self::transaction) does, and undoes it.
     pub(super) fn rehearsal<R>(&mut self, work: impl Work<R>) -> Result<R, PostgresError> {
         self.run(Some("ROLLBACK"), &work)
@@ -118,11 +123,14 @@ impl Session {
                 Ok(done) => return Ok(done),
                 Err(failure) => failure,
             };
-            if let Some(refusal) = failure.refusal() {
-                return Err(PostgresError::refused(self.server(), refusal));
-            }
             let server = format!("PostgreSQL at {}", self.server());
-            if !(failure.passes() && self.retries.back_off(attempt, &server, &failure)) {
+            if let Some(refusal) = failure.refusal() {
+                let refused = PostgresError::refused(self.server(), refusal);
+                let is_collision = matches!(refused, PostgresError::KeyCollision { .. });
+                if !(is_collision && self.retries.back_off_from_collision(attempt, &server, &refused)) {
+                    return Err(refused);
+                }
+            } else if !(failure.passes() && self.retries.back_off(attempt, &server, &failure)) {
                 return Err(PostgresError::Unavailable { server: self.server(), source: failure.into() });
             }
             attempt += 1;

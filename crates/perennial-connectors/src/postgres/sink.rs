@@ -14,6 +14,7 @@ use super::batch::Batch;
 use super::constraints::{self, Dependency};
 use super::error::{Failure, PostgresError};
 use super::floats::AllFloats;
+use super::key::KeyColumns;
 use super::row::{ColumnTypes, DOCUMENT_TEXT};
 use super::row_count::{self, RowCount};
 use super::session::{Session, Transaction};
@@ -22,6 +23,7 @@ use super::swap::Swap;
 use crate::DeliveryGuarantee;
 use crate::batch_limits::BatchLimits;
 use crate::fence::Fence;
+use crate::upsert_key::{KeyError, Precision, warn_of_dependent_rows};
 
 /// Name and type of each column of a table.
 const COLUMN_TYPES: &str = "SELECT ARRAY[attname::text, coalesce(nullif(typbasetype, 0), atttypid)::regtype::text] \
@@ -51,8 +53,7 @@ pub struct PostgresSink<T> {
     target: Target,
     deletes: Option<Deletes<T>>,
     limits: BatchLimits,
-    guarantee: DeliveryGuarantee,
-    may_fall_back: bool,
+    guarantee: Option<DeliveryGuarantee>,
     json_strings: JsonStrings,
     materialized_table: Option<String>,
 }
@@ -76,7 +77,7 @@ impl<T> PostgresSink<T> {
     /// The address is that of libpq: `postgresql://USER:PASSWORD@HOST:PORT/DATABASE`, with several hosts and options if need be.
     pub fn table<C: Into<String>>(address: &str, table: &str, columns: impl IntoIterator<Item = C>) -> Self {
         let columns = columns.into_iter().map(Into::into).collect();
-        let table = Table { name: table.to_owned(), columns, key: Vec::new(), documents: ColumnTypes::new() };
+        let table = Table { name: table.to_owned(), columns, ..Table::default() };
         Self::to(address, Target::Table(table))
     }
 
@@ -101,8 +102,7 @@ impl<T> PostgresSink<T> {
             target,
             deletes: None,
             limits: BatchLimits::default(),
-            guarantee: DeliveryGuarantee::default(),
-            may_fall_back: false,
+            guarantee: None,
             json_strings: JsonStrings::ObjectsAndArrays,
             materialized_table: None,
         }
@@ -131,15 +131,9 @@ impl<T> PostgresSink<T> {
         Self { limits: BatchLimits { interval, ..self.limits }, ..self }
     }
 
-    /// What holds after failures: at least once, unless it is said here.
+    /// What holds after failures. The default is exactly once, unless the sink has a key and no deletes: a replay makes such upserts exact.
     pub fn with_delivery_guarantee(self, guarantee: DeliveryGuarantee) -> Self {
-        Self { guarantee, may_fall_back: false, ..self }
-    }
-
-    /// Exactly once if the job takes checkpoints and the user may use or create the tables that it needs. Otherwise at least once, with
-    /// a warning in the log.
-    pub fn with_exactly_once_if_possible(self) -> Self {
-        Self { guarantee: DeliveryGuarantee::ExactlyOnce, may_fall_back: true, ..self }
+        Self { guarantee: Some(guarantee), ..self }
     }
 
     /// A string for a column of `json` or `jsonb` is always the text of a document, so `42` is a number and malformed JSON is refused.
@@ -161,8 +155,7 @@ impl<T> PostgresSink<T> {
 
     /// What the tasks work with, or what is wrong with it.
     pub(super) fn build(self) -> Result<Settings<T>, String> {
-        let Self { address, target, deletes, limits, guarantee, may_fall_back, json_strings, materialized_table } =
-            self;
+        let Self { address, target, deletes, limits, guarantee, json_strings, materialized_table } = self;
         let mut config = parse(&address).map_err(|error| error.to_string())?;
         // A standby accepts the login, and then refuses every write.
         if config.get_hosts().len() > 1 && config.get_target_session_attrs() == TargetSessionAttrs::Any {
@@ -194,6 +187,9 @@ impl<T> PostgresSink<T> {
                 (table.name.clone(), Statements::of(table, deletes.is_some(), None, Dependency::None))
             }
         };
+        // A replay overwrites the rows of upserts, but need not delete the same rows again.
+        let is_idempotent = !declared.output.key.is_empty() && deletes.is_none();
+        let default = if is_idempotent { DeliveryGuarantee::AtLeastOnce } else { DeliveryGuarantee::ExactlyOnce };
         Ok(Settings {
             config,
             name,
@@ -202,8 +198,7 @@ impl<T> PostgresSink<T> {
             json_strings,
             deletes,
             limits,
-            guarantee,
-            may_fall_back,
+            guarantee: guarantee.unwrap_or(default),
             materialized_table,
         })
     }
@@ -232,7 +227,7 @@ impl Statements {
         };
         let mut statements = Vec::from_iter(deletes.then_some(delete).into_iter().chain([insert]));
         // Otherwise a deletion would cascade to the rows that this batch gives another parent.
-        if dependency == Dependency::ForeignKey {
+        if matches!(dependency, Dependency::ForeignKey { .. }) {
             statements.reverse();
         }
         let check = Output { statements: vec![table.check_values()], ..Output::default() };
@@ -245,6 +240,14 @@ impl Statements {
     }
 }
 
+/// What the server has said about a table.
+struct Opened {
+    statements: Statements,
+    /// Of the columns whose values are converted here.
+    types: ColumnTypes,
+    precisions: Vec<(usize, Precision)>,
+}
+
 /// A [`PostgresSink`] in which nothing is wrong.
 pub(super) struct Settings<T> {
     pub(super) config: Config,
@@ -252,20 +255,18 @@ pub(super) struct Settings<T> {
     pub(super) name: String,
     /// Without regard to the types of columns.
     declared: Statements,
-    /// For a table, once a subtask is open. The types are those of the columns whose values are converted here.
-    opened: OnceLock<(Statements, ColumnTypes)>,
+    /// For a table, once a subtask is open.
+    opened: OnceLock<Opened>,
     json_strings: JsonStrings,
     deletes: Option<Deletes<T>>,
     pub(super) limits: BatchLimits,
     pub(super) guarantee: DeliveryGuarantee,
-    /// Whether at least once is accepted where exactly once is impossible.
-    pub(super) may_fall_back: bool,
     pub(super) materialized_table: Option<String>,
 }
 
 impl<T> Settings<T> {
     pub(super) fn statements(&self) -> &Statements {
-        self.opened.get().map_or(&self.declared, |(statements, _)| statements)
+        self.opened.get().map_or(&self.declared, |opened| &opened.statements)
     }
 
     /// The fence for at-least-once delivery. A custom statement counts as appending.
@@ -299,19 +300,21 @@ impl<T> Settings<T> {
         Ok(Statements::of(table, deletes, None, dependency))
     }
 
-    /// For an open sink.
-    pub(super) fn warn_of_parallelism(&self, task: &RuntimeContext) {
-        if self.statements().output.dependency != Dependency::None && task.parallelism() > 1 && task.subtask() == 0 {
-            tracing::warn!(
-                "the rows of {} depend on each other through a unique index or foreign key, and parallel subtasks \
-                 write them in any order: give the sink a parallelism of 1 (in SQL, with 'sink.parallelism')",
-                self.name
-            );
+    /// Checks the table for a subtask, and returns an empty batch.
+    pub(super) fn open(&self, session: &mut Session, task: &RuntimeContext) -> Result<Batch, PostgresError> {
+        self.describe(session)?;
+        let (dependency, is_parallel) = (self.statements().output.dependency, task.parallelism() > 1);
+        if matches!(dependency, Dependency::Index | Dependency::ForeignKey { .. }) && is_parallel && task.subtask() == 0
+        {
+            warn_of_dependent_rows(&self.name);
         }
+        let refuses_deletions = is_parallel && dependency == Dependency::ForeignKey { cascades: true };
+        let precisions = self.opened.get().map(|opened| opened.precisions.clone()).unwrap_or_default();
+        Ok(Batch::new(precisions, refuses_deletions))
     }
 
     /// Asks the server what it wants. What is wrong with tables and rights is said at once.
-    pub(super) fn open(&self, session: &mut Session) -> Result<(), PostgresError> {
+    fn describe(&self, session: &mut Session) -> Result<(), PostgresError> {
         self.statements().output.rehearse(session, "[]")?;
         let Some(table) = self.declared.table.as_ref().filter(|_| self.opened.get().is_none()) else { return Ok(()) };
         let columns = session.request(async |request: &Transaction<'_>| {
@@ -324,9 +327,11 @@ impl<T> Settings<T> {
         if self.json_strings == JsonStrings::Valid {
             types.extend(documents.keys().map(|column| (column.clone(), DOCUMENT_TEXT.to_owned())));
         }
-        let statements = self.counting_if_possible(session, Table { documents, ..table.clone() })?;
+        let KeyColumns { loose, precisions } =
+            session.request(async |request: &Transaction<'_>| KeyColumns::of(request, table).await)?;
+        let statements = self.counting_if_possible(session, Table { documents, loose_key: loose, ..table.clone() })?;
         // Another subtask may have asked at the same time.
-        let _ = self.opened.set((statements, types));
+        let _ = self.opened.set(Opened { statements, types, precisions });
         Ok(())
     }
 }
@@ -337,7 +342,10 @@ impl<T: Serialize> Settings<T> {
         let mut json = serde_json::to_string(&AllFloats(record))?;
         if let Some(Table { columns, .. }) = &self.declared.table {
             let deleted = self.deletes.as_ref().is_some_and(|deletes| deletes(record));
-            let (_, types) = self.opened.get().ok_or("internal error: the sink is not open")?;
+            if deleted && batch.refuses_deletions {
+                return Err(KeyError::UnorderedCascade.for_task());
+            }
+            let Opened { types, .. } = self.opened.get().ok_or("internal error: the sink is not open")?;
             json = batch.mapping.row(&json, columns, types, deleted).map_err(SuppressRestarts::new)?;
         }
         batch.push(&json);

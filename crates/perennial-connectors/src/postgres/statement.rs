@@ -2,14 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use crate::upsert_key::COLLISION;
+
 /// Where rows go.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Table {
     /// As SQL names it, such as `shop.visits`.
     pub(super) name: String,
     pub(super) columns: Vec<String>,
     /// Columns that identify a row. Without, every record is a row more.
     pub(super) key: Vec<String>,
+    /// The columns of the key in which different texts can be equal, by their type or collation.
+    pub(super) loose_key: Vec<String>,
     /// Columns of `json` or `jsonb`, with that type, whose records have the text of the document as a string.
     pub(super) documents: BTreeMap<String, String>,
 }
@@ -69,18 +73,35 @@ impl Table {
     /// Reads `latest` if the table has a key, and `records` otherwise.
     fn insert_from(&self, records: &str, latest: &str) -> String {
         let Self { name, columns, key, .. } = self;
-        let into = format!("INSERT INTO {name} ({})", list(columns, |column| column));
+        let alias = if self.loose_key.is_empty() { "" } else { " AS existing" };
+        let into = format!("INSERT INTO {name}{alias} ({})", list(columns, |column| column));
         if key.is_empty() {
             return format!("{into} SELECT {} FROM {records}", self.values("new"));
         }
         let values = self.values("(latest.fields)");
         let others: Vec<_> = columns.iter().filter(|column| !key.contains(column)).cloned().collect();
-        let action = match others.as_slice() {
-            [] => "NOTHING".to_owned(),
-            others => format!("UPDATE SET {}", list(others, |column| format!("{column} = excluded.{column}"))),
+        let update = |columns: &[String]| {
+            format!("UPDATE SET {}", list(columns, |column| format!("{column} = excluded.{column}")))
+        };
+        let action = match (others.is_empty(), self.loose_key.is_empty()) {
+            (true, true) => "NOTHING".to_owned(),
+            (false, true) => update(&others),
+            (true, false) => format!("{} WHERE NOT {}", update(key), self.guard()),
+            (false, false) => format!("{} WHERE {}", update(&others), self.guard()),
         };
         let key = list(key, |column| column);
         format!("{into} SELECT {values} FROM {latest} WHERE NOT latest.deleted ON CONFLICT ({key}) DO {action}")
+    }
+
+    /// A condition that is true if the row of a conflict has exactly the key of the upsert. Otherwise a cast fails, and names both keys.
+    fn guard(&self) -> String {
+        let texts = |row: &str| list(&self.loose_key, |column| exact(&format!("{row}.{column}")));
+        let (existing, new) = (texts("existing"), texts("excluded"));
+        let start = literal(&format!("{COLLISION}{} has the key (", self.name));
+        format!(
+            "CASE WHEN ({existing}) = ({new}) THEN true \
+             ELSE ({start} || concat_ws(', ', {existing}) || '), and an upsert has (' || concat_ws(', ', {new}) || ')')::boolean END"
+        )
     }
 
     /// Adds a row for each record that the table does not have yet. No two rows have the same `unique` columns.
@@ -108,7 +129,10 @@ impl Table {
 
     fn has_same_key(&self) -> String {
         let same = |column: &String| format!("old.{} = {}", quoted(column), self.value("(latest.fields)", column));
-        Vec::from_iter(self.key.iter().map(same)).join(" AND ")
+        let same_text = |column: &String| {
+            format!("{} = {}", exact(&format!("old.{}", quoted(column))), exact(&self.value("(latest.fields)", column)))
+        };
+        Vec::from_iter(self.key.iter().map(same).chain(self.loose_key.iter().map(same_text))).join(" AND ")
     }
 
     /// Makes rows and drops them.
@@ -142,13 +166,20 @@ impl Table {
     }
 
     fn latest_of(&self, elements: &str, batch_order: &str) -> String {
-        let (nulls, key) = (self.nulls(), list(&self.key, |column| format!("{FIELDS}.{column}")));
+        let field = |column: &String| format!("{FIELDS}.{}", quoted(column));
+        let texts = self.loose_key.iter().map(|column| exact(&field(column)));
+        let (nulls, key) = (self.nulls(), Vec::from_iter(self.key.iter().map(field).chain(texts)).join(", "));
         format!(
             "(SELECT DISTINCT ON ({key}) {FIELDS} AS fields, record.value ->> '{DELETED}' IS NOT NULL AS deleted \
              FROM {elements} WITH ORDINALITY AS record (value, number), \
              json_populate_record({nulls}, record.value) AS {FIELDS} ORDER BY {key}, {batch_order}record.number DESC) AS latest"
         )
     }
+}
+
+/// A value as text that equals only itself.
+fn exact(value: &str) -> String {
+    format!("{value}::text COLLATE \"C\"")
 }
 
 /// Whether a text is up to three identifiers separated by dots, and can therefore be put into a statement as it is.
@@ -197,7 +228,7 @@ mod tests {
 
     fn table(columns: &[&str], key: &[&str]) -> Table {
         let owned = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
-        Table { name: "shop.visits".to_owned(), columns: owned(columns), key: owned(key), documents: BTreeMap::new() }
+        Table { name: "shop.visits".to_owned(), columns: owned(columns), key: owned(key), ..Table::default() }
     }
 
     #[test]

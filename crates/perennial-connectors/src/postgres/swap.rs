@@ -11,9 +11,7 @@ use super::error::Failure;
 use super::row_count::RowCount;
 use super::session::Transaction;
 use super::statement::{Table, literal};
-
-/// The number under which the rows of a swap are staged. All other transactions have the number of their first row, from 1.
-pub(super) const TRANSACTION: i64 = 0;
+use crate::transactional::SWAP;
 
 /// Limit for each statement, which reads the whole table or backfill.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -61,7 +59,7 @@ impl Swap<'_> {
     /// The statements of the transaction, for the rows that `writer` has staged. It discards the staged rows of the `replaced`
     /// writers, because a paused task could commit them after the swap.
     pub(super) fn statements(&self, writer: &str, replaced: &[String]) -> Vec<String> {
-        let staged = format!("perennial_staged WHERE writer = {} AND transaction = {TRANSACTION}", literal(writer));
+        let staged = format!("perennial_staged WHERE writer = {} AND transaction = {SWAP}", literal(writer));
         // The lock lets readers through, but no writer between the guard and the deletion.
         let lock = format!("LOCK TABLE {} IN SHARE ROW EXCLUSIVE MODE", self.table.name);
         let is_replaced = format!("writer = ANY ({}::uuid[])", literal(&format!("{{{}}}", replaced.join(","))));

@@ -10,6 +10,7 @@ use perennial::{AsyncSettings, StreamExecutionEnvironment};
 use perennial_test_servers::postgres::Server;
 use serde::Serialize;
 
+use super::exactly_once::check_at_submission;
 use super::{PostgresLookup, PostgresSink, PostgresSinks};
 use crate::DeliveryGuarantee::{self, AtLeastOnce, ExactlyOnce};
 
@@ -47,8 +48,9 @@ fn records_become_rows_and_bad_ones_are_named() {
         replaces_and_deletes(&server, guarantee);
         keeps_documents(&server, guarantee);
         names_what_is_refused(&server, guarantee);
+        takes_rows_that_are_there(&server, guarantee);
+        keeps_keys_apart(&server, guarantee);
     }
-    takes_rows_that_are_there(&server);
     commits_safely(&server);
     sums_by_a_statement(&server);
     looks_up(&server);
@@ -94,6 +96,56 @@ fn changes_that_depend_on_each_other_keep_their_order() {
     }
 }
 
+fn keeps_keys_apart(server: &Server, guarantee: DeliveryGuarantee) {
+    const DELETED: i32 = 0;
+    server.sql("CREATE EXTENSION IF NOT EXISTS citext");
+    let apply = |changes: &[(&str, i32)]| {
+        let sink = PostgresSink::table(&server.address(), "keyed", ["k", "v"])
+            .with_key(["k"])
+            .with_deletes(|(_, v): &(String, i32)| *v == DELETED)
+            .with_delivery_guarantee(guarantee);
+        write(changes.iter().map(|&(k, v)| (k.to_owned(), v)).collect(), sink)
+    };
+    server.sql("CREATE TABLE keyed (k citext PRIMARY KEY, v int)");
+    apply(&[("a", 1), ("b", 1)]).unwrap();
+    apply(&[("a", 2), ("A", DELETED), ("B", 2), ("b", DELETED)]).unwrap();
+    for (changes, keys) in
+        [(&[("A", 3)][..], "(a), and an upsert has (A)"), (&[("c", 1), ("C", 1)], "(c), and an upsert has (C)")]
+    {
+        let error = apply(changes).unwrap_err();
+        assert!(error.contains(&format!("keyed has the key {keys}")) && error.contains("collation"), "{error}");
+    }
+    assert_eq!(server.sql("TABLE keyed ORDER BY k"), "a|2\nB|2");
+    for (ty, kept, rounded) in [
+        ("timestamp(0)", "2025-01-01 00:00:01.000", "2025-01-01 00:00:00.600"),
+        ("numeric(5, 1)", "1.30", "1.26"),
+        ("date", "2025-01-01 00:00:00", "2025-01-01 10:00:00"),
+        ("varchar(2)", "ab", "ab "),
+    ] {
+        server.sql(&format!("DROP TABLE keyed; CREATE TABLE keyed (k {ty} PRIMARY KEY, v int)"));
+        apply(&[(kept, 1)]).unwrap();
+        let error = apply(&[(rounded, 2)]).unwrap_err();
+        assert!(error.contains("the key column `k` would round"), "{ty}: {error}");
+        assert_eq!(server.sql("SELECT v FROM keyed"), "1");
+    }
+    server.sql("DROP TABLE keyed");
+}
+
+#[test]
+fn only_upserts_without_deletes_do_without_transactions() {
+    let address = "postgresql://me@db/shop";
+    let table = || PostgresSink::<(u64,)>::table(address, "t", ["k"]);
+    for (sink, expected) in [
+        (table(), ExactlyOnce),
+        (table().with_key(["k"]), AtLeastOnce),
+        (table().with_key(["k"]).with_deletes(|_| true), ExactlyOnce),
+        (PostgresSink::statement(address, "SELECT $1"), ExactlyOnce),
+        (table().with_delivery_guarantee(AtLeastOnce), AtLeastOnce),
+    ] {
+        assert_eq!(sink.build().unwrap().guarantee, expected);
+    }
+}
+
 fn skips_a_host_that_hangs(server: &Server) {
     server.sql("CREATE TABLE second (n int)");
     // The kernel accepts connections, and nobody answers.
@@ -112,13 +164,22 @@ fn names_the_tables_that_it_cannot_create(server: &Server) {
         "DROP TABLE perennial_staged, perennial_commits; REVOKE CREATE ON SCHEMA public FROM PUBLIC;
          CREATE USER etl; CREATE TABLE granted (n int); GRANT INSERT ON granted TO etl",
     );
-    let write_as = |user| {
-        let address = server.address().replace("postgres:secret", user);
-        write(vec![1], PostgresSink::table(&address, "granted", ["n"]).with_delivery_guarantee(ExactlyOnce))
+    let sink = |user: &str| PostgresSink::table(&server.address().replace("postgres:secret", user), "granted", ["n"]);
+    let write_as = |user: &str| write(vec![1], sink(user));
+    let assert_refused = || {
+        let error = write_as("etl").unwrap_err();
+        assert!(
+            error.contains("perennial_staged and perennial_commits") && error.contains("'at-least-once'"),
+            "{error}"
+        );
+        assert!(check_at_submission(&sink("etl").build().unwrap().config).is_some());
     };
-    let error = write_as("etl").unwrap_err();
-    assert!(error.contains("refuses to create perennial_staged and perennial_commits"), "{error}");
+    assert_refused();
+    assert!(check_at_submission(&sink("postgres").build().unwrap().config).is_none());
+    assert_eq!(server.sql("SELECT count(*), to_regclass('perennial_staged') IS NULL FROM granted"), "0|t");
+    write(vec![1], sink("etl").with_delivery_guarantee(AtLeastOnce)).unwrap();
     write_as("postgres").unwrap();
+    assert_refused();
     server.sql("GRANT SELECT, INSERT, UPDATE, DELETE ON perennial_staged, perennial_commits TO etl");
     write_as("etl").unwrap();
 }
@@ -137,9 +198,10 @@ fn commits_safely(server: &Server) {
 }
 
 /// A restart, and a connection that breaks at a `COMMIT`, have records written again.
-fn takes_rows_that_are_there(server: &Server) {
+fn takes_rows_that_are_there(server: &Server, guarantee: DeliveryGuarantee) {
     server.sql("CREATE TABLE events (body json, id int PRIMARY KEY, at timestamptz)");
-    let sink = || PostgresSink::table(&server.address(), "events", ["id", "at", "body"]);
+    let sink =
+        || PostgresSink::table(&server.address(), "events", ["id", "at", "body"]).with_delivery_guarantee(guarantee);
     let event = |id: i32| (id, (id % 2 == 0).then_some("2026-12-01T10:00:00Z"), format!("{{\"id\": {id}}}"));
     let events = |ids: std::ops::Range<i32>| {
         ids.map(event).map(|(id, at, body)| (id, at.map(str::to_owned), body)).collect::<Vec<_>>()

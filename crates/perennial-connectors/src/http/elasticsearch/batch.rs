@@ -38,7 +38,8 @@ impl BulkAction {
         Self { index: index.into(), id: Some(id.into()), operation }
     }
 
-    /// Adds a JSON object to an index or data stream, under an id that the server generates. Retries and restarts can duplicate it.
+    /// Adds a JSON object to an index or data stream, under an id that the server generates. Retries and restarts can duplicate it,
+    /// so the sink must [declare](crate::ElasticsearchSink::with_delivery_guarantee) at-least-once delivery.
     pub fn append(index: impl Into<String>, document: Vec<u8>) -> Self {
         Self { index: index.into(), id: None, operation: BulkOperation::Index(document) }
     }

@@ -20,6 +20,9 @@ const NOT_OPEN: &str = "internal error: the sink is not open";
 
 const CANCELLED: &str = "the task was cancelled";
 
+const UNDECLARED_APPEND: &str = "a retry or restart would repeat a document without an id: use `BulkAction::new` with an id, \
+     or accept duplicates with `with_delivery_guarantee(DeliveryGuarantee::AtLeastOnce)`";
+
 pub(super) type Emit<T> = Arc<dyn Fn(&T) -> Result<BulkAction, UserError> + Send + Sync>;
 
 pub(super) struct BulkWriter<T> {
@@ -123,6 +126,9 @@ struct Sender {
 
 impl Sender {
     fn add(&mut self, mut action: BulkAction) -> Result<(), UserError> {
+        if !action.has_id() && self.settings.guarantee.is_none() {
+            return Err(SuppressRestarts::new(UNDECLARED_APPEND).into());
+        }
         if let Some(defect) = action.defect() {
             return self.reject(&action, defect);
         }

@@ -15,23 +15,24 @@ use perennial_test_servers::postgres::Server;
 use perennial_types::JobId;
 
 use crate::DeliveryGuarantee;
-use crate::postgres::exactly_once::{ExactlyOnceSink, PostgresTransaction};
+use crate::postgres::exactly_once::Postgres;
 use crate::postgres::sink::Settings;
 use crate::postgres::{PostgresSink, PostgresSinks};
 use crate::resumable::Resumable;
+use crate::transactional::{ExactlyOnceSink, StagedTransaction};
 
 /// A job with one subtask, whose source counts.
 struct Job {
     settings: Arc<Settings<(u64,)>>,
     attempt: u32,
-    sink: Resumable<ExactlyOnceSink<(u64,)>>,
+    sink: Resumable<ExactlyOnceSink<Postgres<(u64,)>>>,
     /// The next number of the source.
     next: u64,
     /// What is prepared and not known to be committed.
-    prepared: Vec<PostgresTransaction>,
+    prepared: Vec<StagedTransaction>,
     newest: u64,
     /// The newest complete checkpoint: its number, the source's position and the sink's state.
-    complete: (u64, u64, Vec<PostgresTransaction>),
+    complete: (u64, u64, Vec<StagedTransaction>),
 }
 
 impl Job {
@@ -64,7 +65,7 @@ impl Job {
     }
 
     /// Goes on from the newest complete checkpoint with another attempt. What is left of the one before may wake up later.
-    fn restore(&mut self) -> Resumable<ExactlyOnceSink<(u64,)>> {
+    fn restore(&mut self) -> Resumable<ExactlyOnceSink<Postgres<(u64,)>>> {
         self.attempt += 1;
         let before = std::mem::replace(&mut self.sink, attempt(&self.settings, self.attempt));
         let (checkpoint, next, transactions) = &self.complete;
@@ -77,11 +78,11 @@ impl Job {
     }
 }
 
-fn attempt(settings: &Arc<Settings<(u64,)>>, attempt: u32) -> Resumable<ExactlyOnceSink<(u64,)>> {
+fn attempt(settings: &Arc<Settings<(u64,)>>, attempt: u32) -> Resumable<ExactlyOnceSink<Postgres<(u64,)>>> {
     let context = RuntimeContext::for_tests();
     let mut task = context.task().clone();
     task.attempt.attempt = attempt;
-    Resumable(ExactlyOnceSink::new(Arc::clone(settings), &task).unwrap())
+    Resumable(ExactlyOnceSink::new(Postgres::new(Arc::clone(settings)).unwrap(), &task))
 }
 
 fn settings(server: &Server) -> Settings<(u64,)> {
@@ -154,17 +155,17 @@ fn a_savepoint_does_not_write_rows_twice_and_another_database_is_noticed() {
     let (savepoint, transactions) = (CheckpointId(job.complete.0), job.complete.2.clone());
     job.commit();
     let (settings, note) = (Arc::clone(&job.settings), job.sink.note().unwrap());
-    let start = |job: u8, checkpoint, transactions: &[PostgresTransaction], note: &[u8]| {
+    let start = |job: u8, checkpoint, transactions: &[StagedTransaction], note: &[u8]| {
         let any = RuntimeContext::for_tests();
         let mut task = any.task().clone();
         task.job = JobId::from_bytes([job; 16]);
         let context = RuntimeContext::new(task, any.operator(), any.metrics().clone(), any.waker());
-        let mut sink = Resumable(ExactlyOnceSink::new(Arc::clone(&settings), context.task()).unwrap());
+        let mut sink = Resumable(ExactlyOnceSink::new(Postgres::new(Arc::clone(&settings)).unwrap(), context.task()));
         let context = context.starting_from(Some(JobOrigin::default()));
         let reopened = Reopened { checkpoint, job_went_on: true, transactions };
         sink.initialize(SinkInit::new(&context, Some(reopened), vec![note.to_vec()])).map(|()| sink)
     };
-    let reopen = |transactions: &[PostgresTransaction]| start(1, savepoint, transactions, &note);
+    let reopen = |transactions: &[StagedTransaction]| start(1, savepoint, transactions, &note);
     let mut sink = reopen(&transactions).unwrap();
     sink.commit(&transactions[0]).unwrap();
     assert_eq!(server.sql("SELECT count(*) FROM numbers"), "5");
@@ -198,6 +199,24 @@ fn a_savepoint_does_not_write_rows_twice_and_another_database_is_noticed() {
     server.sql("TRUNCATE perennial_commits");
     let error = sink.commit(&transactions[0]).unwrap_err().to_string();
     assert!(error.contains("does not have the rows that checkpoint 1 has prepared: 5 for numbers"), "{error}");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn a_restart_without_checkpoints_does_not_repeat_the_rows_of_a_finished_subtask() {
+    let server = Server::start();
+    server.sql("CREATE TABLE numbers (number bigint)");
+    let mut job = Job::start(settings(&server));
+    job.write(150);
+    // A restart before the end has nothing to repeat.
+    job.restore();
+    job.write(150);
+    let last = job.sink.prepare(CheckpointId(0), true).unwrap().unwrap().transaction;
+    job.sink.commit(&last).unwrap();
+    let context = RuntimeContext::for_tests();
+    let error = attempt(&job.settings, 2).initialize(SinkInit::new(&context, None, Vec::new())).unwrap_err();
+    assert!(error.is::<SuppressRestarts>() && error.to_string().contains("would be duplicated"), "{error}");
+    assert_eq!(server.sql("SELECT count(*) FROM numbers"), "150");
 }
 
 /// Copies all tables, and returns what puts the copies back: a failover to a replica that stopped following here.
@@ -236,7 +255,7 @@ fn a_database_that_went_back_is_repaired_or_its_missing_rows_are_counted() {
         assert!(error.is::<SuppressRestarts>() && error.to_string().starts_with("7 rows of "), "{error}");
     };
     let settings = Arc::clone(&job.settings);
-    let restore = |context: &RuntimeContext, job: &Job, transactions: &[PostgresTransaction]| {
+    let restore = |context: &RuntimeContext, job: &Job, transactions: &[StagedTransaction]| {
         let mut sink = attempt(&settings, 1);
         let reopened = Reopened { checkpoint: CheckpointId(job.newest), job_went_on: false, transactions };
         sink.initialize(SinkInit::new(context, Some(reopened), vec![job.sink.note().unwrap()]))?;
@@ -328,8 +347,7 @@ fn write_and_fail(address: &str) {
             && left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
         if fails { Err("no luck") } else { Ok(number) }
     });
-    let sink = PostgresSink::table(address, "numbers", ["number"]);
-    numbers.sink_to_postgres(sink.with_delivery_guarantee(DeliveryGuarantee::ExactlyOnce));
+    numbers.sink_to_postgres(PostgresSink::table(address, "numbers", ["number"]));
     env.execute("numbers").unwrap();
 }
 
