@@ -35,7 +35,7 @@ pub(super) struct Store {
 fn jdbc(url: &str, name: &str) -> String {
     format!(
         "'connector' = 'jdbc', 'url' = 'jdbc:{url}', 'table-name' = '{name}', 'username' = '{name}', \
-         'password' = 'secret', 'sink.buffer-flush.interval' = '50 ms'"
+         'password' = 'secret', 'sink.buffer-flush.interval' = '50 ms', 'sink.delivery-guarantee' = 'at-least-once'"
     )
 }
 
@@ -58,11 +58,10 @@ pub(super) fn in_postgres(server: &postgres::Server, kind: Kind) -> Store {
         // Under another role, a user cannot end its own sessions.
         session.sql(&format!("CREATE ROLE other ROLE {name}; ALTER USER {name} SET role = other"));
     }
-    let mut options = jdbc(&server.address().replace("postgres:secret@", ""), name);
-    // The leased store covers the exactly-once sink, which falls back to at least once for lack of rights.
-    if kind != Kind::Leased {
-        options += ", 'sink.delivery-guarantee' = 'at-least-once'";
-    }
+    // The server escapes and cuts this name, which must not look like a pooler's.
+    let application = "größe-".repeat(12);
+    let options =
+        jdbc(&format!("{}?ApplicationName={application}", server.address().replace("postgres:secret@", "")), name);
     Store { name, kind, options, read: Box::new(move || parse(&session.sql(&query))) }
 }
 
@@ -105,7 +104,8 @@ fn in_kafka() -> Result<Store> {
 fn in_opensearch() -> Store {
     let server = opensearch::Server::start();
     let options = format!(
-        "'connector' = 'opensearch', 'hosts' = '{}', 'index' = 'totals', 'sink.bulk-flush.interval' = '50 ms'",
+        "'connector' = 'opensearch', 'hosts' = '{}', 'index' = 'totals', 'sink.bulk-flush.interval' = '50 ms', \
+         'sink.delivery-guarantee' = 'at-least-once'",
         server.url()
     );
     let read = move || -> Result<Rows> {

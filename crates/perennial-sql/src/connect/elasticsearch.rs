@@ -23,7 +23,7 @@ use index::IndexPattern;
 
 pub(super) const ELASTICSEARCH_7: ConnectorSpec = ConnectorSpec {
     name: "elasticsearch-7",
-    description: "A sink that appends [documents](elasticsearch.md), or upserts and deletes them by the primary key, at least once.",
+    description: "A sink that appends [documents](elasticsearch.md), or upserts and deletes them by the primary key.",
     metadata: "",
     options: &[OPTIONS, IGNORED],
     unsupported: &[
@@ -66,8 +66,9 @@ const OPTIONS: &[OptionSpec] = &[
     ),
     OptionSpec::new(
         "sink.delivery-guarantee",
-        "at-least-once",
-        "The delivery guarantee. `exactly-once` is not supported",
+        "",
+        "Must be `at-least-once` if a restart can [repeat documents or leave stale ones](elasticsearch.md#guarantees). \
+         `exactly-once` is not supported",
     ),
     OptionSpec::new(
         "sink.bulk-flush.max-actions",
@@ -127,20 +128,13 @@ pub(crate) fn is_index(table: &Table) -> bool {
     connectors.iter().any(|connector| table.value("connector") == Some(connector.name))
 }
 
-pub(super) fn warnings(table: &Table, is_updating: bool) -> Vec<String> {
+pub(super) fn warnings(table: &Table) -> Vec<String> {
     let is_ignored = |option: &&TableOption| is_index(table) && IGNORED.iter().any(|spec| spec.matches(&option.key));
     let mut warnings = Vec::from_iter(table.options.iter().filter(is_ignored).map(|it| no_effect(table, &it.key)));
     if table.value("connector") == Some(ELASTICSEARCH_6.name) {
         warnings.push(format!(
             "`{}` needs Elasticsearch 7 or later, or OpenSearch; to silence this warning, set its 'connector' to \
              'elasticsearch-7'",
-            table.name
-        ));
-    }
-    if is_index(table) && is_updating && table.primary_key.is_empty() {
-        warnings.push(format!(
-            "`{}` has no primary key, so each update adds a document, and deletions are ignored; to keep one document for each \
-             row, declare a PRIMARY KEY",
             table.name
         ));
     }
@@ -169,9 +163,10 @@ fn has_map(ty: &DataType) -> bool {
     }
 }
 
-fn sink(&Target { table, zone, is_updating, materialized_table, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
+fn sink(&Target { table, zone, needs_transactions, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
     let options = Options::new(table, "");
-    if delivery_guarantee(&options)? == Some(DeliveryGuarantee::ExactlyOnce) {
+    let guarantee = delivery_guarantee(&options)?;
+    if guarantee == Some(DeliveryGuarantee::ExactlyOnce) {
         let error =
             options.error("sink.delivery-guarantee", "cannot be `exactly-once` for Elasticsearch or OpenSearch");
         return Err(
@@ -180,22 +175,21 @@ fn sink(&Target { table, zone, is_updating, materialized_table, .. }: &Target<'_
     }
     let (index, id, documents) =
         (IndexPattern::of(table, zone)?, DocumentId::of(table)?, with_format(table, Documents::new)?);
-    // As in Flink, an index without ids gets a document for each version of a row.
-    let appends_versions = id.is_none() && is_updating;
-    if appends_versions && materialized_table.is_some() {
-        let message =
-            format!("the materialized table `{}` gets updates, and its index has no document ids", table.name);
-        return Err(SqlError::new(table.span, message).hint("declare a PRIMARY KEY (…) NOT ENFORCED"));
-    }
-    let changes = if appends_versions {
-        Changes::Retract
-    } else if id.is_none() || index.reads_clock() {
+    let changes = if id.is_none() || index.reads_clock() {
         Changes::InsertOnly
     } else if index.columns().all(|column| table.primary_key.contains(&column)) {
         Changes::Upsert
     } else {
         // Only the old row tells from which index an update has to delete the document.
         Changes::Retract
+    };
+    let risk = if id.is_none() {
+        Some(("repeat its documents, because it has no primary key", "declare a PRIMARY KEY (…) NOT ENFORCED"))
+    } else if index.reads_clock() {
+        Some(("repeat its documents in a later index", "take the date of the index from a column"))
+    } else {
+        needs_transactions
+            .then_some(("leave stale documents of this query in it", "write to a sink that has transactions"))
     };
     let upsert = if documents.omits_nulls() {
         BulkOperation::Patch
@@ -215,12 +209,13 @@ fn sink(&Target { table, zone, is_updating, materialized_table, .. }: &Target<'_
     let sink = ElasticsearchSink::new(hosts(&options)?, move |row| {
         action(row).map_err(|error| SuppressRestarts(error).into())
     });
-    let sink = configure(sink, &options)?;
-    let add = move |rows: &DataStream<Row>| {
-        let rows = if appends_versions { rows.filter(|row| !row.kind.is_retraction()) } else { rows.clone() };
-        rows.sink_to_elasticsearch(sink)
-    };
-    Ok(TableSink::new(changes, Box::new(add)))
+    let sink = configure(sink, &options)?.with_delivery_guarantee(DeliveryGuarantee::AtLeastOnce);
+    if let (Some((harm, remedy)), None) = (risk, guarantee) {
+        let message = format!("`{}` cannot be written exactly once: a restart can {harm}", table.name);
+        let hint = format!("{remedy}, or accept this with 'sink.delivery-guarantee' = 'at-least-once'");
+        return Err(SqlError::new(table.span, message).hint(hint));
+    }
+    Ok(TableSink::new(changes, Box::new(move |rows: &DataStream<Row>| rows.sink_to_elasticsearch(sink))))
 }
 
 /// Asks the server whether an index that the table may write has a document.

@@ -18,7 +18,7 @@ use perennial_sql_planner::table::{Changes, Table};
 use serde::{Serialize, Serializer};
 
 use super::columns::physical;
-use super::registry::delivery_guarantee;
+use super::registry::{default_guarantee, delivery_guarantee};
 use super::{ConnectorSpec, SINK_PARALLELISM, TableSink, Target};
 use crate::operators::upserts::Buffering;
 use crate::options::{OptionSpec, Options};
@@ -62,8 +62,8 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "sink.delivery-guarantee",
         "",
-        "With `exactly-once`, rows become visible when a checkpoint completes. The \
-         [default](sql-queries.md#delivery-guarantees) depends on the query. Only for PostgreSQL, and not in Flink",
+        "With `exactly-once`, rows become visible when a checkpoint completes. It is the default, except for upserts \
+         that [a replay makes exact](sql-queries.md#delivery-guarantees). Not in Flink",
     ),
     OptionSpec::new(
         "sink.buffer-flush.max-rows",
@@ -240,29 +240,21 @@ fn sink(
 ) -> Result<TableSink, SqlError> {
     let options = Options::new(table, "");
     let database = Database::of(table, zone)?;
-    let (guarantee, batching) = (delivery_guarantee(&options)?, Batching::of(&options)?);
+    let (declared, batching) = (delivery_guarantee(&options)?, Batching::of(&options)?);
     let changes = if table.primary_key.is_empty() { Changes::InsertOnly } else { Changes::Upsert };
+    let guarantee = declared.unwrap_or(default_guarantee(changes, needs_transactions));
+    let buffering = Buffering { is_transactional: guarantee == DeliveryGuarantee::ExactlyOnce, compaction: None };
     let address = match database.server.clone() {
         Server::Postgres(address) => address,
-        Server::MySql(_) if guarantee == Some(DeliveryGuarantee::ExactlyOnce) => {
-            let error = options.error("sink.delivery-guarantee", "cannot be `exactly-once` for MySQL");
-            return Err(
-                error.hint("remove the option, and declare a PRIMARY KEY so that replayed rows cause no duplicates")
-            );
-        }
         Server::MySql(target) => {
-            return Ok(TableSink::new(changes, database.mysql_sink(target, &table.primary_key, batching)));
+            let add = database.mysql_sink(target, &table.primary_key, batching, guarantee);
+            return Ok(TableSink { buffering, ..TableSink::new(changes, add) });
         }
     };
     let Database { table: name, columns, zone, .. } = database;
-    let sink =
-        PostgresSink::table(&address, &name, columns.iter().map(|column| &column.name)).with_documents_or_plain_text();
-    let mut sink = match guarantee {
-        Some(guarantee) => sink.with_delivery_guarantee(guarantee),
-        None if needs_transactions => sink.with_exactly_once_if_possible(),
-        None => sink,
-    };
-    let is_transactional = guarantee.map_or(needs_transactions, |it| it == DeliveryGuarantee::ExactlyOnce);
+    let mut sink = PostgresSink::table(&address, &name, columns.iter().map(|column| &column.name))
+        .with_documents_or_plain_text()
+        .with_delivery_guarantee(guarantee);
     if let Some(name) = materialized_table {
         sink = sink.of_materialized_table(name);
     }
@@ -289,6 +281,5 @@ fn sink(
         }
         encoded.forward().sink_to_postgres(sink)
     };
-    let buffering = Buffering { is_transactional, compaction: None };
     Ok(TableSink { buffering, swaps: true, ..TableSink::new(changes, Box::new(add)) })
 }

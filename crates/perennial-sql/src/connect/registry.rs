@@ -184,6 +184,12 @@ pub(super) fn delivery_guarantee(options: &Options<'_>) -> Result<Option<Deliver
     Ok(options.choice("sink.delivery-guarantee", &choices)?.or(former))
 }
 
+/// Transactions, unless a replay overwrites or deletes every row that it finds.
+pub(super) fn default_guarantee(changes: Changes, needs_transactions: bool) -> DeliveryGuarantee {
+    let is_exact_after_replay = changes == Changes::Upsert && !needs_transactions;
+    if is_exact_after_replay { DeliveryGuarantee::AtLeastOnce } else { DeliveryGuarantee::ExactlyOnce }
+}
+
 /// Answers the planner's questions from [`CONNECTORS`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Registry;
@@ -255,10 +261,6 @@ impl Connectors for Registry {
 
     fn has_rows(&self, table: &Table) -> Option<bool> {
         probe::has_rows(table)
-    }
-
-    fn transaction_obstacle(&self, table: &Table) -> Option<String> {
-        probe::transaction_obstacle(table)
     }
 }
 

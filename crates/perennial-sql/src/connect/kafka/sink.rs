@@ -10,12 +10,14 @@ use perennial_sql_planner::table::{Changes, Table};
 
 use super::{Part, Topics, admin, headers_type};
 use crate::connect::columns::written_metadata;
-use crate::connect::registry::delivery_guarantee;
+use crate::connect::registry::{default_guarantee, delivery_guarantee};
 use crate::connect::{TableSink, Target};
 use crate::formats::Writer;
 use crate::operators::upserts::Buffering;
 
-pub(super) fn sink(&Target { table, zone, is_backfill, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
+pub(super) fn sink(
+    &Target { table, zone, needs_transactions, is_backfill, .. }: &Target<'_>,
+) -> Result<TableSink, SqlError> {
     let topics = Topics::of(table)?;
     let Topics { options, changes, key, value, .. } = &topics;
     options.choice("sink.partitioner", &[("default", ()), ("round-robin", ())])?;
@@ -43,7 +45,7 @@ pub(super) fn sink(&Target { table, zone, is_backfill, .. }: &Target<'_>) -> Res
         topics: names.iter().map(|name| (*name).to_owned()).collect(),
         rebuilt: is_backfill.then(|| table.clone()),
     };
-    let guarantee = delivery_guarantee(options)?.unwrap_or(DeliveryGuarantee::AtLeastOnce);
+    let guarantee = delivery_guarantee(options)?.unwrap_or(default_guarantee(*changes, needs_transactions));
     let mut sink = KafkaSink::for_records(topics.servers()?, first, encoder).with_delivery_guarantee(guarantee);
     if *changes == Changes::Upsert {
         sink = sink.with_upserts();

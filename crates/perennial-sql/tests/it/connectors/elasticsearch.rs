@@ -28,6 +28,7 @@ fn documents(server: &Server, indices: &str) -> Vec<String> {
 
 const KEYED: &str = "k INT PRIMARY KEY NOT ENFORCED";
 const IGNORE: &str = "'failure-handler' = 'ignore', 'sink.bulk-flush.backoff.max-retries' = '1'";
+const APPENDS: &str = "'sink.delivery-guarantee' = 'at-least-once'";
 const ONE_BY_ONE: &str = "'sink.bulk-flush.max-actions' = '1'";
 
 #[test]
@@ -64,11 +65,6 @@ fn changes_are_applied_by_key(server: &Server) {
     ));
     assert_eq!(documents(server, "counts"), [r#"counts/0 {"k":0,"n":33,"other":5}"#, r#"counts/2 {"k":2,"n":33}"#]);
 
-    let versions = declare(server, "n BIGINT", "'index' = 'versions'");
-    table(&format!("{versions} INSERT INTO t SELECT COUNT(*) FROM numbers"));
-    let versions = documents(server, "versions");
-    assert_eq!(versions.iter().filter(|document| document.ends_with(r#"{"n":100}"#)).count(), 1, "{versions:?}");
-
     let maps = declare(server, &format!("{KEYED}, m MAP<STRING, INT>"), "'index' = 'maps'");
     table(&format!("{maps} INSERT INTO t SELECT 1, MAP['old', 1]; INSERT INTO t SELECT 1, MAP['new', 2]"));
     assert_eq!(documents(server, "maps"), [r#"maps/1 {"k":1,"m":{"new":2}}"#]);
@@ -97,7 +93,11 @@ fn values_stay_data(server: &Server) {
     let ids = Vec::from_iter(documents(server, "pairs").iter().map(|line| line.split(' ').next().unwrap().to_owned()));
     assert_eq!(ids, [r#"pairs/"}_/ä?"#, r"pairs/x\\_y_z", r"pairs/x\_y_z", "pairs/x_y_z"]);
 
-    let dated = declare(server, "s STRING, d DATE, ts TIMESTAMP_LTZ(3)", "'index' = '{s}-{d|yyyy.MM}-{ts|HH}'");
+    let dated = declare(
+        server,
+        "s STRING, d DATE, ts TIMESTAMP_LTZ(3)",
+        &format!("'index' = '{{s}}-{{d|yyyy.MM}}-{{ts|HH}}', {APPENDS}"),
+    );
     let insert = |name: &str| {
         format!(
             "SET 'table.local-time-zone' = 'Asia/Tokyo'; {dated} INSERT INTO t SELECT '{name}', DATE '1969-12-31', TO_TIMESTAMP_LTZ(0, 3)"
@@ -166,7 +166,7 @@ fn documents_that_a_pipeline_rejects_are_skipped(server: &Server) {
     ] {
         create_with_pipeline(server, name, &format!(r#"{{"{name}": {{{settings}}}}}"#));
         let insert = |options: &str| {
-            let sink = declare(server, "s STRING", &format!("'index' = '{name}', {options}"));
+            let sink = declare(server, "s STRING", &format!("'index' = '{name}', {APPENDS}, {options}"));
             format!("{sink} INSERT INTO t SELECT CASE n WHEN 50 THEN 'x' ELSE '{valid}' END FROM numbers")
         };
         table(&insert(IGNORE));

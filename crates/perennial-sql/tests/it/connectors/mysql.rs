@@ -1,14 +1,19 @@
 //! `jdbc` tables of MySQL and MariaDB.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use perennial::testing::TestJob;
+use perennial::{Args, StreamExecutionEnvironment};
 use perennial_test_seeds::seed_or;
 use perennial_test_servers::mysql::{PASSWORD, Server};
 use serde_json::json;
 
 use super::{COLUMNS, COUNTED, COUNTS, NUMBERS, ROWS, assert_fails, await_rows, start, table};
+
+const AT_LEAST_ONCE: &str = "'sink.delivery-guarantee' = 'at-least-once'";
 
 /// Declares the server's table `name` as `t`.
 fn declare(server: &Server, name: &str, columns: &str) -> String {
@@ -107,7 +112,7 @@ fn all_cases(server: &Server) {
     all_types_round_trip(server);
     values_that_do_not_fit_fail(server);
     upserts_keep_other_columns_and_child_rows(server);
-    rounded_keys_are_deleted(server);
+    only_keys_that_fit_are_written(server);
     similar_keys_and_moved_unique_values_lose_no_row(server);
     rows_that_refer_to_each_other_keep_their_order(server);
     lookups_ignore_the_collation(server);
@@ -115,8 +120,11 @@ fn all_cases(server: &Server) {
     repeated_appends_are_skipped(server);
     wrong_names_and_rights_are_reported(server);
     a_deadlock_is_retried(server);
+    an_engine_without_transactions_is_refused(server);
     a_read_only_server_is_retried(server);
     random_changes_survive_failures(server);
+    appends_are_exact_through_failures(server);
+    a_commit_is_resumed_after_the_table_is_fixed(server);
 }
 
 fn all_types_round_trip(server: &Server) {
@@ -177,25 +185,31 @@ fn upserts_keep_other_columns_and_child_rows(server: &Server) {
     assert_eq!(server.sql("SELECT note FROM counts JOIN children USING (k)"), "kept");
 }
 
-/// Writes Debezium events to `t`.
-fn apply(ddl: &str, changes: &[serde_json::Value]) {
-    let dir = tempfile::tempdir().unwrap();
-    fs::write(dir.path().join("changes"), String::from_iter(changes.iter().map(|change| format!("{change}\n"))))
-        .unwrap();
-    table(&format!(
+/// A script that writes Debezium events to `t`.
+fn applying(ddl: &str, changes: &[serde_json::Value], dir: &Path) -> String {
+    add_file(dir, 0, &String::from_iter(changes.iter().map(|change| format!("{change}\n"))));
+    format!(
         "{ddl} CREATE TABLE changes WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'debezium-json')
         LIKE t (EXCLUDING OPTIONS); INSERT INTO t SELECT * FROM changes",
-        dir.path().display()
-    ));
+        dir.display()
+    )
+}
+
+fn apply(ddl: &str, changes: &[serde_json::Value]) {
+    let dir = tempfile::tempdir().unwrap();
+    table(&applying(ddl, changes, dir.path()));
 }
 
 fn similar_keys_and_moved_unique_values_lose_no_row(server: &Server) {
     server.sql("CREATE TABLE users (k char(9) PRIMARY KEY, v int UNIQUE); INSERT INTO users VALUES ('a', 1), ('b', 2), ('c', 7), ('d', 8)");
-    let ddl = declare(server, "users", "k STRING PRIMARY KEY NOT ENFORCED, v INT");
+    let ddl = declare(server, "users", "k STRING PRIMARY KEY NOT ENFORCED, v INT")
+        .replace("WITH (", "WITH ('sink.parallelism' = '1', ");
     let upsert = |k, v| json!({ "op": "c", "after": { "k": k, "v": v } });
     let delete = |k, v| json!({ "op": "d", "before": { "k": k, "v": v } });
-    apply(&ddl, &[upsert("b", 3), upsert("a", 2), upsert("C", 8), delete("d", 8)]);
+    apply(&ddl, &[upsert("b", 3), upsert("a", 2), delete("c", 7), upsert("C", 8), delete("d", 8)]);
     apply(&ddl, &[delete("c", 7)]);
+    assert_fails(&format!("{ddl} INSERT INTO t VALUES ('A', 4)"), "has the key (a), and an upsert has (A)");
+    assert_fails(&format!("{ddl} INSERT INTO t VALUES ('e', 3)"), "has the key (b), and an upsert has (e)");
     assert_eq!(server.sql("SELECT * FROM users ORDER BY k"), "a|2\nb|3\nC|8");
 }
 
@@ -213,6 +227,10 @@ fn rows_that_refer_to_each_other_keep_their_order(server: &Server) {
         apply(&ddl, &[upsert(9, None), upsert(10, Some(9)), upsert(2, Some(10)), delete(4), delete(1)]);
         assert_eq!(server.sql("SELECT * FROM tree ORDER BY k"), "2|10\n3|2\n9|NULL\n10|9", "{action}");
     }
+    let parallel = ddl.replace("'sink.parallelism' = '1'", "'sink.parallelism' = '2'");
+    let dir = tempfile::tempdir().unwrap();
+    assert_fails(&applying(&parallel, &[delete(9)], dir.path()), "a deletion can cascade");
+    assert_eq!(server.sql("SELECT COUNT(*) FROM tree"), "4");
 }
 
 /// The user has all rights, which override `read_only`.
@@ -227,7 +245,7 @@ fn a_sink_writes_only_to_the_writable_host() {
     let job = start(format!(
         "CREATE TABLE numbers (k INT) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv', 'source.monitor-interval' = '20 ms');
         CREATE TABLE t (k INT) WITH ('connector' = 'jdbc', 'url' = 'jdbc:mysql://{},{}/shop', 'username' = 'trusted', 'table-name' = 'copy',
-            'sink.parallelism' = '1', 'sink.buffer-flush.max-rows' = '1');
+            'sink.parallelism' = '1', 'sink.buffer-flush.max-rows' = '1', {AT_LEAST_ONCE});
         INSERT INTO t SELECT * FROM numbers",
         dir.path().display(), first.address(), second.address()
     ));
@@ -250,17 +268,21 @@ fn a_sink_writes_only_to_the_writable_host() {
     job.cancel().unwrap();
 }
 
-fn rounded_keys_are_deleted(server: &Server) {
+fn only_keys_that_fit_are_written(server: &Server) {
     server.sql("CREATE TABLE rounded (p decimal(5, 1), ts datetime, b binary(3), c int, PRIMARY KEY (p, ts, b))");
     let ddl = declare(
         server,
         "rounded",
         "p DECIMAL(5, 2), ts TIMESTAMP(3), b BYTES, c BIGINT, PRIMARY KEY (p, ts, b) NOT ENFORCED",
     );
-    let row = json!({ "p": 1.26, "ts": "2025-01-01 00:00:00.600", "b": "AQ==", "c": 1 });
+    let row = json!({ "p": 1.2, "ts": "2025-01-01 00:00:01.000", "b": "AQ==", "c": 1 });
     for (change, expected) in [(json!({ "op": "c", "after": row }), "1"), (json!({ "op": "d", "before": row }), "0")] {
         apply(&ddl, &[change]);
         assert_eq!(server.sql("SELECT COUNT(*) FROM rounded"), expected);
+    }
+    for (p, fraction, column) in [("1.26", "000", "`p`"), ("1.20", "600", "`ts`")] {
+        let insert = format!("{ddl} INSERT INTO t VALUES ({p}, TIMESTAMP '2025-01-01 00:00:00.{fraction}', x'01', 1)");
+        assert_fails(&insert, &format!("{column} would round"));
     }
 }
 
@@ -302,7 +324,14 @@ fn repeated_appends_are_skipped(server: &Server) {
 fn wrong_names_and_rights_are_reported(server: &Server) {
     server.sql(&format!("CREATE USER clerk IDENTIFIED BY '{PASSWORD}'; GRANT INSERT ON appended TO clerk"));
     let append = declare(server, "appended", "k INT, v INT") + "INSERT INTO t VALUES (9, 9)";
-    table(&append.replace("'etl'", "'clerk'"));
+    let as_clerk = append.replace("'etl'", "'clerk'");
+    assert_fails(&as_clerk, "GRANT SELECT, INSERT, UPDATE, DELETE on both");
+    assert_eq!(server.sql("SELECT COUNT(*) FROM appended WHERE k = 9"), "0");
+    table(&as_clerk.replace("WITH (", &format!("WITH ({AT_LEAST_ONCE}, ")));
+    for name in ["perennial_staged", "perennial_commits"] {
+        server.sql(&format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {name} TO clerk"));
+    }
+    table(&as_clerk.replace("(9, 9)", "(10, 10)"));
     let upsert = append.replace("k INT", "k INT PRIMARY KEY NOT ENFORCED");
     for (right, wrong, expected) in [
         ("'etl'", "'clerk'", "command denied"),
@@ -311,11 +340,105 @@ fn wrong_names_and_rights_are_reported(server: &Server) {
         ("'appended'", "'missing'", "doesn't exist"),
         ("'appended'", "'names'", "ADD UNIQUE (`k`)"),
         ("v INT", "w INT", "no column `w`; the columns visible to the database user are `k`, `v`"),
-        ("WITH (", "WITH ('sink.delivery-guarantee' = 'exactly-once',\n", "cannot be `exactly-once`"),
     ] {
         let error = assert_fails(&upsert.replace(right, wrong), expected);
         assert!(!error.contains(PASSWORD) && !error.contains("hunter2"), "{error}");
     }
+}
+
+fn an_engine_without_transactions_is_refused(server: &Server) {
+    server.sql("CREATE TABLE plain (k int) ENGINE = MyISAM");
+    let insert = declare(server, "plain", "k INT") + "INSERT INTO t VALUES (1)";
+    assert_fails(&insert, "the engine MyISAM of `plain` has none");
+    table(&insert.replace("WITH (", &format!("WITH ({AT_LEAST_ONCE}, ")));
+    assert_eq!(server.sql("SELECT * FROM plain"), "1");
+}
+
+/// A job that copies a directory's lines to the server's table `name`, with one column `k`. The script of a job cannot have a password.
+fn copying(server: &Server, name: &str, dir: &Path, column: &str, options: &str) -> StreamExecutionEnvironment {
+    server.sql("CREATE USER IF NOT EXISTS copier; GRANT ALL ON shop.* TO copier");
+    let ddl = declare(server, name, column)
+        .replace(&format!("'etl', 'password' = '{PASSWORD}'"), &format!("'copier'{options}"));
+    let script = format!(
+        "{ddl} CREATE TABLE arriving (k STRING) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv',
+            'source.monitor-interval' = '20 ms');
+        INSERT INTO t SELECT * FROM arriving",
+        dir.display()
+    );
+    let env = StreamExecutionEnvironment::local();
+    env.set_parallelism(2).enable_checkpointing(Duration::from_secs(3600));
+    perennial_sql::job::build(&env, &Args::new(vec!["--script".into(), script])).unwrap();
+    env
+}
+
+fn add_file(dir: &Path, name: usize, lines: &str) {
+    fs::write(dir.join(".new"), lines).unwrap();
+    fs::rename(dir.join(".new"), dir.join(name.to_string())).unwrap();
+}
+
+/// The job begins as at-least-once, fails with staged rows, is rolled back, and finds that the database has lost a commit.
+fn appends_are_exact_through_failures(server: &Server) {
+    server.sql("CREATE TABLE `journal` (k varchar(9))");
+    let dir = tempfile::tempdir().unwrap();
+    let program = |options: &str| copying(server, "journal", dir.path(), "k STRING", options);
+    let (direct, staged) = (format!(", {AT_LEAST_ONCE}"), ", 'sink.buffer-flush.max-rows' = '1'");
+    let counts = || server.sql("SELECT COUNT(*), COUNT(DISTINCT k) FROM `journal`");
+    let add = |round: usize| add_file(dir.path(), round, &String::from_iter((0..10).map(|n| format!("{round}-{n}\n"))));
+    let settle = |job: &TestJob, rounds: usize| {
+        wait_until(|| job.checkpoint().is_ok() && counts().ends_with(&format!("|{}", 10 * rounds)));
+        assert_eq!(counts(), format!("{0}|{0}", 10 * rounds));
+    };
+    let mut job = TestJob::start(&program(&direct)).unwrap();
+    add(1);
+    settle(&job, 1);
+    job = TestJob::start_from(&job.stop().unwrap(), &program(staged)).unwrap();
+    for round in 2..5 {
+        let count_staged = || server.sql("SELECT COUNT(*) FROM perennial_staged WHERE records LIKE '%-%'");
+        wait_until(|| job.checkpoint().is_ok() && count_staged() == "0");
+        add(round);
+        wait_until(|| count_staged() == "10");
+        assert!(counts().ends_with(&format!("|{}", 10 * (round - 1))), "rows wait for their checkpoint");
+        job.fail_all().unwrap();
+        settle(&job, round);
+    }
+    job = TestJob::start_from(&job.stop().unwrap(), &program(&direct)).unwrap();
+    add(5);
+    settle(&job, 5);
+    job = TestJob::start_from(&job.stop().unwrap(), &program(staged)).unwrap();
+    let before = job.savepoint().unwrap();
+    add(6);
+    settle(&job, 6);
+    let stopped = job.stop().unwrap();
+    let refusal = |savepoint| {
+        let error = TestJob::start_from(savepoint, &program(staged)).and_then(TestJob::wait).unwrap_err();
+        perennial_types::error_chain(&error)
+    };
+    assert!(refusal(&before).contains("has 10 of them"));
+    server.sql("UPDATE perennial_commits SET `transaction` = 0 WHERE task LIKE '%journal%'");
+    assert!(refusal(&stopped).contains("10 rows of the stopped job are missing"));
+    assert_eq!(counts(), "60|60");
+}
+
+fn a_commit_is_resumed_after_the_table_is_fixed(server: &Server) {
+    server
+        .sql("CREATE TABLE codes (k varchar(9) COLLATE utf8mb4_general_ci PRIMARY KEY); DELETE FROM perennial_staged");
+    let dir = tempfile::tempdir().unwrap();
+    let options =
+        ", 'sink.delivery-guarantee' = 'exactly-once', 'sink.parallelism' = '1', 'sink.buffer-flush.max-rows' = '1'";
+    let program = || copying(server, "codes", dir.path(), "k STRING PRIMARY KEY NOT ENFORCED", options);
+    let job = TestJob::start(&program()).unwrap();
+    add_file(dir.path(), 1, "a\nA\n");
+    wait_until(|| server.sql("SELECT COUNT(*) FROM perennial_staged") == "2");
+    let savepoint = job.savepoint().unwrap();
+    _ = job.checkpoint();
+    assert!(perennial_types::error_chain(&job.wait().unwrap_err()).contains("collation"));
+    assert_eq!(
+        server.sql("SELECT COUNT(*) FROM codes; ALTER TABLE codes MODIFY k varchar(9) COLLATE utf8mb4_bin"),
+        "0"
+    );
+    let job = TestJob::start_from(&savepoint, &program()).unwrap();
+    wait_until(|| server.sql("SELECT k FROM codes ORDER BY k") == "A\na");
+    job.cancel().unwrap();
 }
 
 /// An upsert that fails unless the sink itself retries.
@@ -338,7 +461,8 @@ fn a_deadlock_is_retried(server: &Server) {
 
 fn a_read_only_server_is_retried(server: &Server) {
     let mut admin = server.session();
-    admin.sql("REVOKE ALL ON *.* FROM etl; GRANT ALL ON shop.* TO etl; SET GLOBAL read_only = ON");
+    // The user has all rights, which override `read_only`.
+    admin.sql("SET GLOBAL read_only = ON");
     // Each connection runs one `SET`, so the second one is a retry.
     let mut connections =
         || admin.sql("SHOW GLOBAL STATUS LIKE 'Com_set_option'").rsplit('|').next().unwrap().parse::<u32>().unwrap();
@@ -346,7 +470,8 @@ fn a_read_only_server_is_retried(server: &Server) {
     thread::scope(|scope| {
         scope.spawn(|| upsert_without_restarts(server, "(1, 8)"));
         wait_until(|| connections() > before + 1);
-        server.sql("SET GLOBAL read_only = OFF");
+        let before = server.sql("SELECT v FROM appended WHERE k = 1; SET GLOBAL read_only = OFF");
+        assert_eq!(before, "7");
     });
     assert_eq!(server.sql("SELECT v FROM appended WHERE k = 1"), "8");
 }
@@ -377,8 +502,7 @@ fn random_changes_survive_failures(server: &Server) {
             lines += &format!("{}\n", json!({ "op": op, "before": old, "after": new }));
             rows.extend(after.map(|v| ((a, b), v)));
         }
-        fs::write(dir.path().join(".new"), lines).unwrap();
-        fs::rename(dir.path().join(".new"), dir.path().join(round.to_string())).unwrap();
+        add_file(dir.path(), round, &lines);
         match round {
             1 | 4 => job.fail_all().unwrap(),
             2 => {
