@@ -14,7 +14,7 @@ ACCEPT = {"execution.state-recovery.ignore-unclaimed-state": "true"}
 # Warnings that name a table without saying that it differs from its query.
 HARMLESS = re.compile("keeps both inputs forever|stay in the|replication slot")
 # The reasons for which a rebuild may be refused before it starts.
-REBUILD_REFUSALS = re.compile("would lack the earlier rows|too, and will differ|cannot be rebuilt: .*column")
+REBUILD_REFUSALS = re.compile("would lack the earlier rows|would keep the old rows|cannot be rebuilt: .*column")
 
 
 class Violation(Exception):
@@ -112,6 +112,7 @@ class History:
             ["'scan.startup.mode' = 'earliest-offset'"] * 3
             + [f"'properties.group.id' = '{name}', 'properties.auto.offset.reset' = 'earliest'"]
         )
+        self.has_group = "group.id" in start
         self.must(f"CREATE TABLE clicks (k INT, v INT) WITH ({self.kafka(f'{name}-clicks')}, {start})")
         self.declare_stock()
         self.add_input(everywhere=True)
@@ -261,7 +262,9 @@ class History:
         self.tables.append(table)
         if not self.execute(self.statement(table)):
             self.tables.remove(table)
-            if not self.lacks_input("\n".join(self.log[-2:])):
+            error = "\n".join(self.log[-2:])
+            is_taken = output in used and re.search("must be the only writer|has rows already", error)
+            if not (is_taken or self.lacks_input(error) or self.has_group and "offsets of the consumer group" in error):
                 raise Violation("a new table is refused")
 
     def lacks_input(self, error):
@@ -293,7 +296,7 @@ class History:
         changed = copy.copy(table)
         changed.query = copy.copy(table.query)
         changed.query.number, changed.query.read = self.random.randint(2, 4), table.query.input.column
-        clause = " REBUILD" + self.random.choice(["", " CASCADE", " CASCADE", " CASCADE FORCE"])
+        clause = " REBUILD" + self.random.choice(["", " FORCE", " CASCADE", " CASCADE", " CASCADE FORCE"])
         statement = self.statement(changed, clause)
         succeeded, lines = self.cluster.execute(self.session, statement)
         self.log += [statement, *(f"  {line}" for line in lines)]
@@ -307,7 +310,7 @@ class History:
         for it in rebuilt:
             definition = self.cluster.execute(self.session, f"SHOW CREATE MATERIALIZED TABLE {it.name}")[1][0]
             it.generations = {it.output: re.match(r"-- rebuilt in the \w+ (\S+)", definition)[1]}
-            it.is_excused = f" {it.location} at" in "".join(line for line in lines if "too, and will differ" in line)
+            it.is_excused = False
         for line in lines if rebuilt else []:
             subject = re.search(r"`s\d+\.(t\d+)`", line)
             if subject and not line.endswith("is deployed") and not HARMLESS.search(line):

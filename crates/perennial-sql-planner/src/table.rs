@@ -8,7 +8,7 @@ use perennial_types::config::Misspelling;
 use crate::{Span, SqlError};
 
 /// The Kafka sink's default of `transaction.timeout.ms`.
-pub const KAFKA_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(900);
+pub(crate) const KAFKA_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Separates the declared topic of a rebuilt materialized table from its generation.
 pub const TOPIC_GENERATION: &str = "-generation-";
@@ -242,10 +242,5 @@ pub trait Connectors {
     /// The generation for a rebuild at this version of the catalog. No earlier rebuild may have had it.
     fn generation(&self, version: u64) -> u64 {
         version
-    }
-
-    /// Asks the brokers of a Kafka table, of which only the options are known, why it cannot be written in transactions.
-    fn transaction_obstacle(&self, _table: &Table) -> Option<String> {
-        None
     }
 }

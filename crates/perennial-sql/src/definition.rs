@@ -74,6 +74,7 @@ pub(crate) fn of(plan: &Plan) -> Vec<Option<Definition>> {
     for definition in definitions.iter_mut().flatten() {
         definition.truncates_parsed_times = plan.settings.truncates_parsed_times;
         definition.planner_version = Some(plan.version);
+        definition.is_materialized = plan.settings.materialized_table.is_some();
     }
     definitions
 }

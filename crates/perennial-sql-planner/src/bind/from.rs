@@ -134,6 +134,9 @@ impl Binder<'_> {
                         ));
                     }
                 };
+                if alias.as_ref().is_some_and(|alias| !alias.columns.is_empty()) {
+                    self.catalog.column_order.expands.set(true);
+                }
                 (self.table(&syntax::path(name))?, alias, as_of)
             }
             TableFactor::Derived { lateral, subquery, alias, sample } => {
@@ -280,6 +283,9 @@ impl Binder<'_> {
                 .at(syntax::path_position(names))
                 .error(format!("expected {columns} column names, found {}", names.len()));
             return Err(error.hint("write one name for each column"));
+        }
+        if !names.is_empty() {
+            self.catalog.column_order.has_positions.set(true);
         }
         let mut seen = std::collections::HashSet::new();
         match names.iter().find(|name| !seen.insert(&name.value)) {

@@ -85,6 +85,7 @@ impl Block<'_> {
             let Some(position) = literal::integer_of(&item.expr) else {
                 return binder.order_item(item, self.expr(&item.expr)?);
             };
+            binder.catalog.column_order.has_positions.set(true);
             match usize::try_from(position - 1).ok().and_then(|index| self.outputs.get(index)) {
                 Some(output) => binder.order_item(item, binder.copy(&output.expr)?),
                 None => Err(binder

@@ -188,6 +188,7 @@ impl<'a> Block<'a> {
             *options != ast::WildcardAdditionalOptions::default(),
             "a modifier such as EXCEPT after `*`",
         )])?;
+        binder.catalog.column_order.expands.set(true);
         let mut outputs = Vec::new();
         for column in self.scope.within(qualifier) {
             self.record_use(&column.expr, &named(&column.name));

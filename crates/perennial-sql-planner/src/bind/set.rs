@@ -11,6 +11,7 @@ use crate::logical::{Node, Relation};
 impl Binder<'_> {
     /// Binds a chain of set operations in a loop. Consecutive unions of one kind become one operation.
     pub(super) fn set_operations(self, mut body: &SetExpr) -> Result<Relation> {
+        self.catalog.column_order.has_positions.set(true);
         let mut steps = Vec::new();
         while let SetExpr::SetOperation { left, op, set_quantifier, right } = body {
             let all = *set_quantifier == SetQuantifier::All;

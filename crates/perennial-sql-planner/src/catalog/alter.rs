@@ -44,6 +44,7 @@ impl Catalog {
         let target = Target { name, is_temporary, is_conditional: false, replaces: false };
         altered.create_altered_table(&target, old.declaration.clone().unwrap_or_default(), change)?;
         let broken = altered.bind_views_again(old.number, sources);
+        self.check_column_order(&altered, at)?;
         *self = altered;
         let warning =
             |(view, reason)| format!("the view `{view}` is not valid after this change of `{}`: {reason}", path.name);

@@ -1,6 +1,7 @@
 //! The tables and views of a session.
 
 mod alter;
+mod column_order;
 mod connections;
 mod declare;
 mod functions;
@@ -12,9 +13,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use column_order::ColumnOrderUse;
+pub(crate) use column_order::moved_column;
 pub(crate) use iceberg::DiscoveredKey;
 use namespaces::Namespaces;
 pub(crate) use namespaces::{Namespace, Path, name_span};
+use perennial_sql_expr::Field;
 use perennial_types::sql_catalog::{self as stored, Kind, Name};
 use saved::Statement;
 pub(crate) use saved::{Saved, in_cluster, path_of};
@@ -37,6 +41,15 @@ pub(crate) enum Entry {
     View(Relation),
 }
 
+impl Entry {
+    pub(crate) fn columns(&self) -> Vec<Field> {
+        match self {
+            Self::Table(table) => table.fields(),
+            Self::View(view) => view.columns.clone(),
+        }
+    }
+}
+
 /// Definitions by their numbers, which follow the order of creation.
 type Dependencies = BTreeMap<u64, Path>;
 
@@ -56,6 +69,8 @@ pub(crate) struct Definition {
     nodes: usize,
     /// What a view reads, directly or not.
     dependencies: Dependencies,
+    /// Whether a view would read other columns if its inputs had them in another order.
+    depends_on_column_order: bool,
 }
 
 impl Definition {
@@ -79,6 +94,7 @@ pub(crate) struct Catalog {
     used: RefCell<Dependencies>,
     /// The part of that which the statement names itself.
     named: RefCell<BTreeSet<Path>>,
+    pub(crate) column_order: ColumnOrderUse,
     /// The catalog `cluster` as it was last read. Its objects are among the others.
     pub(crate) stored: Option<stored::Catalog>,
     connections: BTreeMap<Path, Declaration>,
@@ -96,6 +112,7 @@ impl Catalog {
     pub(crate) fn begin_statement(&mut self) {
         self.used.take();
         self.named.take();
+        self.column_order = ColumnOrderUse::default();
     }
 
     /// The number of tables and views that were ever created.
@@ -285,7 +302,17 @@ impl Catalog {
         let dependencies = self.used.take();
         self.definitions.insert(
             key,
-            Definition { entry, declaration, sql, standalone_sql, context, number: self.created, nodes, dependencies },
+            Definition {
+                entry,
+                declaration,
+                sql,
+                standalone_sql,
+                context,
+                number: self.created,
+                nodes,
+                dependencies,
+                depends_on_column_order: self.column_order.matters(),
+            },
         );
         Ok(())
     }

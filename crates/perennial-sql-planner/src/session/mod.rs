@@ -278,9 +278,7 @@ impl Session {
                 self.warnings = catalog.alter_table(&target, change, &mut self.sources)?;
             }
             Command::CreateTableAs(target, declaration, query, text) => {
-                let job = self.create_and_insert(&target, *declaration, query, &text, connectors)?;
-                self.warnings = self.shared_output_warnings(&job.plan);
-                return Ok(Action::Insert(job));
+                return self.create_and_insert(&target, *declaration, query, &text, connectors).map(Action::Insert);
             }
             Command::CreateView(target, columns, query, _) => {
                 catalog.create_view(&target, &columns, &query, tidy(&statement.text))?
@@ -329,9 +327,7 @@ impl Session {
                     Pipeline::Query(_) => Action::Query,
                     Pipeline::Inserts(_) => Action::Insert,
                 };
-                let job = self.job_with_discovered_sinks(&pipeline, &text, statement.span, connectors);
-                self.warnings = job.iter().flat_map(|job| self.shared_output_warnings(&job.plan)).collect();
-                return job.map(action);
+                return self.job_with_discovered_sinks(&pipeline, &text, statement.span, connectors).map(action);
             }
             Command::Help => return Ok(Action::Text(HELP.to_owned())),
             Command::Quit => return Ok(Action::Quit),
@@ -391,6 +387,7 @@ impl Session {
         let plan = plan::plan(outputs, &settings, connectors)?;
         if let Pipeline::Inserts(_) = pipeline {
             self.check_slots(&plan, span)?;
+            self.check_single_writer(&plan, span)?;
         }
         let script = [self.options.statements(), self.catalog.standalone(text)].concat().join(";\n") + ";";
         check_size("the statement with its tables and views", script.len())?;

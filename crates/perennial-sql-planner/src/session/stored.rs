@@ -1,6 +1,7 @@
 //! Statements about the cluster's catalog. They are planned on a copy, and the session sees their effect when it next loads the catalog.
 
 mod dependents;
+mod exactness;
 mod materialized;
 mod rebuild;
 #[cfg(test)]
@@ -14,7 +15,7 @@ use perennial_types::sql_catalog::{self as stored, Change, DEFAULT_DATABASE, Kin
 use sqlparser::ast::ObjectName;
 
 use super::{Action, Session, with_large_stack};
-use crate::catalog::{Catalog, Entry, Namespace, Path, Saved, name_span, path_of};
+use crate::catalog::{Catalog, Namespace, Path, Saved, name_span, path_of};
 use crate::parse::alter::TableChange;
 use crate::parse::statement::{Command, Object, Target, parse};
 use crate::parse::stored::{Alteration, Materialized};
@@ -216,10 +217,10 @@ impl Session {
         (self.catalog, self.options) = before;
         if let Ok(Action::ChangeCatalog(_, Change::Put(entry)) | Action::Materialize(_, entry, _)) = &action {
             check_secrets(subject, entry)?;
-            self.warn_of_dependents(entry, &|_| true);
+            self.check_dependents(entry, subject.at, &|_| true)?;
         }
-        if let Ok(Action::Rebuild { tables, .. }) = &action {
-            self.warn_of_old_readers(tables);
+        if let Ok(Action::Rebuild { tables, is_forced, .. }) = &action {
+            self.check_old_readers(subject, tables, *is_forced)?;
         }
         action
     }
@@ -411,10 +412,7 @@ impl Session {
         }
         if let Name::Relation(..) = subject.name {
             entry.dependencies.extend(catalog.connection_of(&subject.path));
-            let fields = match &catalog.definition(&subject.path.to_name())?.entry {
-                Entry::Table(table) => table.fields(),
-                Entry::View(view) => view.columns.clone(),
-            };
+            let fields = catalog.definition(&subject.path.to_name())?.entry.columns();
             entry.columns = fields.into_iter().map(|field| (field.name, field.ty.to_string())).collect();
         }
         Ok(entry)

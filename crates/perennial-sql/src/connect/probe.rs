@@ -13,9 +13,8 @@ use perennial_types::local_path;
 use super::jdbc::Database;
 use super::{elasticsearch, iceberg, kafka};
 
-/// Both questions together stay below the default of `jobmanager.plan-timeout`.
+/// Well below the default of `jobmanager.plan-timeout`.
 const ROWS_TIMEOUT: Duration = Duration::from_secs(2);
-const TRANSACTIONS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Levels of partition directories that are searched.
 const DEPTH_MAX: usize = 8;
@@ -38,14 +37,6 @@ pub(super) fn has_rows(table: &Table) -> Option<bool> {
         _ => None,
     };
     within(ROWS_TIMEOUT, table, ask)?
-}
-
-pub(super) fn transaction_obstacle(table: &Table) -> Option<String> {
-    let ask = |table: &Table, timeout| {
-        kafka::probe::check_transactions(table, timeout).err().map(|error| perennial_types::error_chain(&*error))
-    };
-    within(TRANSACTIONS_TIMEOUT, table, ask)
-        .unwrap_or_else(|| Some("no broker has started a transaction in time".to_owned()))
 }
 
 /// Whether a directory has a file that a source would read.

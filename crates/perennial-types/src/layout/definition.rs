@@ -38,6 +38,9 @@ pub struct Definition {
     /// The table that it reads or writes. Release 0.1.4 does not record this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table: Option<TableDeclaration>,
+    /// Whether its job fills a materialized table, whose earlier rows have to stay those of its query.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_materialized: bool,
 }
 
 /// What decides the rows of a table, beyond the options in [`Definition::parts`].

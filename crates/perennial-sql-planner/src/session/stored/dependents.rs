@@ -6,10 +6,10 @@ use perennial_sql_expr::Field;
 use perennial_types::sql_catalog::{self as stored, Kind, Name};
 
 use super::Session;
-use crate::catalog::{Catalog, Entry, Saved, in_cluster, path_of};
+use crate::catalog::{Catalog, Saved, in_cluster, path_of};
 use crate::parse::statement::{Command, parse};
 use crate::script::Sources;
-use crate::{bind, secrets};
+use crate::{Span, SqlError, bind, secrets};
 
 /// The entries of a catalog by name.
 pub(super) struct Index<'a>(BTreeMap<&'a Name, &'a stored::Entry>);
@@ -36,27 +36,36 @@ impl<'a> Index<'a> {
 }
 
 impl Session {
-    /// Names each entry that a new definition breaks, changes or leaves outdated. None is a reason to refuse: they can be changed next.
-    pub(super) fn warn_of_dependents(&mut self, changed: &stored::Entry, includes: &dyn Fn(&stored::Entry) -> bool) {
-        let Some(before) = self.catalog.stored.as_ref() else { return };
+    /// Refuses a new definition that would give wrong rows to an entry which reads it. Names those that have to be changed next.
+    pub(super) fn check_dependents(
+        &mut self,
+        changed: &stored::Entry,
+        at: Span,
+        includes: &dyn Fn(&stored::Entry) -> bool,
+    ) -> Result<(), SqlError> {
+        let Some(before) = self.catalog.stored.as_ref() else { return Ok(()) };
         let is_same = |old: &stored::Entry| old.fingerprint() == changed.fingerprint() && urls(old) == urls(changed);
         if before.entry(&changed.name).is_none_or(is_same) {
-            return;
+            return Ok(());
         }
         let index = Index::new(Some(before));
         let reads_it = |entry: &&stored::Entry| index.inputs(entry).iter().any(|input| input.name == changed.name);
         let dependents = Vec::from_iter(before.entries.iter().filter(|entry| includes(entry)).filter(reads_it));
         if dependents.is_empty() {
-            return;
+            return Ok(());
         }
         let mut after = before.clone();
         after.set(&changed.name, Some(changed.clone()));
         let sources = &mut self.sources;
         let mut catalogs = [before.clone(), after].map(|stored| Catalog::restore(Saved::default(), stored, sources));
+        let [old, new] = &catalogs;
+        old.check_column_order(new, at)?;
         for dependent in dependents {
             let [old, new] = catalogs.each_mut().map(|catalog| columns(catalog, dependent, sources));
+            check_running_reader(dependent, changed, &old, &new, at)?;
             self.warnings.extend(warning(dependent, changed, &old, &new));
         }
+        Ok(())
     }
 }
 
@@ -80,12 +89,35 @@ fn columns(catalog: &mut Catalog, entry: &stored::Entry, sources: &mut Sources) 
                 return Ok(bind::query(&table.query, catalog)?.columns);
             }
         }
-        catalog.definition(&path.to_name()).map(|definition| match &definition.entry {
-            Entry::Table(table) => table.fields(),
-            Entry::View(view) => view.columns.clone(),
-        })
+        catalog.definition(&path.to_name()).map(|definition| definition.entry.columns())
     };
     bind().map_err(|error| error.message)
+}
+
+/// A materialized table writes its new columns at once, while the jobs that read it keep its old definition.
+fn check_running_reader(
+    reader: &stored::Entry,
+    changed: &stored::Entry,
+    old: &Columns,
+    new: &Columns,
+    at: Span,
+) -> Result<(), SqlError> {
+    let problem = match (old, new) {
+        _ if reader.kind != Kind::MaterializedTable || changed.kind != Kind::MaterializedTable => return Ok(()),
+        (Ok(_), Err(reason)) => reason.clone(),
+        (Ok(old), Ok(new)) => match old.iter().find(|column| !new.contains(column)) {
+            Some(Field { name, ty }) => format!("its column `{name}` of type {ty} would change"),
+            None => return Ok(()),
+        },
+        (Err(_), _) => return Ok(()),
+    };
+    let (name, input) = (&reader.name, &changed.name);
+    Err(SqlError::new(at, format!("the materialized table `{name}` could not read the new `{input}`: {problem}")).hint(
+        format!(
+            "keep the columns that `{name}` reads, or write REBUILD CASCADE before AS. If the query of `{name}` has to change too, \
+             apply both changes with REBUILD FORCE"
+        ),
+    ))
 }
 
 fn warning(dependent: &stored::Entry, changed: &stored::Entry, old: &Columns, new: &Columns) -> Option<String> {
@@ -101,7 +133,6 @@ fn warning(dependent: &stored::Entry, changed: &stored::Entry, old: &Columns, ne
         _ if is_materialized && changed.kind != Kind::Connection => format!("reads `{input}`"),
         _ => return None,
     };
-    let outdated = "; its job keeps the old definition, and its rows may differ from its query until you change it with \
-        CREATE OR ALTER MATERIALIZED TABLE";
+    let outdated = "; its job keeps the old definition until you run CREATE OR ALTER MATERIALIZED TABLE for it";
     Some(format!("the {kind} `{name}` {effect}{}", if is_materialized { outdated } else { "" }))
 }

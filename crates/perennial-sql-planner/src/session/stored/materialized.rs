@@ -1,19 +1,16 @@
-//! Plans a materialized table: the options that keep it equal to its query, and a warning wherever it may differ.
+//! Plans a materialized table: the options that keep it equal to its query.
 
 use std::time::Duration;
 
 use perennial_types::config::ConfigValue;
 use perennial_types::config::options::{CHECKPOINTING_INTERVAL, PIPELINE_NAME};
 use perennial_types::deployment::is_valid_name;
-use perennial_types::local_path;
 use perennial_types::sql_catalog::{self as stored, Kind};
 
 use super::dependents::Index;
 use super::{Action, Session, Subject, slots, split};
-use crate::catalog::path_of;
 use crate::parse::statement::Target;
 use crate::parse::stored::Materialized;
-use crate::physical::{Operator, Plan, Source};
 use crate::session::options::RUNTIME_MODE;
 use crate::table::{Connectors, KAFKA_TRANSACTION_TIMEOUT, Table, TableOption};
 use crate::{Job, SqlError};
@@ -34,9 +31,8 @@ impl Session {
             return self.plan_rebuild(subject, table, rebuild, connectors);
         }
         if table.text.split_whitespace().next_back().is_some_and(|word| word.eq_ignore_ascii_case("REBUILD")) {
-            let name = &subject.name;
-            self.warnings
-                .push(format!("`{name}` is not rebuilt: after the query, REBUILD is a name. Write it before AS"));
+            let error = subject.error("after the query, REBUILD would be a name");
+            return Err(error.hint("write REBUILD before AS; if it is a name, put it in backticks"));
         }
         let (entry, job) = self.plan_table(subject, table, connectors)?;
         Ok(Action::Materialize(subject.version, entry, job))
@@ -72,7 +68,7 @@ impl Session {
             ..Table::default()
         };
         let is_rebuild = table.rebuild.is_some();
-        table.declaration.options.extend(self.implied_options(subject, &declared, is_rebuild, connectors));
+        table.declaration.options.extend(self.implied_options(subject, &declared, is_rebuild)?);
         let generation = self.select_generation(subject, &declared, &mut table, connectors)?;
         let target = Target { name: path.to_name(), is_temporary: false, is_conditional: false, replaces: false };
         let mut job = self.create_and_insert(&target, table.declaration, table.query, &table.text, connectors)?;
@@ -86,25 +82,19 @@ impl Session {
         let inputs = Index::new(self.catalog.stored.as_ref()).inputs(&entry);
         entry.inputs = inputs.iter().map(|input| (input.name.clone(), input.fingerprint())).collect();
         entry.connection_secrets = self.catalog.connection_secrets(&job.script);
-        let mut warnings = self.duplicate_warnings(subject, &inputs);
-        let is_new = subject.existing.is_none() && !is_rebuild && !self.options.has_savepoint();
-        warnings
-            .extend(job.plan.steps.iter().filter(|_| is_new).filter_map(|step| group_warning(subject, &step.operator)));
-        warnings.extend(self.shared_output_warnings(&job.plan));
-        let sink = self.catalog.table(path).filter(|_| is_new);
-        warnings.extend(sink.and_then(|sink| existing_rows_warning(subject, sink, connectors)));
-        self.warnings.extend(warnings);
+        if !is_rebuild {
+            self.check_exactness(subject, &job.plan, connectors)?;
+        }
         Ok((entry, job))
     }
 
     /// The options that a table gets unless it has them.
     fn implied_options(
-        &mut self,
+        &self,
         subject: &Subject,
         table: &Table,
         is_rebuild: bool,
-        connectors: &dyn Connectors,
-    ) -> Vec<TableOption> {
+    ) -> Result<Vec<TableOption>, SqlError> {
         let interval = self.options.0.get(CHECKPOINTING_INTERVAL.key).cloned();
         let mut implied = match table.value("connector") {
             // A text file is visible only once it is rolled over, by default after half an hour.
@@ -120,57 +110,18 @@ impl Session {
         } else if implied.contains(&GUARANTEE) {
             // A transaction lasts for one checkpoint interval and any downtime.
             let interval = interval.as_deref().and_then(Duration::parse).unwrap_or(Duration::from_secs(60));
-            let is_rare = interval > transaction_timeout(table) / 3;
-            let too_rare = is_rare.then(|| "its checkpoints are too rare for Kafka's transaction timeout".to_owned());
-            // A slow answer must not take away the transactions that the table has used so far.
-            let is_proven = subject
-                .table
-                .as_ref()
-                .is_some_and(|old| guarantee(old) == Some(GUARANTEE.1) && old.address() == table.address());
-            let probe = || if is_proven { None } else { connectors.transaction_obstacle(table) };
-            if let Some(obstacle) = too_rare.or_else(probe) {
-                implied.retain(|option| *option != GUARANTEE);
-                self.warnings
-                    .push(format!("`{}` is written at-least-once instead of exactly-once: {obstacle}", subject.name));
+            if interval > transaction_timeout(table) / 3 {
+                let error = subject.error(format!(
+                    "the checkpoints of `{}` are too rare for Kafka's transaction timeout",
+                    subject.name
+                ));
+                return Err(error.hint(format!(
+                    "keep FRESHNESS below a third of 'properties.transaction.timeout.ms', or declare '{}' = 'at-least-once'",
+                    GUARANTEE.0
+                )));
             }
         }
-        implied.into_iter().map(|(key, value)| TableOption::implied(key, value)).collect()
-    }
-
-    /// Names the table itself and those that it reads, if a restart gives them duplicate rows.
-    fn duplicate_warnings(&self, subject: &Subject, inputs: &[&stored::Entry]) -> Vec<String> {
-        let read = inputs.iter().filter(|input| input.kind == Kind::MaterializedTable).map(|input| &input.name);
-        let warning = |name: &stored::Name| {
-            let table = self.catalog.table(&path_of(name)?).filter(|table| may_get_duplicates(table))?;
-            let reader =
-                if *name == subject.name { String::new() } else { format!(", which `{}` then reads", subject.name) };
-            let remedy = if table.address().starts_with("jdbc:m") {
-                "a PRIMARY KEY"
-            } else {
-                "'sink.delivery-guarantee' = 'exactly-once'"
-            };
-            Some(format!(
-                "`{name}` is written at-least-once and has no key, so a restart adds duplicate rows{reader}; give it {remedy}"
-            ))
-        };
-        // A user who has chosen the guarantee of the table itself knows it.
-        let own =
-            Some(&subject.name).filter(|_| self.catalog.table(&subject.path).is_some_and(|it| !has_guarantee(it)));
-        own.into_iter().chain(read).filter_map(warning).collect()
-    }
-
-    /// Names the materialized tables that a plan's sinks write to.
-    pub(in crate::session) fn shared_output_warnings(&self, plan: &Plan) -> Vec<String> {
-        let written = Vec::from_iter(plan.steps.iter().filter_map(|step| match &step.operator {
-            Operator::Sink(table) => table.output(),
-            _ => None,
-        }));
-        let entries = self.catalog.stored.iter().flat_map(|stored| &stored.entries);
-        let warning = |entry: &stored::Entry| {
-            let output = self.catalog.table(&path_of(&entry.name)?)?.output().filter(|it| written.contains(it))?;
-            Some(format!("the materialized table `{}` writes {output} too, and will differ from its query", entry.name))
-        };
-        entries.filter(|entry| entry.kind == Kind::MaterializedTable).filter_map(warning).collect()
+        Ok(implied.into_iter().map(|(key, value)| TableOption::implied(key, value)).collect())
     }
 }
 
@@ -187,33 +138,15 @@ fn has_guarantee(table: &Table) -> bool {
     guarantee(table).is_some()
 }
 
-fn may_get_duplicates(table: &Table) -> bool {
-    matches!(table.value("connector"), Some("kafka" | "jdbc"))
-        && table.primary_key.is_empty()
-        && guarantee(table).is_none_or(|chosen| !chosen.eq_ignore_ascii_case(GUARANTEE.1))
-}
-
-/// A consumer group's offsets belong to whichever job has committed last.
-fn group_warning(subject: &Subject, operator: &Operator) -> Option<String> {
-    let Operator::Source(Source { table, .. }) = operator else { return None };
-    let group = table.value("properties.group.id").filter(|_| table.value("connector") == Some("kafka"))?;
-    table.value(STARTUP.0).is_none_or(|mode| mode.eq_ignore_ascii_case("group-offsets")).then(|| {
-        format!(
-            "`{}` starts reading `{}` at the offsets of the consumer group `{group}`, and misses the rows before them; to \
-             read all rows, give `{1}` '{}' = '{}'",
-            subject.name, table.name, STARTUP.0, STARTUP.1
-        )
-    })
-}
-
 /// What remains of a materialized table that is dropped.
 pub(super) fn leftovers(subject: &Subject) -> Vec<String> {
     let Some(entry) = subject.existing.as_ref().filter(|entry| entry.kind == Kind::MaterializedTable) else {
         return Vec::new();
     };
     let output = subject.table.as_ref().and_then(|table| table.output());
-    let rows = output
-        .map(|output| format!("the rows of `{}` stay in {output}; a new table there would add to them", entry.name));
+    let rows = output.map(|output| {
+        format!("the rows of `{}` stay in {output}; to use that output again, empty it or use REBUILD", entry.name)
+    });
     let slots = entry.slots.iter().filter_map(|slot| slot.rsplit_once('/')).map(|(server, slot)| {
         format!(
             "the replication slot {slot} stays at {server}, and retains the database's log; remove it with SELECT \
@@ -221,22 +154,4 @@ pub(super) fn leftovers(subject: &Subject) -> Vec<String> {
         )
     });
     rows.into_iter().chain(slots).collect()
-}
-
-pub(super) fn unchecked_warning(subject: &Subject, output: &str) -> String {
-    format!("{output} is not checked for existing rows. If it has any, `{}` differs from its query", subject.name)
-}
-
-fn existing_rows_warning(subject: &Subject, sink: &Table, connectors: &dyn Connectors) -> Option<String> {
-    let (output, name) = (sink.output()?, &subject.name);
-    // Only TaskManagers have the credentials of an object store.
-    if sink.value("path").is_some_and(|path| local_path(path).is_err()) {
-        return Some(unchecked_warning(subject, &output));
-    }
-    connectors.has_rows(sink)?.then(|| {
-        format!(
-            "{output} has rows already. They stay, so `{name}` differs from its query unless the query overwrites them; \
-             to replace them, use ALTER MATERIALIZED TABLE … REBUILD"
-        )
-    })
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use perennial_types::sql_catalog::{self as stored, Kind, Name};
 
 use super::dependents::Index;
-use super::materialized::{GUARANTEE, STARTUP, guarantee, unchecked_warning};
+use super::materialized::{GUARANTEE, STARTUP, guarantee};
 use super::{Action, Session, Subject, check_secrets};
 use crate::catalog::{Catalog, Saved, in_cluster, path_of};
 use crate::parse::statement::{Command, Object, parse};
@@ -38,7 +38,7 @@ impl Session {
                 let name = &dependent.name;
                 let hint = error.hint.map(|hint| format!("{hint}\nhint: ")).unwrap_or_default();
                 subject.error(format!("the dependent `{name}` cannot be rebuilt: {}", error.message)).hint(format!(
-                    "{hint}to change or force `{name}`, leave out CASCADE, and rebuild the tables one by one"
+                    "{hint}to change or force `{name}`, rebuild the tables one by one, with FORCE instead of CASCADE"
                 ))
             })?;
             catalog.set(&entry.name, Some((*entry).clone()));
@@ -91,12 +91,8 @@ impl Session {
             let problem = format!("the rebuilt `{name}` would lack the earlier rows of `{}`", table.name);
             if let Some(mode) = mode_with_history(table) {
                 let remedy = format!("give `{}` '{}' = '{mode}'", table.name, STARTUP.0);
-                self.refuse_unless_forced(subject, rebuild, problem, &remedy)?;
+                refuse_unless_forced(subject, rebuild.is_forced, problem, &remedy)?;
             }
-        }
-        // A forced rebuild has these warnings already.
-        if let Some(shared) = self.shared_output_warnings(&job.plan).pop().filter(|_| !rebuild.is_forced) {
-            return Err(subject.error(shared).hint("give each table its own output, or use REBUILD FORCE"));
         }
         let old = subject.table.as_ref().and_then(|table| table.output());
         let new = self.catalog.table(&subject.path).and_then(|table| table.output());
@@ -116,7 +112,7 @@ impl Session {
 
     /// A store that can neither replace its rows nor get a new generation has to be empty.
     fn check_existing_rows(
-        &mut self,
+        &self,
         subject: &Subject,
         rebuild: Rebuild,
         connectors: &dyn Connectors,
@@ -126,32 +122,13 @@ impl Session {
         // Servers are not compared, because one server has many addresses.
         let is_same = subject.table.as_ref().is_some_and(|old| old.output_name() == sink.output_name());
         let has_rows = if is_same { Some(true) } else { connectors.has_rows(sink) };
-        match has_rows {
-            Some(false) => {}
-            Some(true) => {
-                let problem = format!(
-                    "REBUILD cannot remove the rows that are in {output}, so `{}` would differ from its query",
-                    subject.name
-                );
-                self.refuse_unless_forced(subject, rebuild, problem, "name an empty table or index in WITH")?;
-            }
-            None => self.warnings.push(unchecked_warning(subject, &output)),
-        }
-        Ok(())
-    }
-
-    fn refuse_unless_forced(
-        &mut self,
-        subject: &Subject,
-        rebuild: Rebuild,
-        problem: String,
-        remedy: &str,
-    ) -> Result<(), SqlError> {
-        if !rebuild.is_forced {
-            return Err(subject.error(problem).hint(format!("{remedy}, or accept this with REBUILD FORCE")));
-        }
-        self.warnings.push(problem);
-        Ok(())
+        let problem = match has_rows {
+            Some(false) => return Ok(()),
+            Some(true) => format!("REBUILD cannot remove the rows that are in {output}, so"),
+            None => format!("{output} cannot be checked for existing rows. With any,"),
+        };
+        let problem = format!("{problem} `{}` would differ from its query", subject.name);
+        refuse_unless_forced(subject, rebuild.is_forced, problem, "name an empty table or index in WITH")
     }
 
     /// Gives a table the options of its new or current generation, and returns that generation. `declared` includes the options of
@@ -196,20 +173,27 @@ impl Session {
         Ok(Some(generation))
     }
 
-    /// Names the readers that a rebuild leaves with the old rows.
-    pub(super) fn warn_of_old_readers(&mut self, tables: &[Planned]) {
+    /// Refuses a rebuild that leaves a reader with the old rows. After `FORCE`, names those that have to be rebuilt next.
+    pub(super) fn check_old_readers(
+        &mut self,
+        subject: &Subject,
+        tables: &[Planned],
+        is_forced: bool,
+    ) -> Result<(), SqlError> {
         let is_rebuilt = |name: &Name| tables.iter().any(|(entry, _)| entry.name == *name);
         for (entry, _) in tables {
-            self.warn_of_dependents(entry, &|dependent| dependent.kind != Kind::MaterializedTable);
+            self.check_dependents(entry, subject.at, &|dependent| dependent.kind != Kind::MaterializedTable)?;
             let readers = self.catalog.stored.iter().flat_map(|catalog| readers(catalog, &entry.name));
             for reader in readers.filter(|reader| !is_rebuilt(&reader.name)) {
+                let (name, input) = (&reader.name, &entry.name);
+                let problem = format!("the materialized table `{name}` would keep the old rows of `{input}`");
+                refuse_unless_forced(subject, is_forced, problem, "add CASCADE")?;
                 self.warnings.push(format!(
-                    "the materialized table `{0}` keeps the old rows of `{1}`, and differs from its query until ALTER \
-                     MATERIALIZED TABLE {0} REBUILD CASCADE",
-                    reader.name, entry.name
+                    "`{name}` reads `{input}`; rebuild it next, with ALTER MATERIALIZED TABLE {name} REBUILD CASCADE"
                 ));
             }
         }
+        Ok(())
     }
 
     /// Names the tables that are declared over an output which is no longer written, and their readers.
@@ -223,6 +207,14 @@ impl Session {
                 }
             }
         }
+    }
+}
+
+fn refuse_unless_forced(subject: &Subject, is_forced: bool, problem: String, remedy: &str) -> Result<(), SqlError> {
+    if is_forced {
+        Ok(())
+    } else {
+        Err(subject.error(problem).hint(format!("{remedy}, or accept this with REBUILD FORCE")))
     }
 }
 

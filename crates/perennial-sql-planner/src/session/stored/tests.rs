@@ -189,7 +189,7 @@ fn only_its_materialized_table_advances_a_replication_slot() {
     }
 }
 
-/// Kafka's brokers allow transactions unless the topic is `denied`, and only the output `used` has rows.
+/// Only the output `used` has rows.
 struct Stores;
 
 impl Connectors for Stores {
@@ -214,22 +214,19 @@ impl Connectors for Stores {
         let is_reachable = table.value("uri") != Some("http://silent") && !table.columns.is_empty();
         is_reachable.then(|| table.value("topic").or(table.value("catalog-table")) == Some("used"))
     }
-
-    fn transaction_obstacle(&self, table: &Table) -> Option<String> {
-        (table.value("topic") == Some("denied")).then(|| "not authorized".to_owned())
-    }
 }
 
-/// Runs a script on the catalog of [`SHOP`]. Returns the warnings of its last statement, and the catalog.
+/// Runs a script on the catalog of [`SHOP`]. Returns the warnings of its last statement or the first error, and the catalog.
 fn warnings(script: &str) -> (String, stored::Catalog) {
     let (mut session, mut catalog) = (Session::new(), shop());
     let script = format!("USE CATALOG cluster; {script}");
     for statement in session.load("q.sql", &script).unwrap() {
         session.load_catalog(catalog.clone()).unwrap();
-        match session.execute(&statement, &Stores).map_err(|error| session.render(&error)).unwrap() {
-            Action::ChangeCatalog(_, Change::Put(entry)) | Action::Materialize(_, entry, _) => {
+        match session.execute(&statement, &Stores) {
+            Ok(Action::ChangeCatalog(_, Change::Put(entry)) | Action::Materialize(_, entry, _)) => {
                 catalog.set(&entry.name.clone(), Some(*entry));
             }
+            Err(error) => return (format!("refused: {}", session.render(&error)), catalog),
             _ => {}
         }
     }
@@ -245,27 +242,18 @@ fn relation(name: &str) -> Name {
 }
 
 #[test]
-fn a_statement_names_each_table_that_it_makes_differ_from_its_query() {
+fn a_statement_names_each_table_that_has_to_be_changed_next() {
     let (first, reader) = (in_topic("a", "a", "SELECT total FROM orders"), in_topic("b", "b", "SELECT total FROM a"));
-    let clicks = "CREATE TABLE clicks (n INT) WITH ('connector' = 'kafka', 'properties.group.id' = 'all')";
     let orders = |columns| {
         format!("CREATE OR ALTER TABLE orders ({columns}) USING CONNECTION shop WITH ('table-name' = 'orders')")
     };
     let rates = |url: &str| format!("CREATE OR ALTER TABLE rates (n INT) WITH ('url' = 'jdbc:postgresql://{url}')");
-    let in_directory = |path| {
-        format!("CREATE MATERIALIZED TABLE a WITH ('connector' = 'filesystem', 'path' = '{path}') AS SELECT 1 AS n")
-    };
     let of_rates = format!("{}; {}", rates("staging/a?password=x"), in_topic("a", "a", "SELECT n FROM rates"));
     for (script, expected) in [
         (format!("{of_rates}; {}", rates("staging/a?password=y")), ""),
         (format!("{of_rates}; {}", rates("production/a?password=x")), "`a` reads `rates`"),
-        (first.replace("'topic'", "'properties.transaction.timeout.ms' = '60000', 'topic'"), "too rare"),
         (format!("{first}; {reader}"), ""),
         (format!("{first}; {reader}; {}", in_topic("a", "a", "SELECT total FROM big")), ""),
-        (
-            format!("{first}; {reader}; {}", in_topic("a", "a", "SELECT total AS gross FROM orders")),
-            "`b` is not valid with the new `a`",
-        ),
         (
             format!("{first}; {reader}; {}", in_topic("a", "moved", "SELECT total FROM orders")),
             "`b` reads `a`; its job keeps",
@@ -276,25 +264,92 @@ fn a_statement_names_each_table_that_it_makes_differ_from_its_query() {
         ("ALTER TABLE orders SET ('table-name' = 'b')".to_owned(), "`revenue` reads `orders`; its job keeps"),
         (orders("customer INT, total DOUBLE"), "`revenue` gets the columns (customer INT, total DOUBLE)"),
         ("CREATE OR ALTER VIEW big AS SELECT * FROM orders".to_owned(), "`revenue` reads `big`"),
-        (format!("{first}; {}", in_topic("b", "a", "SELECT 1 AS total")), "`a` writes the topic a"),
-        (format!("{first}; CREATE TABLE t LIKE a; INSERT INTO t VALUES (1)"), "`a` writes the topic a"),
-        (in_topic("a", "used", "SELECT 1 AS n"), "has rows already"),
-        (in_directory("s3://bucket/a"), "s3://bucket/a is not checked"),
-        (in_directory("/data/a"), ""),
-        (format!("{0}; {0}", in_topic("a", "used", "SELECT 1 AS n")), ""),
-        (
-            in_topic("a", "denied", "SELECT 1 AS n"),
-            "`a` is written at-least-once instead of exactly-once: not authorized",
-        ),
-        (format!("{}; {reader}", in_topic("a", "denied", "SELECT 1 AS total")), "duplicate rows, which `b` then reads"),
-        (format!("SET 'execution.checkpointing.interval' = '1 h'; {first}"), "too rare"),
-        (format!("{clicks}; {}", in_topic("a", "a", "SELECT n FROM clicks")), "consumer group `all`"),
         (format!("{first}; DROP MATERIALIZED TABLE a"), "stay in the topic a"),
         ("ALTER CONNECTION shop SET ('password' = 'new')".to_owned(), ""),
         ("CREATE CONNECTION c WITH ('urll' = 'a')".to_owned(), "no connector has the option `urll`"),
     ] {
         let (found, _) = warnings(&script);
         assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{script}: {found}");
+        assert!(!found.starts_with("refused"), "{script}: {found}");
+    }
+}
+
+/// An empty reason means that the script is accepted.
+fn assert_outcome(script: &str, reason: &str) {
+    let (found, _) = warnings(script);
+    assert!(found.contains(reason) && found.starts_with("refused") != reason.is_empty(), "{script}: {found}");
+}
+
+#[test]
+fn a_statement_that_would_make_a_table_differ_from_its_query_is_refused() {
+    let (first, reader) = (in_topic("a", "a", "SELECT total FROM orders"), in_topic("b", "b", "SELECT total FROM a"));
+    let change = |query| format!("{first}; {reader}; {}", in_topic("a", "a", query));
+    let of_clicks = |options| {
+        let clicks =
+            format!("CREATE TABLE clicks (n INT) WITH ('connector' = 'kafka', 'properties.group.id' = 'all'{options})");
+        format!("{clicks}; {}", in_topic("a", "a", "SELECT n FROM clicks"))
+    };
+    let files = |clause, path, format, columns| {
+        format!(
+            "CREATE OR ALTER MATERIALIZED TABLE a {clause} WITH ('connector' = 'filesystem', 'path' = '{path}', 'format' = '{format}')
+             AS SELECT {columns} FROM orders"
+        )
+    };
+    let after = |format, second: String| format!("{}; {second}", files("", "/a", format, "customer, total"));
+    let accept = "SET 'execution.state-recovery.accept-inexact-output' = 'true'";
+    let (used, in_s3) = (in_topic("a", "used", "SELECT 1 AS n"), files("", "s3://bucket/a", "csv", "total"));
+    for (script, reason) in [
+        (format!("{first}; {}", in_topic("b", "a", "SELECT 1 AS total")), "`a` must be the only writer of the topic a"),
+        (format!("{first}; CREATE TABLE t LIKE a; INSERT INTO t VALUES (1)"), "the only writer"),
+        (
+            format!("{first}; USE CATALOG default_catalog; CREATE TABLE t WITH ('topic' = 'a') AS SELECT 1 AS n"),
+            "the only writer",
+        ),
+        (format!("{first}; CREATE TABLE t LIKE a; TABLE t"), ""),
+        (used.clone(), "has rows already"),
+        (format!("{accept}; {used}; RESET; {used}"), ""),
+        (used.replace(" AS SELECT", " REBUILD AS SELECT"), ""),
+        (in_s3.clone(), "s3://bucket/a cannot be checked"),
+        (format!("{accept}; {in_s3}"), ""),
+        (of_clicks(""), "consumer group `all`"),
+        (of_clicks(", 'scan.startup.mode' = 'group-offsets'"), ""),
+        (first.replace("'topic'", "'properties.transaction.timeout.ms' = '60000', 'topic'"), "too rare"),
+        (format!("SET 'execution.checkpointing.interval' = '1 h'; {first}"), "too rare"),
+        (change("SELECT total AS gross FROM orders"), "`b` could not read the new `a`"),
+        (change("SELECT total * 1e0 AS total FROM orders"), "its column `total` of type INT would change"),
+        (change("SELECT customer, total FROM orders"), ""),
+        (after("csv", files("PARTITIONED BY (customer)", "/a", "csv", "customer, total")), "another PARTITIONED BY"),
+        (after("csv", files("", "/a", "json", "customer, total")), "another format"),
+        (after("csv", files("", "/a", "csv", "total, customer")), "other CSV fields"),
+        (after("csv", files("", "/a", "csv", "customer")), "other CSV fields"),
+        (after("csv", files("", "/a", "csv", "customer, total AS gross")), ""),
+        (after("json", files("", "/a", "json", "total, customer, 1 AS n")), ""),
+    ] {
+        assert_outcome(&script, reason);
+    }
+}
+
+#[test]
+fn no_column_moves_below_a_view_that_takes_columns_by_position() {
+    for (view, is_positional) in [
+        ("(a, b) AS SELECT * FROM t", true),
+        ("(a, b) AS TABLE whole", true),
+        ("AS SELECT a FROM t AS u (a, b)", true),
+        ("AS WITH u (a, b) AS (SELECT * FROM t) SELECT a FROM u", true),
+        ("AS SELECT 1 AS a, 2 AS b UNION ALL SELECT t.* FROM t", true),
+        ("AS SELECT * FROM t ORDER BY 1 LIMIT 1", true),
+        ("(a, b) AS SELECT x, y FROM t", false),
+        ("AS SELECT * FROM whole", false),
+    ] {
+        let create = format!("CREATE TABLE t (x INT, y INT); CREATE VIEW whole AS TABLE t; CREATE VIEW v {view}");
+        let reason = if is_positional { "the view `v` takes columns by position" } else { "" };
+        for catalog in ["cluster", "default_catalog"] {
+            for change in ["MODIFY y INT FIRST", "DROP x"] {
+                assert_outcome(&format!("USE CATALOG {catalog}; {create}; ALTER TABLE t {change}"), reason);
+            }
+            assert_outcome(&format!("USE CATALOG {catalog}; {create}; ALTER TABLE t MODIFY y BIGINT"), "");
+        }
+        assert_outcome(&format!("{create}; CREATE OR ALTER TABLE t (y INT, x INT)"), reason);
     }
 }
 

@@ -38,7 +38,7 @@ const REBUILD: &str = "ALTER MATERIALIZED TABLE z REBUILD";
 #[test]
 fn a_cascade_plans_each_dependent_with_its_own_options_and_the_new_outputs() {
     let shown = planned(&format!("CREATE TEMPORARY VIEW v AS SELECT 1 AS other; {REBUILD} CASCADE"));
-    assert!(shown.starts_with("[z b a]") && !shown.contains("keeps the old rows"), "{shown}");
+    assert!(shown.starts_with("[z b a]") && !shown.contains("rebuild it next"), "{shown}");
     let counts = ["'z-generation-2'", "'b-generation-2'", "'a-generation-2'", "Asia/Taipei"]
         .map(|text| shown.matches(text).count());
     assert_eq!(counts, [3, 2, 1, 1], "{shown}");
@@ -61,18 +61,22 @@ fn a_rebuild_gets_an_unused_output_and_names_what_it_leaves_behind() {
     };
     let clicks = "CREATE TABLE clicks (total INT) WITH ('connector' = 'kafka', 'scan.startup.mode' = 'latest-offset')";
     for (script, expected) in [
-        (REBUILD.to_owned(), "`b` keeps the old rows of `z`"),
-        (format!("{REBUILD}; {REBUILD}"), "'z-generation-2'"),
-        (format!("{REBUILD}; {}", into("z", "")), "'z-generation-1'"),
-        (format!("{REBUILD}; SHOW CREATE MATERIALIZED TABLE z"), "-- rebuilt in the topic z-generation-1"),
+        (REBUILD.to_owned(), "would keep the old rows of `z`"),
+        (format!("{REBUILD} FORCE"), "`b` reads `z`; rebuild it next"),
+        (format!("{REBUILD} FORCE; {REBUILD} FORCE"), "'z-generation-2'"),
+        (format!("{REBUILD} CASCADE; {}", into("z", "")), "'z-generation-1'"),
+        (format!("{REBUILD} CASCADE; SHOW CREATE MATERIALIZED TABLE z"), "-- rebuilt in the topic z-generation-1"),
         (format!("CREATE TABLE same LIKE z; {REBUILD} CASCADE"), "`same` still reads the topic z"),
-        (into("other", "REBUILD"), "'other-generation-1'"),
-        (format!("{}; {}", with("other", postgres, ""), again(postgres, "REBUILD")), "give each table its own output"),
+        (into("other", "REBUILD CASCADE"), "'other-generation-1'"),
+        (
+            format!("{}; {}", with("other", postgres, ""), with("t", postgres, "REBUILD FORCE")),
+            "must be the only writer",
+        ),
         (format!("{REBUILD} CASCADE AS SELECT total AS gross FROM orders"), "the dependent `b` cannot be rebuilt"),
         (format!("{REBUILD} CASCADE AS SELECT total FROM a"), "in a cycle"),
         (format!("{clicks}; {REBUILD} AS SELECT total FROM clicks"), "or accept this with REBUILD FORCE"),
         (format!("{clicks}; {REBUILD} FORCE CASCADE AS SELECT total FROM clicks"), "[z b a]"),
-        (format!("{} REBUILD", into("z", "")), "`z` is not rebuilt"),
+        (format!("{} REBUILD", into("z", "")), "REBUILD would be a name"),
         (format!("{} REBUILD CASCADE", into("z", "")), "before AS"),
         (again("'connector' = 'filesystem', 'path' = '/out/'", "REBUILD"), "'/out/_generation-2'"),
         (format!("{}; {}", again(postgres, "REBUILD"), with("t", postgres, "")), "exactly-once"),
@@ -81,7 +85,7 @@ fn a_rebuild_gets_an_unused_output_and_names_what_it_leaves_behind() {
         (again(mysql, "REBUILD FORCE"), "[t]"),
         (to_lake("t", "http://lake"), "[t]"),
         (to_lake("used", "http://lake"), "name an empty table"),
-        (to_lake("t", "http://silent"), "is not checked for existing rows"),
+        (to_lake("t", "http://silent"), "cannot be checked for existing rows"),
     ] {
         let shown = planned(&script);
         assert!(shown.contains(expected), "{script}: {shown}");
