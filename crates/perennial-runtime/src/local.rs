@@ -32,7 +32,7 @@ use crate::{ExecutableJob, TaskError};
 pub use checkpoints::CannotRestore;
 pub use client::{ClientError, JobClient, Snapshot};
 pub use remembered::Remembered;
-pub use stepped::{Moment, SteppedRun};
+pub use stepped::{Moment, Stalls, SteppedRun};
 pub use temporary::TemporaryDirectory;
 
 /// A run of a job in this process.

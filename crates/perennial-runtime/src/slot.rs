@@ -182,11 +182,15 @@ impl SlotThread {
         }
     }
 
-    /// Polls each task once, without a thread of the slot's own, and has it send what it emits. Returns whether any did something.
-    pub(crate) fn step(&mut self) -> bool {
+    /// Polls each task that is not stalled once, without a thread of the slot's own, and has it send what it emits. Returns whether any
+    /// did something.
+    pub(crate) fn step(&mut self, is_stalled: &dyn Fn(ExecutionAttemptId) -> bool) -> bool {
         self.signal.clear();
         self.take_new_tasks();
-        self.turn(&mut Instant::now(), true).0
+        let stalled = Vec::from_iter(self.tasks.extract_if(.., |(attempt, _)| is_stalled(*attempt)));
+        let (worked, _) = self.turn(&mut Instant::now(), true);
+        self.tasks.extend(stalled);
+        worked
     }
 
     /// Whether no sink on a thread of its own has anything to do, and no snapshot waits for a sink.

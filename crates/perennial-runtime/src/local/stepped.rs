@@ -11,7 +11,9 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::{Duration, Instant};
 
 use perennial_coordination::job;
-use perennial_types::{CheckpointId, JobStatus, Parallelism, RequestId, Rescale, RescaleStep, SnapshotKind};
+use perennial_types::{
+    CheckpointId, ExecutionAttemptId, JobStatus, Parallelism, RequestId, Rescale, RescaleStep, SnapshotKind,
+};
 
 use super::client::Request;
 use super::job_master::JobMaster;
@@ -37,6 +39,9 @@ pub enum Moment {
     CommittedInPart,
 }
 
+/// Decides before each step whether a task misses it, as a task on a slow machine would.
+pub type Stalls = Box<dyn Fn(ExecutionAttemptId) -> bool>;
+
 /// A job whose tasks run in the thread of whoever holds it, and only when they are told to.
 pub struct SteppedRun {
     master: JobMaster,
@@ -44,11 +49,17 @@ pub struct SteppedRun {
     slots: Rc<RefCell<Vec<SlotThread>>>,
     clock: TaskClock,
     started: Instant,
+    stalls: Stalls,
 }
 
 impl SteppedRun {
     /// Starts a job at this processing time, in ms since 1970.
     pub fn start(run: LocalRun, job: &ExecutableJob, now_ms: i64) -> Result<Self, LocalError> {
+        Self::start_stalled(run, job, now_ms, Box::new(|_| false))
+    }
+
+    /// Starts a job of which some tasks are [stalled](Self::stall) before their first step.
+    pub fn start_stalled(run: LocalRun, job: &ExecutableJob, now_ms: i64, stalls: Stalls) -> Result<Self, LocalError> {
         let slots = Rc::<RefCell<Vec<SlotThread>>>::default();
         let clock = TaskClock::standing(now_ms);
         let started = Instant::now();
@@ -66,9 +77,14 @@ impl SteppedRun {
         }
         master.tasks.stop_clock(clock.clone());
         master.follow(None);
-        let mut this = Self { master, heard, slots, clock, started };
+        let mut this = Self { master, heard, slots, clock, started, stalls };
         this.settle();
         Ok(this)
+    }
+
+    /// Replaces the choice of stalled tasks. A snapshot, a rescale and the end of the job need steps of all tasks.
+    pub fn stall(&mut self, stalls: Stalls) {
+        self.stalls = stalls;
     }
 
     /// Lets the tasks work until they have nothing to do. Returns whether the job goes on.
@@ -91,7 +107,7 @@ impl SteppedRun {
 
     /// Polls each task once. Returns whether any did something.
     fn step(&self) -> bool {
-        self.slots.borrow_mut().iter_mut().fold(false, |worked, slot| slot.step() | worked)
+        self.slots.borrow_mut().iter_mut().fold(false, |worked, slot| slot.step(&self.stalls) | worked)
     }
 
     fn have_idle_sinks(&self) -> bool {
@@ -178,7 +194,7 @@ impl SteppedRun {
         if moment == Moment::CommittedInPart
             && let Some(first) = self.slots.borrow_mut().first_mut()
         {
-            while first.step() || !first.has_idle_sinks() {}
+            while first.step(&self.stalls) || !first.has_idle_sinks() {}
         }
     }
 
