@@ -12,6 +12,7 @@ mod formats;
 mod functions;
 mod queries;
 mod reference;
+mod restarts;
 mod restore;
 mod signatures;
 mod stateless;
