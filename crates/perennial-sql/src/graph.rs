@@ -65,6 +65,7 @@ impl Graph<'_> {
             may_group_input: demands.may_group_input(step),
             may_delay_results: demands.may_delay_results(step),
             omits_old_rows: demands.omits_old_rows(step, &plan.steps),
+            is_versioned: demands.is_versioned,
         };
         let mut inputs: Vec<_> = step.inputs.iter().filter_map(|input| self.streams.get(input)).cloned().collect();
         let is_combined =

@@ -26,7 +26,7 @@ pub(crate) struct Demands {
     /// And no regular join is in between, whose intermediate results depend on timing anyway.
     is_shown_directly: bool,
     /// A temporal join needs every version.
-    is_versioned: bool,
+    pub(crate) is_versioned: bool,
     /// A topic of upserts gets them, which another job may read as a versioned table.
     is_logged: bool,
     /// Some consumer uses the old row of an update.

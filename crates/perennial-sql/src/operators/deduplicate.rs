@@ -1,7 +1,7 @@
 //! Operators that keep one row for each key: deduplication, and the normalization of upserts.
 
 use perennial::{DataStream, KeyState, Record, TimeDomain, Timer, UserError};
-use perennial_sql_expr::{Row, RowKind};
+use perennial_sql_expr::{Row, RowKind, Value};
 use perennial_sql_planner::physical::{Deduplicate, Time};
 use perennial_sql_planner::updates::{Expiry, expiry};
 
@@ -49,11 +49,14 @@ struct KeepLast {
     skips_unchanged: bool,
     /// Emits the deletion of a key without a row too, because the row may have expired.
     forwards_deletions: bool,
+    /// A temporal join needs a row that is older than the kept one too, as the version of its time.
+    emits_older_versions: bool,
 }
 
 impl KeepLast {
     fn new(time: Time, context: &Context<'_>) -> Self {
-        Self { time, skips_unchanged: !context.refreshes_state(), forwards_deletions: false }
+        let (skips_unchanged, emits_older_versions) = (!context.refreshes_state(), context.is_versioned);
+        Self { time, skips_unchanged, forwards_deletions: false, emits_older_versions }
     }
 }
 
@@ -73,6 +76,10 @@ impl RowFunction<Kept> for KeepLast {
                 Time::Processing => self.skips_unchanged && old == row.values,
             };
             if is_ignored {
+                if self.emits_older_versions && self.time != Time::Processing {
+                    // Two updates that cancel out, because other steps may read the same changes.
+                    call.out.extend(update(&old, &row.values).into_iter().chain(update(&row.values, &old)));
+                }
                 return Ok(());
             }
             call.out.push(Row::new(RowKind::UpdateBefore, old));
@@ -82,6 +89,10 @@ impl RowFunction<Kept> for KeepLast {
         call.out.push(row);
         Ok(())
     }
+}
+
+fn update(old: &[Value], new: &[Value]) -> [Row; 2] {
+    [Row::new(RowKind::UpdateBefore, old.to_vec()), Row::new(RowKind::UpdateAfter, new.to_vec())]
 }
 
 struct KeepFirstArrival;
@@ -150,7 +161,6 @@ mod tests {
     use std::collections::BTreeMap;
 
     use fastrand::Rng;
-    use perennial_sql_expr::Value;
     use perennial_sql_planner::physical::Operator;
     use perennial_sql_planner::table::Changes;
     use perennial_test_seeds::{seed_or, seeds};

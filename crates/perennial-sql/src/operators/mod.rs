@@ -56,6 +56,8 @@ pub(crate) struct Context<'a> {
     pub(crate) may_delay_results: bool,
     /// See [`batch::Demands::omits_old_rows`].
     pub(crate) omits_old_rows: bool,
+    /// See [`batch::Demands::is_versioned`].
+    pub(crate) is_versioned: bool,
 }
 
 impl Context<'_> {

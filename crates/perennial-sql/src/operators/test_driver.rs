@@ -121,6 +121,7 @@ impl Setup {
             may_group_input: false,
             may_delay_results: false,
             omits_old_rows: false,
+            is_versioned: false,
         };
         let input = |index| {
             batches

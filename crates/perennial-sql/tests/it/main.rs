@@ -16,3 +16,4 @@ mod restarts;
 mod restore;
 mod signatures;
 mod stateless;
+mod temporal_join;

@@ -62,6 +62,7 @@ pub(crate) fn build(plan: &Plan, source: &DataStream<Row>) -> Collected<Row> {
             may_group_input: merges_changes,
             may_delay_results: merges_changes,
             omits_old_rows: false,
+            is_versioned: false,
         };
         match &step.operator {
             Operator::Collect => rows,

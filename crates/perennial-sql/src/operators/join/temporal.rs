@@ -6,13 +6,14 @@ use std::convert::Infallible;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::ControlFlow::Break;
 
-use perennial::{KeyState, TimeDomain, Timer, UserError};
+use perennial::{KeyState, SuppressRestarts, TimeDomain, Timer, UserError};
 use perennial_sql_expr::{Row, RowKind, Value};
 
 use super::{Entries, Entry, JoinState, Matcher};
 use crate::operators::event_time;
 use crate::operators::keyed::{Call, ROWS_PER_CALL, RowFunction, Side};
 use crate::operators::sorted::results::with_matches;
+use crate::operators::window::TimeError;
 
 pub(super) struct TemporalJoin {
     pub(super) matcher: Matcher,
@@ -37,9 +38,7 @@ impl RowFunction<JoinState> for TemporalJoin {
             // The old version stays valid until the time of the new one.
             Side::Right if row.kind == RowKind::UpdateBefore => return Ok(()),
             Side::Right => {
-                // A deletion may carry only the key. It then replaces the latest version.
-                let latest = || state.right.last().map_or(i64::MIN, |((time, _), _)| *time);
-                let time = row.get(self.right).as_millis().unwrap_or_else(latest);
+                let Some(time) = row.get(self.right).as_millis() else { return refuse_untimed_deletion(&state.right) };
                 state.insert(Side::Right, time, Entry::new(&row, 0));
             }
         }
@@ -110,6 +109,16 @@ impl TemporalJoin {
             Some(right) => out.push(self.matcher.pair(Side::Left, &left, right)),
             None => self.matcher.emit_alone(Side::Left, left, 0, out),
         }
+    }
+}
+
+/// A deletion may carry only the key. Any time for it would be a guess, which decides the match of the rows after the latest version.
+fn refuse_untimed_deletion(versions: &Entries) -> Result<(), UserError> {
+    match versions.last() {
+        Some((_, latest)) if !latest.row.row()?.kind.is_retraction() => {
+            Err(SuppressRestarts::new(TimeError::UntimedDeletion).into())
+        }
+        _ => Ok(()),
     }
 }
 

@@ -12,6 +12,11 @@ const MILLIS_MAX: u64 = 1 << 60;
 pub(crate) enum TimeError {
     #[error("the event time of a row is null: filter such rows with IS NOT NULL, or define the column with COALESCE")]
     Null,
+    #[error(
+        "a deletion in the versioned table has no event time, so the temporal join cannot tell which rows are earlier: \
+         declare the table's WATERMARK for a METADATA column, such as 'timestamp' of Kafka or 'op_ts' of change capture"
+    )]
+    UntimedDeletion,
     #[error("a time or duration of {0} ms is out of range for a window")]
     OutOfRange(i64),
 }
