@@ -9,6 +9,7 @@ mod hidden;
 mod inexact;
 mod judge;
 mod leftovers;
+mod migrate;
 mod names;
 mod progress;
 mod reader;
@@ -19,6 +20,7 @@ mod source;
 mod split;
 #[cfg(test)]
 mod tests;
+mod transaction;
 mod writer;
 
 use std::collections::BTreeMap;

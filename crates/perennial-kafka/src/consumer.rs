@@ -36,6 +36,7 @@ pub use self::subscription::Subscription;
 use crate::cluster::Cluster;
 use crate::connection::Dial;
 use crate::error::Error;
+pub(crate) use fetcher::NAMES_TOPICS;
 pub(crate) use offsets::group_id;
 
 /// A partition of a topic.

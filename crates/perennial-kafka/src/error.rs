@@ -154,6 +154,16 @@ pub enum Failure {
         /// `transaction.max.timeout.ms`, if this client may see it.
         allowed: Option<Duration>,
     },
+    /// The brokers cannot create the log of a coordinator.
+    #[error("the brokers' `{setting}` is {replicas}, but the number of brokers is {brokers}")]
+    FewBrokers {
+        /// The setting with the log's replication factor.
+        setting: &'static str,
+        /// Its value.
+        replicas: u64,
+        /// How many brokers run.
+        brokers: usize,
+    },
     /// A record is larger than its topic allows.
     #[error(
         "a record with {bytes} bytes is larger than the topic {topic} allows by `max.message.bytes`{}; {record}",
@@ -224,7 +234,10 @@ impl Error {
 
     /// Whether neither time nor another attempt helps, but only another setting or another record.
     pub fn is_lasting(&self) -> bool {
-        matches!(self.failure(), Failure::LongTransactions { .. } | Failure::LargeRecord { .. })
+        matches!(
+            self.failure(),
+            Failure::LongTransactions { .. } | Failure::FewBrokers { .. } | Failure::LargeRecord { .. }
+        )
     }
 
     /// Whether a broker does not know the topic.

@@ -23,6 +23,7 @@ mod markers;
 mod notes;
 mod options;
 mod partitioner;
+mod read_back;
 mod request;
 mod sender;
 mod shared;
@@ -40,13 +41,14 @@ use crate::records::NewRecord;
 use crate::{Cluster, Error};
 
 pub use self::divide::name_record;
-pub use self::list::{await_commits, committed_transactions, lists_transactions, open_transactions};
+pub use self::list::{await_commits, committed_transactions, is_committed, lists_transactions, open_transactions};
 pub use self::markers::complete_markers;
 pub use self::notes::{NotePlace, notes};
 pub use self::options::ProducerOptions;
 pub use self::partitioner::partition_of;
+pub use self::read_back::{Extent, Outcome};
 pub use self::shared::{Intake, TopicIntake};
-pub use self::transaction::{EndError, PreparedTransaction, fence};
+pub use self::transaction::{EndError, PreparedTransaction, begin_empty, fence};
 
 /// Writes records. When it is dropped, its thread still writes what was flushed, and then ends.
 #[derive(Debug)]

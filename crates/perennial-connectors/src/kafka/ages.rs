@@ -19,6 +19,7 @@ pub(super) struct Ages {
     timeout: Duration,
     /// Shared with the metric.
     begun: Arc<Mutex<Begun>>,
+    has_checkpoints: bool,
     has_warned: bool,
 }
 
@@ -33,7 +34,13 @@ impl Ages {
         let topic = topic.to_owned();
         match interval.filter(|interval| *interval >= age_max(timeout)) {
             Some(interval) => Err(KafkaError::RareCheckpoints { topic, interval, timeout }),
-            None => Ok(Self { topic, timeout, begun: Arc::default(), has_warned: false }),
+            None => Ok(Self {
+                topic,
+                timeout,
+                begun: Arc::default(),
+                has_checkpoints: interval.is_some(),
+                has_warned: false,
+            }),
         }
     }
 
@@ -58,7 +65,10 @@ impl Ages {
         let Self { topic, timeout, .. } = self;
         let (age, timeout) = (oldest(&lock(&self.begun)), *timeout);
         if age > age_max(timeout) {
-            return Err(KafkaError::TooOld { topic: topic.clone(), age, timeout });
+            return Err(match self.has_checkpoints {
+                true => KafkaError::TooOld { topic: topic.clone(), age, timeout },
+                false => KafkaError::NoCheckpoints { topic: topic.clone(), timeout },
+            });
         }
         let is_old = age > timeout / 2;
         if is_old && !self.has_warned {
@@ -110,6 +120,6 @@ mod tests {
     #[test]
     fn checkpoints_that_always_come_too_late_are_refused_at_once() {
         let refused = Ages::new("t", Duration::from_secs(60), Some(Duration::from_secs(45))).err().unwrap();
-        assert!(refused.to_string().contains("every 45 s"), "{refused}");
+        assert!(["every 45 s", "at-least-once"].iter().all(|part| refused.to_string().contains(part)), "{refused}");
     }
 }

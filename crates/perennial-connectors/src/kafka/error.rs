@@ -10,6 +10,10 @@ use perennial_kafka::{Error, Failure};
 
 use super::BadRecord;
 
+/// The alternative to transactions, for every refusal of them.
+pub(super) const DECLARE_AT_LEAST_ONCE: &str =
+    "declare 'sink.delivery-guarantee' = 'at-least-once' (in Rust, `DeliveryGuarantee::AtLeastOnce`)";
+
 /// Why a Kafka source or sink has failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -28,10 +32,10 @@ pub enum KafkaError {
         /// What is wrong.
         source: RecordsError,
     },
-    /// A bounded source has not read all that was there, and cannot any more.
+    /// A source has not read all that was there, and cannot any more.
     #[error(
         "the Kafka topic {topic} was deleted and recreated, and {count} of its records that this job had not read yet \
-         are gone"
+         are gone; an unbounded source continues with the new topic if `auto.offset.reset` is `earliest`"
     )]
     Unread {
         /// The topic.
@@ -81,6 +85,45 @@ pub enum KafkaError {
         /// What a broker answered.
         source: perennial_kafka::Error,
     },
+    /// The brokers do not allow the transactions of an exactly-once sink.
+    #[error("the topic {topic} cannot be written exactly-once: {cause}. Change that, or {DECLARE_AT_LEAST_ONCE}")]
+    NoTransactions {
+        /// The topic.
+        topic: String,
+        /// The missing permission, or the setting.
+        cause: String,
+    },
+    /// Kafka has aborted a transaction of a completed checkpoint. The next attempt of the task publishes its records again.
+    #[error(
+        "Kafka has aborted a transaction for the topic {topic} that belongs to a completed checkpoint; its records \
+         are published again when the job restores that checkpoint"
+    )]
+    Aborted {
+        /// The topic.
+        topic: String,
+    },
+    /// The task has waited in vain for another one to publish older records.
+    #[error(
+        "newer records for the topic {topic} must wait for the transaction {transaction}, which is not committed yet"
+    )]
+    Overtaking {
+        /// The topic.
+        topic: String,
+        /// Its transactional id.
+        transaction: String,
+    },
+    /// The input of a job without checkpoints has not ended within the transaction timeout.
+    #[error(
+        "the job takes no checkpoints, and Kafka aborts its transaction for the topic {topic} after {} s: set \
+         `execution.checkpointing.interval`, or {DECLARE_AT_LEAST_ONCE}",
+        timeout.as_secs()
+    )]
+    NoCheckpoints {
+        /// The topic.
+        topic: String,
+        /// `transaction.timeout.ms`.
+        timeout: Duration,
+    },
     /// Records of a completed checkpoint are lost: the broker has aborted their transaction.
     #[error(
         "records for the topic {topic} are LOST: they belong to a checkpoint that is complete, and Kafka has aborted \
@@ -103,7 +146,8 @@ pub enum KafkaError {
     /// Checkpoints come so rarely that Kafka would abort every transaction before its commit.
     #[error(
         "checkpoints are taken every {} s (`execution.checkpointing.interval`), and Kafka aborts transactions for the \
-         topic {topic} after {} s: increase `transaction.timeout.ms`, or take checkpoints more often",
+         topic {topic} after {} s: increase `transaction.timeout.ms`, take checkpoints more often, or \
+         {DECLARE_AT_LEAST_ONCE}",
         interval.as_secs(), timeout.as_secs()
     )]
     RareCheckpoints {
@@ -150,7 +194,7 @@ impl KafkaError {
         let cause = match &self {
             Self::Send { source: SendError::Failed(cause), .. }
             | Self::Flush { source: FlushError::Failed(cause), .. } => cause.is_lasting(),
-            Self::LargeRecord { .. } => true,
+            Self::LargeRecord { .. } | Self::NoTransactions { .. } | Self::NoCheckpoints { .. } => true,
             _ => false,
         };
         if cause { SuppressRestarts::new(self).into() } else { self.into() }

@@ -1,28 +1,33 @@
 //! Records in transactions that checkpoints commit.
 
+mod republish;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial::{CheckpointId, Prepared, Record, Reopened, SuppressRestarts, TaskContext, UserError};
-use perennial_kafka::Cluster;
+use perennial::{CheckpointId, Prepared, Reopened, SuppressRestarts, TaskContext, UserError};
 use perennial_kafka::kafka_protocol::ResponseError as Code;
 use perennial_kafka::producer::{
-    EndError, PreparedTransaction, await_commits, committed_transactions, fence, lists_transactions, open_transactions,
+    EndError, NotePlace, PreparedTransaction, await_commits, begin_empty, committed_transactions, fence,
+    lists_transactions, open_transactions,
 };
+use perennial_kafka::{Cluster, Failure};
 use perennial_types::error_chain;
 
+use self::republish::{Republished, Restored};
 use super::ages::Ages;
 use super::hidden::Hidden;
 use super::inexact::Output;
-use super::judge::{Origin, Verdict, judge};
+use super::judge::{Origin, Verdict, judge, would_know_copy};
 use super::leftovers::Leftovers;
 use super::names::{Names, owner};
 use super::progress::{Board, Fate, Memo, Notes, Progress};
 use super::sink::Plan;
 use super::slots::Slots;
+use super::transaction::KafkaTransaction;
 use super::writer::Writer;
-use super::{KafkaError, KafkaRecordSerializationSchema, cluster};
+use super::{KafkaError, KafkaRecordSerializationSchema, cluster, migrate};
 use crate::resumable::{Opening, ResumableSink};
 use crate::start::Start;
 use crate::turn;
@@ -33,44 +38,11 @@ const COMMIT_PATIENCE: Duration = Duration::from_secs(60);
 /// How long a task that ends early tries to abort a transaction. Readers of committed records wait for that.
 const ABORT_PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long Kafka may take for a note. The transaction does without one then.
-const NOTE_PATIENCE: Duration = Duration::from_secs(5);
+/// How long Kafka may take to name the partitions of the topic.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Most slots of an attempt that are fenced on brokers that list no transactions. An attempt uses three unless checkpoints fail.
 const PROBED_SLOTS_MAX: usize = 32;
-
-/// What a checkpoint has of a sink: a transaction that any process can commit.
-#[derive(Debug, Clone, PartialEq, Eq, Record)]
-pub(super) struct KafkaTransaction {
-    /// None: nothing was written, and the sink waits for the checkpoint all the same.
-    written: Option<Written>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Record)]
-struct Written {
-    transactional_id: String,
-    producer_id: i64,
-    producer_epoch: i16,
-    end_txn_version: i16,
-}
-
-#[cfg(test)]
-impl KafkaTransaction {
-    pub(super) fn prepared(&self) -> Option<PreparedTransaction> {
-        self.written.as_ref().map(Written::transaction)
-    }
-}
-
-impl Written {
-    fn transaction(&self) -> PreparedTransaction {
-        PreparedTransaction {
-            transactional_id: self.transactional_id.clone(),
-            producer_id: self.producer_id,
-            producer_epoch: self.producer_epoch,
-            end_txn_version: self.end_txn_version,
-        }
-    }
-}
 
 #[cfg(test)]
 impl<S> ExactlyOnceSink<S> {
@@ -114,6 +86,8 @@ pub(super) struct ExactlyOnceSink<S> {
     restored: (CheckpointId, String),
     /// Whose checkpoint it is.
     origin: Origin,
+    /// Its transactions, in case Kafka has aborted some.
+    pending: Restored,
 }
 
 impl<S> ExactlyOnceSink<S> {
@@ -142,6 +116,7 @@ impl<S> ExactlyOnceSink<S> {
             has_remains: true,
             restored: (CheckpointId(0), String::new()),
             origin: Origin::Own,
+            pending: Restored::default(),
         })
     }
 
@@ -226,13 +201,61 @@ impl<S> ExactlyOnceSink<S> {
         }
     }
 
-    /// Finds the place of the notes.
-    fn find_board(&mut self) {
-        let topic = &self.plan.topic;
-        if self.progress.board.partitions == 0 || self.progress.board.topic != *topic {
-            let partitions = self.cluster.persist(NOTE_PATIENCE, |cluster| cluster.partitions(topic));
-            self.progress.write_to(topic, partitions.map_or(0, |partitions| partitions.len() as u32));
+    /// Finds the place of the notes. A topic that is missing is waited for only if it `has_records`.
+    fn find_board(&mut self, has_records: bool) {
+        if self.progress.board.partitions == 0 || self.progress.board.topic != self.plan.topic {
+            let partitions = self.count_partitions(has_records);
+            self.progress.write_to(&self.plan.topic, partitions);
         }
+    }
+
+    fn count_partitions(&mut self, has_records: bool) -> u32 {
+        let topic = &self.plan.topic;
+        let partitions = self.cluster.persist(METADATA_TIMEOUT, |cluster| match cluster.partitions(topic) {
+            Err(error) if !has_records && error.code() == Some(Code::UnknownTopicOrPartition) => Ok(Vec::new()),
+            partitions => partitions,
+        });
+        partitions.map_or(0, |partitions| partitions.len() as u32)
+    }
+
+    /// Tries a transaction without records, so that a missing permission or an unsuitable broker ends the job before it writes.
+    fn check_transactions(&mut self) -> Result<(), UserError> {
+        let slot = self.slots.take();
+        let name = self.names.of(slot);
+        self.slots.unused(slot);
+        let trial = begin_empty(&mut self.cluster, &name, &self.plan.settings.producer).map_err(|error| {
+            match error.is_lasting() || is_denied(&error) {
+                true => {
+                    KafkaError::NoTransactions { topic: self.plan.topic.clone(), cause: error_chain(&error) }.for_task()
+                }
+                false => KafkaError::from(error).into(),
+            }
+        })?;
+        // The first record may have to create the topic.
+        let has_topic = self.count_partitions(false) >= self.progress.board.partitions;
+        let place = self.progress.board.place(self.names.subtask).filter(|_| self.has_notes && has_topic);
+        let (Some(trial), Some(place)) = (trial, place) else { return Ok(()) };
+        let noted = self.note(&trial, &place, "");
+        fence(&mut self.cluster, &name, COMMIT_PATIENCE)?;
+        self.has_notes = noted?;
+        Ok(())
+    }
+
+    /// Adds a note to a transaction. Returns false if Kafka refuses notes and the job accepts that.
+    fn note(&mut self, transaction: &PreparedTransaction, place: &NotePlace, text: &str) -> Result<bool, UserError> {
+        match transaction.note(&mut self.cluster, COMMIT_PATIENCE, place, text) {
+            Ok(()) => Ok(true),
+            Err(source) if is_gone(&source) => Err(KafkaError::Gone { topic: self.plan.topic.clone(), source }.into()),
+            Err(error) => self.refuse_without_notes(&place.group, error).map(|()| false),
+        }
+    }
+
+    /// Fails the task because of notes that Kafka has not given or taken, and the job if another attempt would fail too.
+    fn refuse_without_notes(&self, group: &str, error: perennial_kafka::Error) -> Result<(), UserError> {
+        if !is_denied(&error) && error.code() != Some(Code::UnknownTopicOrPartition) {
+            return Err(KafkaError::from(error).into());
+        }
+        self.start.refuse(&self.output().without_notes(group, &error))
     }
 
     /// Moves the notes under a new prefix. All jobs that restore the lineage with that prefix derive the same group.
@@ -244,28 +267,28 @@ impl<S> ExactlyOnceSink<S> {
         }
     }
 
-    fn read_notes(&mut self) -> Result<Notes, perennial_kafka::Error> {
+    fn read_notes(&mut self) -> Result<Notes, UserError> {
+        let boards = Vec::from_iter([self.progress.board.clone()].into_iter().chain(self.former_board.clone()));
+        self.read_boards(boards)
+    }
+
+    fn read_boards(&mut self, boards: Vec<Board>) -> Result<Notes, UserError> {
         await_commits(&mut self.cluster, COMMIT_PATIENCE, |name| self.names.is_of_operator(name))?;
-        let mut notes = self.progress.board.read(&mut self.cluster, NOTE_PATIENCE, self.names.parallelism)?;
-        if let Some(former) = &self.former_board {
-            match former.read(&mut self.cluster, NOTE_PATIENCE, self.names.parallelism) {
-                Ok(former) => notes.merge(former),
-                Err(error) => {
-                    self.former_board = None;
-                    tracing::warn!("{}", self.output().maybe_doubled(&error_chain(&error)));
-                }
+        let subtasks = self.names.parallelism.max(self.progress.restored_parallelism());
+        let mut notes = Notes::default();
+        for board in boards.into_iter().filter(|board| board.partitions > 0) {
+            match board.read(&mut self.cluster, COMMIT_PATIENCE, subtasks) {
+                Ok(read) => notes.merge(read),
+                Err(error) => self.refuse_without_notes(&board.group, error)?,
             }
         }
         Ok(notes)
     }
 
     /// Takes its turn. Somebody may have written after the savepoint or checkpoint that the job was started from.
-    fn begin_with(&mut self, checkpoint: u64) -> Result<(), UserError> {
+    fn begin_with(&mut self, checkpoint: u64, job_went_on: bool) -> Result<(), UserError> {
         let is_start = self.origin != Origin::Own || self.start.is_of_job();
-        let notes =
-            if is_start && self.progress.board.partitions > 0 { self.read_notes() } else { Ok(Notes::default()) };
-        let (notes, unread) =
-            notes.map_or_else(|error| (Notes::default(), Some(error_chain(&error))), |notes| (notes, None));
+        let notes = if is_start { self.read_notes()? } else { Notes::default() };
         let records = self.progress.written_since(&notes.counts);
         self.progress.catch_up(&notes.counts);
         let written: Vec<_> = notes.last.iter().map(|(written, _)| written.clone()).collect();
@@ -275,11 +298,10 @@ impl<S> ExactlyOnceSink<S> {
             let least = later.map(|(_, records)| records).sum();
             return self.refuse_doubled(records.unwrap_or_default().max(least), since.turn.job());
         }
-        if is_start && records.is_none() {
-            let why = unread
-                .as_deref()
-                .unwrap_or("Kafka no longer has the commit history of the job that took the checkpoint");
-            tracing::warn!("{}", self.output().maybe_doubled(why));
+        // Notes also expire while a job is idle or stopped. Only a savepoint that did not stop its job is known to have a sequel.
+        if job_went_on && records.is_none() {
+            let why = "Kafka no longer has the commit history of the job, which continued after this savepoint";
+            return self.start.refuse(&self.output().maybe_doubled(why));
         }
         Ok(())
     }
@@ -292,14 +314,8 @@ impl<S> ExactlyOnceSink<S> {
     fn refuse_unnoted(&mut self, restored: &Reopened<'_, KafkaTransaction>) -> Result<(), UserError> {
         let names = &self.restored.1;
         let writer = |name: &str| owner(names, name).map(|(parallelism, subtask, _)| (parallelism, subtask));
-        let committed = match committed_transactions(&mut self.cluster, NOTE_PATIENCE, |name| writer(name).is_some()) {
-            Ok(committed) => committed,
-            Err(error) => {
-                tracing::warn!("{}", self.output().maybe_doubled(&error_chain(&error)));
-                return Ok(());
-            }
-        };
-        for written in restored.transactions.iter().filter_map(|transaction| transaction.written.as_ref()) {
+        let committed = committed_transactions(&mut self.cluster, COMMIT_PATIENCE, |name| writer(name).is_some())?;
+        for written in restored.transactions.iter().filter_map(KafkaTransaction::prepared) {
             let Some((name, begun)) = committed.iter().find(|(name, _)| *name == written.transactional_id) else {
                 continue;
             };
@@ -310,7 +326,7 @@ impl<S> ExactlyOnceSink<S> {
             };
             let is_later = |(other, at): &(String, i64)| at > begun && !is_of_another_subtask(other);
             // It is committed already, or its name was used again.
-            let answer = written.transaction().commit(&mut self.cluster, COMMIT_PATIENCE);
+            let answer = written.commit(&mut self.cluster, COMMIT_PATIENCE);
             if matches!(answer, Err(EndError::Lost { .. })) || committed.iter().any(is_later) {
                 return self.refuse_doubled(0, self.start.restored().job());
             }
@@ -318,12 +334,10 @@ impl<S> ExactlyOnceSink<S> {
         Ok(())
     }
 
-    /// Has Kafka keep the number of records with a transaction that is prepared. Fails only if the transaction is gone.
+    /// Has Kafka keep the number of records with a transaction that is prepared.
     fn count(&mut self, prepared: &PreparedTransaction, checkpoint: CheckpointId) -> Result<(), UserError> {
         // The first record may have made the topic.
-        if self.progress.board.partitions == 0 {
-            self.find_board();
-        }
+        self.find_board(prepared.extents.iter().any(|extent| extent.topic == self.plan.topic));
         let name = &prepared.transactional_id;
         let share = self.progress.prepare(name);
         let written =
@@ -332,70 +346,65 @@ impl<S> ExactlyOnceSink<S> {
             return Ok(());
         };
         // Tells a job that restores the old snapshot without the prefix that this one has written.
-        if let Some(former) = self.former_board.take().and_then(|former| former.place(self.names.subtask))
-            && let Err(error) = prepared.note(&mut self.cluster, NOTE_PATIENCE, &former, &share.note(&written))
-        {
-            tracing::warn!(
-                "cannot record this job's progress under its previous transactional id prefix, so a job restored with \
-                 that prefix may write duplicates without a warning: {}",
-                error_chain(&error)
-            );
+        if let Some(former) = self.former_board.take().and_then(|former| former.place(self.names.subtask)) {
+            self.note(prepared, &former, &share.note(&written))?;
         }
-        match prepared.note(&mut self.cluster, NOTE_PATIENCE, &place, &share.note(&written)) {
-            Ok(()) => self.progress.noted(name),
-            Err(source) if is_gone(&source) => {
-                return Err(KafkaError::Gone { topic: self.plan.topic.clone(), source }.into());
-            }
-            Err(error) => {
-                self.has_notes = !matches!(error, perennial_kafka::Error::GiveUp(_));
-                tracing::warn!(
-                    "the sink does not note in Kafka how many records it writes to the topic {}, so a start from an \
-                     older savepoint may write duplicates without a warning; the sink needs the READ permission on \
-                     the topic and on consumer groups that begin with `{}`. Cause: {}",
-                    self.plan.topic,
-                    place.group,
-                    error_chain(&error)
-                );
-            }
+        self.has_notes = self.note(prepared, &place, &share.note(&written))?;
+        if self.has_notes {
+            self.progress.noted(name);
         }
         Ok(())
     }
 
     /// Kafka has not committed a transaction that a checkpoint has.
-    fn explain(&mut self, name: &str, answer: EndError) -> Result<(), UserError> {
-        let topic = self.plan.topic.clone();
-        let (fate, records) = match self.progress.share(name).map(|share| share.records) {
-            Some(records) => {
-                let notes = self.read_notes();
-                (notes.map_or(Fate::Unknown, |notes| self.progress.fate(name, &notes.counts)), Some(records))
+    fn explain(&mut self, transaction: &PreparedTransaction, answer: EndError) -> Result<(), UserError> {
+        let (topic, name) = (self.plan.topic.clone(), &transaction.transactional_id);
+        let records = self.progress.share(name).map(|share| share.records);
+        let fate = match (records, &answer) {
+            (Some(_), EndError::Lost { .. } | EndError::Forgotten { .. }) => {
+                let notes = self.read_notes()?;
+                self.progress.fate(name, &notes.counts)
             }
-            // The checkpoint is of a released version, which does not say whether the job was stopped with it.
-            None if self.origin == Origin::Own && matches!(answer, EndError::Forgotten { .. }) => {
-                let problem = self.output().maybe_lost(None, &answer);
-                tracing::warn!("{problem}. No records are missing if the job was stopped with this savepoint");
-                return Ok(());
-            }
-            None => (Fate::Unknown, None),
+            // A savepoint before release 0.1.2 does not say that the job was stopped with it, and must still be restored.
+            (None, EndError::Forgotten { .. }) if self.origin == Origin::Own => return Ok(()),
+            _ => Fate::Unknown,
         };
-        let problem = match judge(&answer, fate, self.origin) {
+        let can_copy = would_know_copy(&answer, fate);
+        let mut problem = match judge(&answer, fate, self.origin) {
             Verdict::There => return Ok(()),
             Verdict::Open => return Err(KafkaError::Uncommitted { topic, source: Box::new(answer) }.into()),
             Verdict::Lost => self.output().lost(records, answer),
             Verdict::Doubtful => self.output().maybe_lost(records, &answer),
         };
+        if can_copy && self.pending.has(transaction) {
+            match self.republish(transaction)? {
+                Republished::Committed => return Ok(()),
+                Republished::Impossible(why) => problem += &format!(". They cannot be published again, because {why}"),
+            }
+        } else if can_copy && self.prepared.get(name).is_some_and(|checkpoint| checkpoint.0 > 0) {
+            // This attempt has sent newer records. A restart aborts them, so that the copy comes first.
+            return Err(KafkaError::Aborted { topic }.into());
+        }
         if self.plan.accepts_loss {
             tracing::error!("{problem}. The job continues anyway: its sink is configured to accept lost transactions");
             return Ok(());
         }
         self.start.refuse(&problem)
     }
+}
 
-    fn commit_written(&mut self, written: &Written) -> Result<(), UserError> {
-        match written.transaction().commit(&mut self.cluster, COMMIT_PATIENCE) {
-            Ok(()) => Ok(()),
-            Err(answer) => self.explain(&written.transactional_id, answer),
-        }
-    }
+/// Whether a permission or a feature of the brokers is missing.
+fn is_denied(error: &perennial_kafka::Error) -> bool {
+    matches!(error.failure(), Failure::Unsupported { .. })
+        || matches!(
+            error.code(),
+            Some(
+                Code::TransactionalIdAuthorizationFailed
+                    | Code::GroupAuthorizationFailed
+                    | Code::TopicAuthorizationFailed
+                    | Code::ClusterAuthorizationFailed
+            )
+        )
 }
 
 /// Whether a transaction was ended by the broker or another producer, before any checkpoint relies on it.
@@ -415,6 +424,10 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
 
     const IS_BLOCKING: bool = true;
 
+    fn former_transaction(bytes: &[u8]) -> Option<KafkaTransaction> {
+        migrate::transaction(bytes)
+    }
+
     fn state(&self) -> Memo {
         self.progress.memo(&self.names.operator, self.start.history())
     }
@@ -428,13 +441,15 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
         // The schema may create the topic, which the first request for its partitions would do with the default settings.
         let schema = self.schema.take().ok_or("internal error: the sink is already open")?;
         self.writer = Some(Writer::open(&self.plan, schema)?);
+        let has_state = !states.is_empty();
         self.restore(states);
+        let restored_board = self.progress.board.clone();
         let mut kept = Vec::new();
         // The job may live whose savepoint this is.
         let may_be_alive = restored.as_ref().is_none_or(|restored| restored.job_went_on);
         self.names.keep_former(may_be_alive);
         self.find_group(restored.as_ref());
-        self.find_board();
+        self.find_board(false);
         self.apply_prefix();
         if let Some(restored) = restored {
             self.newest = restored.checkpoint;
@@ -442,33 +457,41 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
             if restored.job_went_on {
                 self.origin = Origin::Other;
             }
-            self.begin_with(restored.checkpoint.0)?;
+            self.begin_with(restored.checkpoint.0, restored.job_went_on)?;
             if self.start.is_of_job() && self.start.restored().is_uncounted() {
                 self.refuse_unnoted(&restored)?;
             }
             let written = restored.transactions.iter().filter_map(|transaction| transaction.written.as_ref());
             kept.extend(written.map(|written| written.transactional_id.clone()));
             self.hidden.suspect();
+            self.pending = self.find_pending(context, restored_board, restored.transactions);
         }
         kept.iter().filter_map(|name| self.names.slot(name)).for_each(|slot| self.slots.restored(slot));
         let names = self.names.clone();
         self.abort_open(|name| names.is_left_here(name) && !kept.iter().any(|kept| kept == name))?;
+        if !has_state || self.origin != Origin::Own || self.start.is_of_job() {
+            self.check_transactions()?;
+        }
         Ok(())
     }
 
     fn write(&mut self, batch: &mut Vec<T>) -> Result<(), UserError> {
+        self.await_other_subtasks()?;
         self.begin();
         self.progress.write(batch.len());
         self.writer.as_mut().map_or(Ok(()), |writer| writer.write(batch, &self.plan))?;
-        Ok(self.ages.check()?)
+        self.ages.check().map_err(KafkaError::for_task)
     }
 
     fn try_write(&mut self, batch: &mut Vec<T>) -> Result<(), UserError> {
+        if self.pending.awaits_others() {
+            return Ok(());
+        }
         self.begin();
         let before = batch.len();
         self.writer.as_mut().map_or(Ok(()), |writer| writer.try_write(batch, &self.plan))?;
         self.progress.write(before - batch.len());
-        Ok(self.ages.check()?)
+        self.ages.check().map_err(KafkaError::for_task)
     }
 
     fn prepare(
@@ -487,7 +510,7 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
         self.progress.is_last = end_of_input;
         self.has_part |= checkpoint > CheckpointId(0);
         self.start.take_part();
-        self.ages.check()?;
+        self.ages.check().map_err(KafkaError::for_task)?;
         let mut written = None;
         if let (Some(writer), Some(slot)) = (&self.writer, self.open) {
             let flushed = writer.producer.flush().wait(self.plan.settings.producer.delivery_timeout);
@@ -495,14 +518,13 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
             let flushed = flushed.map_err(failed)?;
             self.open = None;
             if let Some(prepared) = flushed {
-                self.count(&prepared, checkpoint)?;
+                if let Err(error) = self.count(&prepared, checkpoint) {
+                    // The job may end, and then no later attempt aborts it.
+                    _ = prepared.abort(&mut self.cluster, ABORT_PATIENCE);
+                    return Err(error);
+                }
                 self.prepared.insert(prepared.transactional_id.clone(), checkpoint);
-                written = Some(Written {
-                    transactional_id: prepared.transactional_id,
-                    producer_id: prepared.producer_id,
-                    producer_epoch: prepared.producer_epoch,
-                    end_txn_version: prepared.end_txn_version,
-                });
+                written = Some(prepared);
             } else {
                 self.slots.unused(slot);
                 self.ages.end(slot);
@@ -513,12 +535,14 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
         }
         self.leftovers.prepared();
         // All records are acknowledged.
-        Ok(Some(Prepared { transaction: KafkaTransaction { written }, durable: Box::new(|| Ok(())) }))
+        Ok(Some(Prepared { transaction: KafkaTransaction::new(written), durable: Box::new(|| Ok(())) }))
     }
 
     fn commit(&mut self, transaction: &KafkaTransaction) -> Result<(), UserError> {
-        if let Some(written) = &transaction.written {
-            self.commit_written(written)?;
+        if let Some(written) = transaction.prepared() {
+            if let Err(answer) = written.commit(&mut self.cluster, COMMIT_PATIENCE) {
+                self.explain(&written, answer)?;
+            }
             self.start.write(self.newest.0, true);
             self.progress.committed(&written.transactional_id);
             let checkpoint = self.prepared.remove(&written.transactional_id);
@@ -530,14 +554,16 @@ impl<T, S: KafkaRecordSerializationSchema<T>> ResumableSink<T> for ExactlyOnceSi
         }
         self.leftovers.committed(&mut self.cluster);
         if self.has_part && std::mem::take(&mut self.has_remains) {
+            // A checkpoint of this attempt is complete, so all subtasks have committed the restored one.
+            self.pending = Restored::default();
             self.abort_remains()?;
         }
         Ok(())
     }
 
     fn abort(&mut self, transaction: &KafkaTransaction) {
-        let Some(written) = &transaction.written else { return };
-        if let Err(error) = written.transaction().abort(&mut self.cluster, ABORT_PATIENCE) {
+        let Some(written) = transaction.prepared() else { return };
+        if let Err(error) = written.abort(&mut self.cluster, ABORT_PATIENCE) {
             tracing::warn!(
                 "could not abort a Kafka transaction, which stays open until it times out: {}",
                 error_chain(&error)

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use perennial_kafka::producer::complete_markers;
+use perennial_kafka::producer::{await_commits, complete_markers};
 use perennial_kafka::{Cluster, Error};
 use perennial_types::error_chain;
 
@@ -41,6 +41,10 @@ impl Hidden {
         while is_end && matches!(completed, Ok(false)) && Instant::now() < until {
             std::thread::sleep(PAUSE);
             completed = complete_markers(cluster, topic, patience, &ours);
+        }
+        if is_end && completed.is_ok() {
+            // Records may also have gone to other topics.
+            completed = await_commits(cluster, patience, &ours).and(completed);
         }
         if let Err(error) = &completed {
             let hint = match error {

@@ -7,6 +7,7 @@ use perennial_kafka::producer::EndError;
 use perennial_types::error_chain;
 
 use super::KafkaError;
+use super::error::DECLARE_AT_LEAST_ONCE;
 
 /// What a job goes on from, and where it writes.
 pub(super) struct Output<'a> {
@@ -44,9 +45,19 @@ impl Output<'_> {
     /// Nobody knows whether the topic has such records.
     pub(super) fn maybe_doubled(&self, why: &str) -> String {
         format!(
-            "the topic {} may already have records from after {self}; if so, this job writes them again, and their \
+            "the topic {} may already have records from after {self}; if so, this job would write them again, and their \
              number is unknown: {why}",
             self.topic
+        )
+    }
+
+    /// Kafka refuses to give or take the notes in this group.
+    pub(super) fn without_notes(&self, group: &str, error: &perennial_kafka::Error) -> String {
+        format!(
+            "the topic {} cannot be written exactly-once, because the sink cannot keep its record counts in Kafka: {}. \
+             Grant READ on the topic and on consumer groups that begin with `{group}`, or {DECLARE_AT_LEAST_ONCE}",
+            self.topic,
+            error_chain(error)
         )
     }
 

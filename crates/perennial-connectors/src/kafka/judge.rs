@@ -43,6 +43,21 @@ pub(super) fn judge(answer: &EndError, fate: Fate, origin: Origin) -> Verdict {
     }
 }
 
+/// Whether Kafka would still know a committed copy of the transaction. Only then can the sink publish its records again without repeating them.
+///
+/// A copy replaces the note, and Kafka remembers its transactional id for longer than that of the original.
+pub(super) fn would_know_copy(answer: &EndError, fate: Fate) -> bool {
+    fate == Fate::Aborted || matches!(answer, EndError::Lost { .. })
+}
+
+/// Whether another subtask may still have to publish a restored transaction again. `is_committed` is what its coordinator says, if it knows the id.
+pub(super) fn is_pending(fate: Fate, is_committed: Option<bool>) -> bool {
+    match (fate, is_committed) {
+        (Fate::Committed, _) | (_, Some(true)) | (Fate::Unknown, None) => false,
+        (Fate::Aborted, _) | (Fate::Unknown, Some(false)) => true,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use perennial_kafka::producer::PreparedTransaction;
@@ -54,7 +69,13 @@ mod tests {
     fn only_a_note_says_that_records_are_there() {
         let source = || Error::GiveUp(Failure::NoBootstrap);
         let (transactional_id, producer_id) = ("t".to_owned(), 1);
-        let transaction = PreparedTransaction { transactional_id, producer_id, producer_epoch: 0, end_txn_version: 5 };
+        let transaction = Box::new(PreparedTransaction {
+            transactional_id,
+            producer_id,
+            producer_epoch: 0,
+            end_txn_version: 5,
+            extents: Vec::new(),
+        });
         let forgotten = EndError::Forgotten { transactional_id: "t".to_owned(), source: source() };
         let lost = EndError::Lost { transaction, source: source() };
         let unclear = EndError::Unclear { transactional_id: "t".to_owned(), source: source() };
@@ -69,5 +90,7 @@ mod tests {
             |answer| [Origin::Own, Origin::Stopped, Origin::Other].map(|origin| judge(answer, Fate::Unknown, origin));
         assert_eq!(of(&forgotten), [Verdict::Doubtful; 3]);
         assert_eq!(of(&lost), [Verdict::Lost, Verdict::Lost, Verdict::Doubtful]);
+        assert!(would_know_copy(&lost, Fate::Unknown) && would_know_copy(&forgotten, Fate::Aborted));
+        assert!(!would_know_copy(&forgotten, Fate::Unknown));
     }
 }

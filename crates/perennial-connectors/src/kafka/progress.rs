@@ -86,12 +86,12 @@ impl Board {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Record)]
 pub(super) struct Share {
     /// Who has written it.
-    subtask: u32,
+    pub(super) subtask: u32,
     pub(super) records: u64,
     /// Records of this subtask up to the end of the transaction.
     total: u64,
     /// Whether the transaction has a note of that.
-    is_noted: bool,
+    pub(super) is_noted: bool,
 }
 
 impl Share {
@@ -209,6 +209,11 @@ impl Progress {
     /// A transaction of this attempt or of the restored checkpoint.
     pub(super) fn share(&self, name: &str) -> Option<&Share> {
         self.prepared.get(name).or_else(|| self.restored.get(name))
+    }
+
+    /// The names of the transactions with notes that the restored checkpoint has, of all subtasks.
+    pub(super) fn restored_with_notes(&self) -> impl Iterator<Item = &String> {
+        self.restored.iter().filter(|(_, share)| share.is_noted).map(|(name, _)| name)
     }
 
     /// What notes say of a transaction that Kafka does not commit any more.

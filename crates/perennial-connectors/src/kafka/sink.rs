@@ -8,7 +8,7 @@ use perennial_kafka::settings::{Settings, SettingsError};
 use super::{WithKey, WithValue, settings};
 use crate::DeliveryGuarantee;
 
-/// The most that brokers allow unless told otherwise: a job may be down for as long and loses nothing.
+/// The most that brokers allow unless told otherwise: after a shorter outage, no record has to be published again.
 const TRANSACTION_TIMEOUT: (&str, &str) = ("transaction.timeout.ms", "900000");
 
 /// Writes to a topic of Apache Kafka. Flink's `KafkaSink`.
@@ -19,8 +19,7 @@ const TRANSACTION_TIMEOUT: (&str, &str) = ("transaction.timeout.ms", "900000");
 /// # fn of(counts: &DataStream<(String, u64)>) {
 /// let lines = counts.map(|(page, count)| format!("{page} {count}"));
 /// let sink = KafkaSink::new("broker:9092", "counts", Text)
-///     .with_key(|line: &String| line.split(' ').next().unwrap_or_default().to_owned())
-///     .with_delivery_guarantee(DeliveryGuarantee::ExactlyOnce);
+///     .with_key(|line: &String| line.split(' ').next().unwrap_or_default().to_owned());
 /// lines.sink_to_kafka(sink);
 /// # }
 /// ```
@@ -28,7 +27,7 @@ const TRANSACTION_TIMEOUT: (&str, &str) = ("transaction.timeout.ms", "900000");
 pub struct KafkaSink<S> {
     topic: String,
     properties: BTreeMap<String, String>,
-    guarantee: DeliveryGuarantee,
+    guarantee: Option<DeliveryGuarantee>,
     accepts_loss: bool,
     mode: WriteMode,
     schema: S,
@@ -55,7 +54,7 @@ impl<S> KafkaSink<S> {
     /// Writes records with keys, headers, timestamps, and to several topics. `topic` is for records that name none.
     pub fn for_records(servers: &str, topic: &str, schema: S) -> Self {
         let properties = BTreeMap::from([("bootstrap.servers".to_owned(), servers.to_owned())]);
-        let (topic, guarantee) = (topic.to_owned(), DeliveryGuarantee::default());
+        let (topic, guarantee) = (topic.to_owned(), None);
         Self { topic, properties, guarantee, accepts_loss: false, mode: WriteMode::Append, schema }
     }
 
@@ -69,14 +68,16 @@ impl<S> KafkaSink<S> {
         KafkaSink { topic, properties, guarantee, accepts_loss, mode, schema: WithKey { schema, key } }
     }
 
-    /// At least once, unless told otherwise. With [`ExactlyOnce`](DeliveryGuarantee::ExactlyOnce) records are written in transactions that are
-    /// committed with checkpoints; who reads them with `isolation.level=read_committed` sees each once, whatever fails.
+    /// The default is [`ExactlyOnce`](DeliveryGuarantee::ExactlyOnce), except for [upserts](Self::with_upserts): records are written in
+    /// transactions that are committed with checkpoints, or else at the end of the input. Consumers with `isolation.level=read_committed` see
+    /// each once, whatever fails.
     pub fn with_delivery_guarantee(self, guarantee: DeliveryGuarantee) -> Self {
-        Self { guarantee, ..self }
+        Self { guarantee: Some(guarantee), ..self }
     }
 
-    /// Declares that readers keep the last record of each key, as in a compacted topic. An at-least-once sink then writes only under a
-    /// lease, so that a replaced task does not write after its successor. It waits while the JobManagers have no quorum.
+    /// Declares that readers keep the last record of each key, as in a compacted topic, so that a replay overwrites what it repeats. The default
+    /// guarantee is then at-least-once. Such a sink writes only under a lease, so that a replaced task does not write after its successor. It
+    /// waits while the JobManagers have no quorum.
     pub fn with_upserts(self) -> Self {
         Self { mode: WriteMode::Upsert, ..self }
     }
@@ -87,8 +88,8 @@ impl<S> KafkaSink<S> {
         self.with_property("sink.transactional-id-prefix", prefix)
     }
 
-    /// Goes on when Kafka has aborted a transaction of a completed checkpoint. Its records are missing in the topic, and the log says so. Without,
-    /// the job fails.
+    /// Goes on when Kafka has aborted a transaction of a completed checkpoint, and its records cannot be published again. They are missing in the
+    /// topic, and the log says so. Without, the job fails.
     pub fn accept_lost_transactions(self) -> Self {
         Self { accepts_loss: true, ..self }
     }
@@ -103,6 +104,10 @@ impl<S> KafkaSink<S> {
     pub(super) fn plan(self) -> (Result<Plan, SettingsError>, S) {
         let Self { topic, mut properties, guarantee, accepts_loss, mode, schema } = self;
         properties.entry(TRANSACTION_TIMEOUT.0.to_owned()).or_insert_with(|| TRANSACTION_TIMEOUT.1.to_owned());
+        let guarantee = guarantee.unwrap_or(match mode {
+            WriteMode::Upsert => DeliveryGuarantee::AtLeastOnce,
+            _ => DeliveryGuarantee::ExactlyOnce,
+        });
         let plan = settings(&properties);
         (plan.map(|settings| Plan { topic, settings, guarantee, accepts_loss, mode }), schema)
     }

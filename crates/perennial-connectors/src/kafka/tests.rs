@@ -1,5 +1,7 @@
 //! Subtasks of an exactly-once sink beside a real broker, with all that people and failures do to them.
 
+mod republish;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,9 +15,9 @@ use perennial_kafka::producer::{EndError, await_commits};
 use perennial_test_servers::kafka::{Broker, broker};
 use perennial_types::{ClusterId, JobId};
 
-use super::exactly_once::{ExactlyOnceSink, KafkaTransaction};
+use super::exactly_once::ExactlyOnceSink;
+use super::transaction::KafkaTransaction;
 use super::{KafkaSink, KafkaSource, KafkaSources, WithValue, cluster};
-use crate::DeliveryGuarantee;
 use crate::resumable::{Resumable, ResumableSink};
 
 type Subtask = Resumable<ExactlyOnceSink<WithValue<Text>>>;
@@ -51,7 +53,7 @@ fn open_sink(
     context: &RuntimeContext,
     from: Option<&Taken>,
 ) -> Result<Subtask, UserError> {
-    let (plan, schema) = sink.with_delivery_guarantee(DeliveryGuarantee::ExactlyOnce).plan();
+    let (plan, schema) = sink.plan();
     let mut subtask = Resumable(ExactlyOnceSink::new(Arc::new(plan?), schema, context.task())?);
     let notes = from.map(|from| from.notes.clone()).unwrap_or_default();
     let reopened = from.map(|Taken { checkpoint, transactions, .. }| Reopened {
@@ -87,16 +89,20 @@ fn commit_all(subtask: &mut Subtask, taken: &Taken) {
 
 /// What readers of committed records see.
 fn committed(broker: &Broker, topic: &str) -> Vec<String> {
+    let mut lines = in_log_order(broker, topic);
+    lines.sort();
+    lines
+}
+
+/// The same, in the order of each partition.
+fn in_log_order(broker: &Broker, topic: &str) -> Vec<String> {
     let (plan, _) = KafkaSink::new(&broker.address, topic, Text).plan();
     // Kafka confirms a commit before every partition has its marker.
     await_commits(&mut cluster(&plan.unwrap().settings), PATIENCE, |_| true).unwrap();
     let source = KafkaSource::new(&broker.address, [topic], Text).bounded();
     let env = StreamExecutionEnvironment::local();
     env.set_parallelism(1);
-    let source = source.with_property("isolation.level", "read_committed");
-    let mut lines = env.read_kafka::<String, _>(source).execute_and_collect().unwrap();
-    lines.sort();
-    lines
+    env.read_kafka::<String, _>(source).execute_and_collect().unwrap()
 }
 
 fn lines(numbers: std::ops::Range<u32>) -> Vec<String> {
@@ -320,7 +326,7 @@ fn a_released_snapshot_is_refused_only_if_records_were_written_since() {
 /// After the end of a transaction Kafka forgets its name, which takes a week unless the broker is told otherwise.
 #[test]
 #[ignore = "needs Apache Kafka; tests/run runs it"]
-fn a_forgotten_transaction_is_there_only_if_it_was_committed() {
+fn a_forgotten_transaction_is_published_again_only_if_it_was_aborted() {
     let (topic, broker) = ("forgotten", Broker::start());
     let mut first = open(&broker, topic, &context(1, 1, 0, false), None).unwrap();
     write(&mut first, 0..10);
@@ -344,10 +350,8 @@ fn a_forgotten_transaction_is_there_only_if_it_was_committed() {
         }
     }
     open(&broker, topic, &context(1, 1, 1, false), Some(&done)).unwrap();
-    let text = refused(open(&broker, topic, &context(1, 1, 2, false), Some(&lost)));
-    for part in ["7 records for the topic forgotten are LOST", "checkpoint 2 of job 0101", "accept-inexact-output"] {
-        assert!(text.contains(part), "{part}: {text}");
+    for attempt in [2, 3] {
+        open(&broker, topic, &context(1, 1, attempt, false), Some(&lost)).unwrap();
+        assert_eq!(committed(&broker, topic), lines(0..17));
     }
-    open(&broker, topic, &context(1, 1, 3, true), Some(&lost)).unwrap();
-    assert_eq!(committed(&broker, topic), lines(0..10));
 }

@@ -42,7 +42,6 @@ fn committed(broker: &Broker, topic: &str) -> Vec<Visit> {
     // Kafka confirms a commit before every partition has its marker.
     await_commits(&mut connect(broker).1, PATIENCE, |_| true).unwrap();
     let source = KafkaSource::new(&broker.address, [topic], Json::new()).bounded();
-    let source = source.with_property("isolation.level", "read_committed");
     let mut visits = env(3).read_kafka(source).execute_and_collect().unwrap();
     visits.sort_by_key(|visit: &Visit| visit.number);
     visits
@@ -118,9 +117,7 @@ fn each_record_comes_out_once_whatever_fails() {
         }
         if seen % 6_000 == 5_999 { Err("provoked") } else { Ok(visit) }
     });
-    let sink = KafkaSink::new(&broker.address, "out", Json::new())
-        .with_key(|visit: &Visit| visit.page.clone())
-        .with_delivery_guarantee(DeliveryGuarantee::ExactlyOnce);
+    let sink = KafkaSink::new(&broker.address, "out", Json::new()).with_key(|visit: &Visit| visit.page.clone());
     copies.sink_to_kafka(sink).uid("out");
     env.execute("copy").unwrap();
     // A broker answers a commit before it has marked the transaction in all partitions.
@@ -145,8 +142,9 @@ fn restarting() -> StreamExecutionEnvironment {
 #[ignore = "needs Apache Kafka; tests/run runs it"]
 fn what_no_restart_cures_fails_the_job_with_the_option_to_change() {
     broker().make_topic("small-records", 20_000);
-    let sink = || KafkaSink::new(&broker().address, "small-records", Text).with_key(|_: &String| "the large one");
-    let exactly_once = || sink().with_delivery_guarantee(DeliveryGuarantee::ExactlyOnce);
+    let exactly_once =
+        || KafkaSink::new(&broker().address, "small-records", Text).with_key(|_: &String| "the large one");
+    let sink = || exactly_once().with_delivery_guarantee(DeliveryGuarantee::AtLeastOnce);
     let large = "x".repeat(30_000);
     for (sink, line, parts) in [
         (sink(), &large, ["small-records", "`max.message.bytes` (20000 bytes)", "the large one"]),
@@ -159,7 +157,7 @@ fn what_no_restart_cures_fails_the_job_with_the_option_to_change() {
         (
             exactly_once().with_property("transaction.timeout.ms", "3600000"),
             &"small".to_owned(),
-            ["small-records", "`transaction.timeout.ms` is 3600000", "`transaction.max.timeout.ms` of 900000 ms"],
+            ["'at-least-once'", "`transaction.timeout.ms` is 3600000", "`transaction.max.timeout.ms` of 900000 ms"],
         ),
     ] {
         let env = restarting();

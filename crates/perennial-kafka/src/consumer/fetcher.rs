@@ -31,7 +31,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// The first version of a fetch in which a broker looks whether its log has the records that were read before, and the last one with names of topics in place
 /// of ids. Both came with Kafka 2.7.
 const COMPARES_EPOCHS: i16 = 12;
-const NAMES_TOPICS: i16 = 12;
+pub(crate) const NAMES_TOPICS: i16 = 12;
 
 /// While this many bytes wait to be read, a subtask asks for no more. Records that wait for long leave the processor's caches before they are read.
 const AHEAD_BYTES: usize = 4 << 20;

@@ -18,7 +18,8 @@ pub struct ConsumerOptions {
     /// `client.rack`: where the client is. Brokers that have a `replica.selector.class` for it send the client to a replica in the same
     /// place.
     pub rack: String,
-    /// `isolation.level=read_committed`: leaves out the records of transactions that are open or aborted.
+    /// `isolation.level=read_committed`: leaves out the records of transactions that are open or aborted. It is the default, unlike in Kafka's
+    /// own consumer.
     pub read_committed: bool,
     /// `auto.offset.reset`: where reading goes on when an offset is missing or its record has been deleted.
     pub reset: Reset,
@@ -55,7 +56,7 @@ impl Default for ConsumerOptions {
             fetch_bytes_max: 50 << 20,
             partition_bytes_max: 1 << 20,
             rack: String::new(),
-            read_committed: false,
+            read_committed: true,
             reset: Reset::Fail,
             discovery_interval: Some(Duration::from_secs(5 * 60)),
             makes_topics: false,

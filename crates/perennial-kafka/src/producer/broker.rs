@@ -24,13 +24,15 @@ pub(super) struct Request {
     pub(super) batches: Vec<Batch>,
 }
 
+/// The offset of a batch if the broker has named it, or its error. Without an error it has failed together with an earlier batch.
+type Acknowledgement = Result<Option<i64>, Option<Error>>;
+
 /// What became of one request, or of all that a connection had when it broke.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) broker: BrokerId,
     pub(super) requests: usize,
-    /// Each with its error. Without one it has failed together with an earlier batch.
-    pub(super) batches: Vec<(Result<(), Option<Error>>, Batch)>,
+    pub(super) batches: Vec<(Acknowledgement, Batch)>,
     /// The connection is broken. The thread sends nothing more, and is to be dropped.
     pub(super) is_last: bool,
 }

@@ -1,6 +1,6 @@
 //! Who a producer is to the brokers: an id with an epoch, and the next sequence number in each partition.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::accumulator::Place;
-use super::{PreparedTransaction, ProducerOptions};
+use super::{Extent, PreparedTransaction, ProducerOptions};
 use crate::cluster::Of;
 use crate::error::Failure;
 use crate::records::ProducerStamp;
@@ -41,6 +41,7 @@ pub(super) struct Identity {
 struct Transaction {
     id: Arc<str>,
     end_txn_version: i16,
+    first_offsets: BTreeMap<Place, i64>,
 }
 
 impl Identity {
@@ -60,7 +61,8 @@ impl Identity {
             }
             _ => error,
         })?;
-        let transaction = transactional_id.map(|id| Transaction { id, end_txn_version });
+        let transaction =
+            transactional_id.map(|id| Transaction { id, end_txn_version, first_offsets: BTreeMap::new() });
         Ok(Self { producer_id, epoch, transaction, sequences: HashMap::new() })
     }
 
@@ -122,14 +124,29 @@ impl Identity {
         ProducerStamp { producer_id: self.producer_id, producer_epoch: self.epoch, base_sequence, transactional }
     }
 
+    /// A batch is written at this offset. The first batch of a partition is sent alone, so it is also acknowledged first.
+    pub(super) fn acknowledged(&mut self, place: &Place, offset: i64) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.first_offsets.entry(place.clone()).or_insert(offset);
+        }
+    }
+
     /// What is left of a transaction when all its records are acknowledged.
     pub(super) fn prepared(self) -> Option<PreparedTransaction> {
-        let Transaction { id, end_txn_version } = self.transaction?;
+        let Transaction { id, end_txn_version, first_offsets } = self.transaction?;
+        let is_located = first_offsets.len() == self.sequences.len();
+        let extents = first_offsets.into_iter().filter(|_| is_located).map(|(place, first_offset)| Extent {
+            topic: place.topic.to_string(),
+            partition: place.partition,
+            first_offset,
+            records: self.sequences.get(&place).map_or(0, |next| next.unsigned_abs()),
+        });
         Some(PreparedTransaction {
             transactional_id: id.to_string(),
             producer_id: self.producer_id,
             producer_epoch: self.epoch,
             end_txn_version,
+            extents: extents.collect(),
         })
     }
 }

@@ -74,6 +74,22 @@ pub fn committed_transactions(
     Ok(committed)
 }
 
+/// Whether the last transaction under an id is committed. `None` if Kafka does not know the id, or is older than 3.0.
+pub fn is_committed(cluster: &mut Cluster, timeout: Duration, transactional_id: &str) -> Result<Option<bool>, Error> {
+    let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![transactional(transactional_id)]);
+    let described = cluster.persist(timeout, |cluster| {
+        let connection = cluster.coordinator(&Coordinated::Transaction(transactional_id.to_owned()))?;
+        let Some(described) = connection.call(&request)?.transaction_states.pop() else { return Ok(None) };
+        connection.refused::<DescribeTransactionsRequest>(described.error_code, transactional_id.to_owned())?;
+        Ok(Some(described.transaction_state.ends_with("Commit")))
+    });
+    match described {
+        Err(error) if error.code() == Some(ResponseError::TransactionalIdNotFound) => Ok(None),
+        Err(error) if matches!(error.failure(), Failure::Unsupported { .. }) => Ok(None),
+        described => described,
+    }
+}
+
 /// Names of transactions in a state.
 fn list(cluster: &mut Cluster, state: &'static str, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<String>, Error> {
     let request = ListTransactionsRequest::default().with_state_filters(vec![StrBytes::from_static_str(state)]);

@@ -33,17 +33,18 @@ pub(super) fn produce(transactional_id: Option<&str>, batches: &[Batch]) -> Prod
         .with_topic_data(topics.collect())
 }
 
-/// Whether the batch of one partition is written.
-pub(super) fn outcome(connection: &Connection, answer: &ProduceResponse, place: &Place) -> Result<(), Error> {
+/// Whether the batch of one partition is written, and at which offset if the broker says so.
+pub(super) fn outcome(connection: &Connection, answer: &ProduceResponse, place: &Place) -> Result<Option<i64>, Error> {
     let topics = answer.responses.iter().filter(|topic| *topic.name.as_str() == *place.topic);
     let mut partitions = topics.flat_map(|topic| &topic.partition_responses);
     let partition = partitions.find(|partition| partition.index == place.partition);
     // Without an answer it is unknown whether the batch is there: the same bytes can be sent again.
     let code = partition.map_or(ResponseError::RequestTimedOut.code(), |partition| partition.error_code);
     if code == ResponseError::DuplicateSequenceNumber.code() {
-        return Ok(());
+        return Ok(None);
     }
     let detail = partition.and_then(|partition| partition.error_message.as_ref()).map(|text| format!(" ({text})"));
     let about = format!("partition {} of {}{}", place.partition, place.topic, detail.unwrap_or_default());
-    connection.refused::<ProduceRequest>(code, about)
+    connection.refused::<ProduceRequest>(code, about)?;
+    Ok(partition.map(|partition| partition.base_offset).filter(|offset| *offset >= 0))
 }

@@ -204,10 +204,16 @@ impl Sender {
         }
         let now = Instant::now();
         for (outcome, batch) in answer.batches {
-            let Err(error) = outcome else {
-                self.delivery.acknowledge(&batch);
-                self.shared.release(batch);
-                continue;
+            let error = match outcome {
+                Ok(offset) => {
+                    if let (Some(identity), Some(offset)) = (&mut self.identity, offset) {
+                        identity.acknowledged(&batch.place, offset);
+                    }
+                    self.delivery.acknowledge(&batch);
+                    self.shared.release(batch);
+                    continue;
+                }
+                Err(error) => error,
             };
             let code = error.as_ref().and_then(Error::code);
             let is_too_large = matches!(code, Some(ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge));

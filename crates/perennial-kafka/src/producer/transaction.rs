@@ -5,13 +5,18 @@ use std::time::Duration;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{EndTxnRequest, ProducerId};
 
-use super::identity::{end_txn_version_now, init, transactional};
-use crate::{Cluster, Coordinated, Error};
+use super::identity::{Identity, end_txn_version_now, init, transactional};
+use super::{Extent, ProducerOptions};
+use crate::cluster::Of;
+use crate::{Cluster, Coordinated, Error, Failure};
+
+/// How long brokers may take to create the log of a coordinator, before their settings are checked.
+const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A transaction that any process can commit or abort, as long as it has not timed out and nobody has begun another one
 /// under its transactional id.
 ///
-/// A checkpoint keeps these four values.
+/// A checkpoint keeps these values.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PreparedTransaction {
     /// `transactional.id`.
@@ -23,6 +28,8 @@ pub struct PreparedTransaction {
     /// The version of `EndTxn` that ends the transaction. It depends on the cluster's `transaction.version` at the
     /// beginning, and a broker refuses any other one.
     pub end_txn_version: i16,
+    /// Where its records are. Empty if that is unknown.
+    pub extents: Vec<Extent>,
 }
 
 /// Why a transaction was not ended as asked.
@@ -36,7 +43,7 @@ pub enum EndError {
     )]
     Lost {
         /// The transaction.
-        transaction: PreparedTransaction,
+        transaction: Box<PreparedTransaction>,
         /// What the broker answered.
         source: Error,
     },
@@ -98,13 +105,34 @@ impl PreparedTransaction {
         let transactional_id = self.transactional_id.clone();
         match (&source, source.code()) {
             (_, Some(Code::ProducerFenced | Code::InvalidProducerEpoch | Code::InvalidTxnState)) => {
-                EndError::Lost { transaction: self.clone(), source }
+                EndError::Lost { transaction: Box::new(self.clone()), source }
             }
             (_, Some(Code::InvalidProducerIdMapping)) => EndError::Forgotten { transactional_id, source },
             (Error::GiveUp(_), _) => EndError::Refused { transactional_id, source },
             (Error::Retry(_) | Error::Moved(_), _) => EndError::Unclear { transactional_id, source },
         }
     }
+}
+
+/// Begins a transaction without records, to find out whether the brokers allow transactions with these options.
+pub fn begin_empty(
+    cluster: &mut Cluster,
+    transactional_id: &str,
+    options: &ProducerOptions,
+) -> Result<Option<PreparedTransaction>, Error> {
+    for (coordinated, setting) in [
+        (Coordinated::Transaction(transactional_id.to_owned()), "transaction.state.log.replication.factor"),
+        (Coordinated::Group(transactional_id.to_owned()), "offsets.topic.replication.factor"),
+    ] {
+        let found = cluster.persist(COORDINATOR_TIMEOUT, |cluster| cluster.coordinator(&coordinated).map(drop));
+        if found.is_err_and(|error| error.code() == Some(ResponseError::CoordinatorNotAvailable)) {
+            let brokers = cluster.brokers()?.len();
+            if let Some(replicas) = cluster.setting(Of::Broker, setting).filter(|replicas| *replicas > brokers as u64) {
+                return Err(Error::GiveUp(Failure::FewBrokers { setting, replicas, brokers }));
+            }
+        }
+    }
+    Ok(Identity::obtain(cluster, Some(transactional_id.into()), options)?.prepared())
 }
 
 /// Aborts what is open under a transactional id, whoever has begun it. Its producer is fenced: it can neither write nor

@@ -15,7 +15,7 @@ fn options_have_kafkas_names() {
     let settings = Settings::new([
         ("bootstrap.servers", "one:9092, [::1]:9093"),
         ("group.id", "readers"),
-        ("isolation.level", "read_committed"),
+        ("isolation.level", "read_uncommitted"),
         ("auto.offset.reset", "earliest"),
         ("linger.ms", "20"),
         ("compression.type", "zstd"),
@@ -25,7 +25,7 @@ fn options_have_kafkas_names() {
     let settings = settings.unwrap();
     assert_eq!(settings.bootstrap, ["one:9092", "[::1]:9093"]);
     assert_eq!(settings.consumer.group.as_deref(), Some("readers"));
-    assert!(settings.consumer.read_committed);
+    assert!(!settings.consumer.read_committed);
     assert_eq!(settings.consumer.reset, Reset::Earliest);
     assert_eq!(settings.consumer.discovery_interval, None);
     assert_eq!(settings.producer.linger, Duration::from_millis(20));

@@ -95,8 +95,9 @@ const COMMON_OPTIONS: &[OptionSpec] = &[
     ),
     OptionSpec::new(
         "sink.delivery-guarantee",
-        "at-least-once",
-        "`exactly-once` commits transactions with checkpoints. `none` behaves like `at-least-once`",
+        "",
+        "`exactly-once` commits transactions with checkpoints. It is the default, except for upserts that \
+         [a replay makes exact](sql-queries.md#delivery-guarantees). `none` behaves like `at-least-once`",
     ),
     OptionSpec::new(
         "sink.transactional-id-prefix",

@@ -71,7 +71,7 @@ fn a_transaction_that_is_gone_is_named() {
         fake.time_out("late");
         for transaction in [fenced, late] {
             let error = transaction.commit(&mut fake.cluster(), PATIENCE).unwrap_err();
-            assert!(matches!(&error, EndError::Lost { transaction: lost, .. } if *lost == transaction), "{error:?}");
+            assert!(matches!(&error, EndError::Lost { transaction: lost, .. } if **lost == transaction), "{error:?}");
             assert!(error.to_string().contains(&transaction.transactional_id), "{error}");
         }
         assert!(fake.committed().is_empty());

@@ -124,7 +124,7 @@ fn start(kind: &Kind, brokers: &str, rate: u32) -> Result<TestJob> {
         }
         Ok(())
     });
-    let sink = sink.with_delivery_guarantee(kind.guarantee.unwrap_or_default());
+    let sink = sink.with_delivery_guarantee(kind.guarantee.unwrap_or(DeliveryGuarantee::AtLeastOnce));
     env.generate(|number| number).rate(rate.into()).sink_to_kafka(sink);
     Ok(TestJob::start(&env)?)
 }

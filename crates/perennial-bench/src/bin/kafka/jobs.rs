@@ -90,7 +90,7 @@ fn write(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), JobError> 
     });
     let properties = properties.iter().filter_map(|property| property.split_once('='));
     let sink = properties.fold(sink, |sink, (key, value)| sink.with_property(key, value));
-    env.from_sequence(0..records).sink_to_kafka(sink);
+    env.from_sequence(0..records).sink_to_kafka(sink.with_delivery_guarantee(DeliveryGuarantee::AtLeastOnce));
     Ok(())
 }
 

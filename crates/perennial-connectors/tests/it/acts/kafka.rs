@@ -5,19 +5,20 @@ mod wire;
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use perennial::prelude::*;
-use perennial::testing::stepped::Moment;
+use perennial::testing::stepped::{self, Moment};
 use perennial_connectors::prelude::*;
 use perennial_kafka::Cluster;
 use perennial_kafka::connection::Dial;
 use perennial_kafka::producer::{complete_markers, fence, open_transactions};
 use perennial_test_servers::kafka as real;
-use perennial_types::OperatorId;
+use perennial_types::{OperatorId, SnapshotKind};
 
 use self::broker::{Broker, EXPIRATION_MS, TOPIC};
 use super::act::Act;
+use super::input::Input;
 use super::target::Target;
 use super::user::User;
 
@@ -110,9 +111,12 @@ pub(crate) struct Kafka {
 impl Kafka {
     pub(crate) fn new() -> Self {
         static TOPICS: AtomicU64 = AtomicU64::new(0);
+        Self::with_topic(format!("acts-{}", TOPICS.fetch_add(1, Ordering::Relaxed)))
+    }
+
+    fn with_topic(topic: String) -> Self {
         let address = real::broker().address.clone();
         let mut cluster = Cluster::new(vec![address], Dial::default()).making_topics();
-        let topic = format!("acts-{}", TOPICS.fetch_add(1, Ordering::Relaxed));
         cluster.persist(PATIENCE, |cluster| cluster.partitions(&topic)).unwrap();
         Self { topic, cluster }
     }
@@ -152,4 +156,47 @@ impl Target for Kafka {
             fence(&mut self.cluster, &name, PATIENCE).unwrap();
         }
     }
+}
+
+/// The cluster dies between a checkpoint and its commit, and stays down until the broker's own clock has aborted the transactions.
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn an_outage_beyond_the_transaction_timeout_loses_and_repeats_no_record() {
+    let (dir, input) = (tempfile::tempdir().unwrap(), Input::default());
+    let mut kafka = Kafka::with_topic("long-outage".to_owned());
+    let (topic, owns) = (kafka.topic.clone(), kafka.owns());
+    let job = || {
+        let env = StreamExecutionEnvironment::local();
+        env.set_parallelism(2).enable_checkpointing(Duration::from_secs(10));
+        env.set_option("execution.checkpointing.min-pause", "1 h");
+        env.set_option("execution.checkpointing.dir", &dir.path().display().to_string());
+        let sink =
+            KafkaSink::new(&real::broker().address, &topic, Text).with_property("transaction.timeout.ms", "20000");
+        input.read(&env).map(|number| number.to_string()).sink_to_kafka(sink).uid(&topic);
+        env
+    };
+    let mut run = stepped::start(&job(), None).unwrap();
+    assert!(run.write_out());
+    run.snapshot(SnapshotKind::Checkpoint, None).unwrap();
+    input.add(100);
+    assert!(run.write_out());
+    run.die_in_snapshot(SnapshotKind::Checkpoint, None, Moment::Complete);
+    let remembered = run.remembered();
+    std::mem::forget(run);
+    let died = Instant::now();
+    while !open_transactions(&mut kafka.cluster, PATIENCE, &owns).unwrap().is_empty() {
+        assert!(died.elapsed() < PATIENCE, "the transactions do not time out");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    assert_eq!(kafka.committed(), [0_u64; 0]);
+
+    let mut run = stepped::start(&job(), Some(remembered)).unwrap();
+    input.add(50);
+    assert!(run.write_out());
+    run.snapshot(SnapshotKind::Checkpoint, None).unwrap();
+    assert!(run.write_out());
+    run.end().unwrap();
+    let mut committed = kafka.committed();
+    committed.sort_unstable();
+    assert_eq!(committed, Vec::from_iter(0..150));
 }

@@ -175,13 +175,14 @@ fn a_backfill_waits_for_the_transactions_that_are_open_at_its_start() {
     second.sink_to_kafka(sink().with_delivery_guarantee(DeliveryGuarantee::ExactlyOnce));
     let writer = TestJob::start(&writer).unwrap();
     let started = Instant::now();
-    while env(1).read_kafka(source().bounded()).execute_and_collect().unwrap().len() < 2 {
+    let uncommitted = || source().bounded().with_property("isolation.level", "read_uncommitted");
+    while env(1).read_kafka(uncommitted()).execute_and_collect().unwrap().len() < 2 {
         assert!(started.elapsed() < PATIENCE, "the open transaction has no record");
     }
 
     let (backfill, (read, has_read)) = (checkpointed(), channel());
     backfill.set_option("pipeline.sql.backfill", "true");
-    let visits = backfill.read_kafka(source().with_property("isolation.level", "read_committed"));
+    let visits = backfill.read_kafka(source());
     let numbers = visits.map(move |visit| {
         _ = read.send(());
         visit.number

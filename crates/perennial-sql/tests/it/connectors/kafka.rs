@@ -79,7 +79,7 @@ fn changes_are_written_in_transactions_and_read_back() {
     ] {
         let ddl = format!(
             "{NUMBERS} CREATE TABLE t (k INT {key}, c BIGINT NOT NULL) WITH ({options}, 'sink.parallelism' = '2',
-                'sink.delivery-guarantee' = 'exactly-once', 'properties.isolation.level' = 'read_committed');"
+                'sink.delivery-guarantee' = 'exactly-once');"
         );
         table(&format!("{ddl} INSERT INTO t {COUNTS}"));
         // Kafka confirms a commit before every partition has its marker.
@@ -87,6 +87,36 @@ fn changes_are_written_in_transactions_and_read_back() {
         await_commits(&mut cluster, Duration::from_secs(60), |_| true).unwrap();
         assert_eq!(table(&format!("{ddl} SELECT * FROM t")), COUNTED);
         assert_eq!(table(&format!("{ddl} SELECT SUM(c) FROM t")), ["66"]);
+    }
+}
+
+/// Only a sink with transactions refuses checkpoints that are rarer than their timeout.
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn a_sink_has_transactions_unless_a_replay_is_exact() {
+    let (key, upserts) =
+        ("PRIMARY KEY NOT ENFORCED", with("upsert-kafka", "guarantees", "json") + ", 'key.format' = 'csv'");
+    let appends = with("kafka", "guarantees", "json");
+    let declared = |options: &str| format!("{options}, 'sink.delivery-guarantee' = 'at-least-once'");
+    let (copy, counts) = ("SELECT n, 1 FROM numbers", "SELECT MOD(n, 3), COUNT(*) FROM numbers GROUP BY MOD(n, 3)");
+    let top = "SELECT n, 1 FROM numbers ORDER BY n LIMIT 3";
+    for (key, options, query, has_transactions) in [
+        ("", appends.clone(), copy, true),
+        ("", with("kafka", "guarantees", "debezium-json"), counts, true),
+        ("", declared(&appends), copy, false),
+        (key, upserts.clone(), top, true),
+        (key, upserts.clone(), counts, false),
+        (key, declared(&upserts), top, false),
+    ] {
+        let script = format!(
+            "{NUMBERS} SET 'execution.checkpointing.interval' = '1 h';
+            CREATE TABLE t (k INT {key}, c BIGINT) WITH ({options}); INSERT INTO t {query}"
+        );
+        if has_transactions {
+            assert_fails(&script, "declare 'sink.delivery-guarantee' = 'at-least-once'");
+        } else {
+            table(&script);
+        }
     }
 }
 
