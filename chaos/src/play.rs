@@ -382,8 +382,9 @@ impl<'a> Play<'a> {
 
     fn start_clients(&mut self, members: &[Member], slots: u32) -> Result<()> {
         // The job wants far more slots than there are, because a cluster that already runs may grow.
-        let config =
-            BTreeMap::from([(options::PARALLELISM_DEFAULT.key.to_owned(), (4 * slots + 16).min(32_768).to_string())]);
+        let parallelism = (options::PARALLELISM_DEFAULT.key.to_owned(), (4 * slots + 16).min(32_768).to_string());
+        // A job with checkpoints could not be restored from a backup before its first one.
+        let config = BTreeMap::from([parallelism, (options::CHECKPOINTING_INTERVAL.key.to_owned(), "0".to_owned())]);
         let request = PlanRequest { job: Some("idle".to_owned()), args: Vec::new(), config };
         let prepared = Handle::current().block_on(Prepared::new(&std::env::current_exe()?, request, SUBMIT_LIMIT))?;
         Handle::current().block_on(Client::new(&self.backend.endpoints(), SUBMIT_LIMIT)?.upload(&prepared.artifact))?;

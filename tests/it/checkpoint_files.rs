@@ -190,7 +190,8 @@ fn what_a_dead_leader_has_left_is_deleted_by_the_next() -> Result<()> {
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     more(&mut cluster, 2)?;
     write_atomically(points.path().join("ended"), "1")?;
-    cluster.run_cli(&["cancel", &job.job])?;
+    // The leader may die before it responds.
+    cluster.cli(&["cancel", &job.job]).output()?;
     cluster.jobmanager(0)?.wait(LIMIT)?;
     ensure!(newest(&all.join(&job.job)).is_ok(), "it died before");
     cluster.start_jobmanager(0)?;

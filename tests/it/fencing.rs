@@ -178,6 +178,7 @@ fn submit(cluster: &Cluster, stores: &[Store]) -> Result<Submission> {
     }
     let script = format!(
         "SET 'execution.checkpointing.interval' = '500 ms'; SET 'parallelism.default' = '1';
+        SET 'pipeline.allow-duplicate' = 'true';
         CREATE TABLE i (k BIGINT) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv', 'source.monitor-interval' = '100 ms');
         {tables} EXECUTE STATEMENT SET BEGIN {inserts} END;",
         cluster.dir().join("input").display()

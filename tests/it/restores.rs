@@ -51,6 +51,7 @@ fn a_takeover_is_final_even_if_an_old_jobmanager_returns() -> Result<()> {
     let flags = ["-D", "execution.checkpointing.interval=200ms"];
     let counting = original.submit_with("keyed_count", 1, &flags, &["--rate", "100"])?;
     let idle = original.submit("idle", 1, &[])?;
+    original.run_cli(&["checkpoint", &idle.job])?;
     more(&mut original, 1)?;
     let backups = back_up(&original)?;
     lose(&mut original)?;

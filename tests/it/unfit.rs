@@ -46,7 +46,8 @@ fn a_job_without_slots_waits_for_the_machine() -> Result<()> {
 #[ignore = "slow: real processes"]
 fn an_executor_that_stands_still_is_ended() -> Result<()> {
     let mut cluster = cluster().taskmanagers(1, 2).start()?;
-    let job = cluster.submit("idle", 2, &[])?;
+    let options = ["-D", "execution.checkpointing.interval=0", "-D", "restart-strategy.type=fixed-delay"];
+    let job = cluster.submit_with("idle", 2, &options, &[])?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     let executors = cluster.executors();
     executors.iter().try_for_each(|pid| send_signal(*pid, Signal::STOP))?;

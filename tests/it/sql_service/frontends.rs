@@ -343,8 +343,9 @@ fn running_jobs_are_named_listed_and_stopped_alike() -> Result<()> {
         wait_state(&job, "RUNNING").map(|()| (job, answer))
     };
     session.run(&format!("{ENDLESS} {}", SINK.trim_end_matches(';')))?;
+    // A second job that stores nothing is harmless.
     let ((first, alone), (second, duplicate)) = (insert()?, insert()?);
-    ensure!(alone.messages.is_empty() && duplicate.messages.concat().contains(&first), "{alone:?} {duplicate:?}");
+    ensure!(alone.messages.is_empty() && duplicate.messages.is_empty(), "{alone:?} {duplicate:?}");
     let (of_gateway, _) = through_gateway(&session, &format!("STOP JOB '{second}'"))?;
     wait_state(&second, "CANCELED")?;
 

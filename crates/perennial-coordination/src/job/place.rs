@@ -231,7 +231,9 @@ impl Job {
     /// like what has lost its machine.
     fn wait_on_for_slots(&mut self, cause: String, now_ms: u64, out: &mut Vec<Effect>) {
         let mut failure = self.describe_failure(ExceptionKind::JobFailed, cause, &[]);
-        if self.has_run || self.checkpoints.are_taken() {
+        // A new job that a failed task would end may have a client that waits for it.
+        let outlasts_failures = self.checkpoints.are_taken() && self.strategy.suppresses(FailureKind::Task).is_none();
+        if self.has_run || outlasts_failures {
             failure.kind = FailureKind::Loss;
         }
         let cause = failure.cause.clone();
