@@ -42,7 +42,8 @@
 
 # Which jobs retain their newest checkpoints when they end. `DELETE_ON_CANCELLATION`: jobs that failed.
 # `RETAIN_ON_CANCELLATION`: jobs that failed or were cancelled. `NO_EXTERNALIZED_CHECKPOINTS`: none. The user owns these
-# checkpoints, and Perennial does not delete them. A job that cannot start always retains them.
+# checkpoints, and Perennial does not delete them. A job that cannot start, or that ends with uncommitted output, always
+# retains them.
 # Takes `NO_EXTERNALIZED_CHECKPOINTS`, `DELETE_ON_CANCELLATION` or `RETAIN_ON_CANCELLATION`.
 # execution.checkpointing.externalized-checkpoint-retention: DELETE_ON_CANCELLATION
 
@@ -51,8 +52,8 @@
 # Takes `true` or `false`.
 # execution.checkpointing.incremental: false
 
-# Time from the start of one checkpoint of a job to the start of the next. Without it, or with 0, checkpointing is
-# disabled.
+# Time from the start of one checkpoint of a job to the start of the next. The default is 10 s on a cluster and in SQL;
+# a Rust job that runs locally has none. 0 disables checkpoints.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # execution.checkpointing.interval: ~
 
@@ -99,8 +100,9 @@
 # execution.sink.fencing: auto
 
 # Applies when a job is restored from a savepoint or checkpoint and the data in its sinks' target systems has changed
-# since. If true, the job continues although its output will have missing records or duplicates, and logs what is
-# affected. If false, the job fails before it writes anything.
+# since, or the job would drop or skip the uncommitted output of an earlier one. If true, the job continues although its
+# output will have missing records or duplicates, and logs what is affected. If false, the job fails before it writes
+# anything.
 # Takes `true` or `false`.
 # execution.state-recovery.accept-inexact-output: false
 
@@ -263,8 +265,10 @@
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # jobmanager.blobs.min-free-space: ~
 
-# Directory of the cluster's metadata (the Raft log and its state) and the uploaded job executables. By default, a
-# directory below `process.working-dir`.
+# Directory of the cluster's metadata (the Raft log and its state) and the uploaded job executables. By default,
+# `jobmanager-PORT` below `process.working-dir` or `io.tmp.dirs` if one of them is set, else below
+# `$XDG_STATE_HOME/perennial` (`~/.local/state/perennial`, or `/var/lib/perennial` for root). Metadata that is already
+# in `/tmp/perennial` stays in use.
 # Takes a string.
 # jobmanager.data-dir: ~
 
@@ -366,9 +370,17 @@
 # Takes a whole number, at least 1.
 # parallelism.default: 1
 
+# If true, an unbounded job may start although a running job writes the same rows to the same output.
+# Takes `true` or `false`.
+# pipeline.allow-duplicate: false
+
 # How often watermarks are emitted. With 0, none are emitted before the end of the input.
 # Takes a duration such as `100 ms`, `10 s`, `5 min`.
 # pipeline.auto-watermark-interval: 200 ms
+
+# Whether all sources of a job are declared to end. The job sets this option itself.
+# Takes `true` or `false`.
+# pipeline.bounded: false
 
 # Job executable and additional files for `standalone-job`. Ignored if `--jars` is given or the directory `usrlib`
 # contains files.
@@ -435,7 +447,8 @@
 # Takes `true` or `false`.
 # pipeline.watermark-alignment.allow-unaligned-source-splits: false
 
-# Directory for the files that a process keeps. By default, a directory below `io.tmp.dirs`.
+# Directory for the files that a process keeps. By default, a directory below `io.tmp.dirs`, except for
+# `jobmanager.data-dir`.
 # Takes a string.
 # process.working-dir: ~
 
@@ -498,8 +511,8 @@
 
 # Restarts in a row that failed tasks may cause on a cluster; one more failure fails the job. A checkpoint in which a
 # source has advanced, 1 s or more after a restart, resets the count. Lost processes and machines do not count. The
-# default is 5 for a bounded SQL job without a checkpoint interval and without `restart-strategy` options; deployments
-# and other jobs have no limit.
+# default is 5 for a bounded SQL job without a checkpoint interval and without `restart-strategy` options, and 0 for a
+# Rust job without an interval and without a strategy. Deployments and other jobs have no limit.
 # Takes a whole number.
 # restart-strategy.attempts-without-progress: ~
 
@@ -549,8 +562,8 @@
 # restart-strategy.fixed-delay.delay: 1 s
 
 # Decides if and when a job restarts after a failure. If unset, a job with checkpoints restarts as with
-# `exponential-delay`, but usually at once if a process or machine was lost; a job without checkpoints restarts only
-# after such a loss, and fails if a task fails.
+# `exponential-delay`, but usually at once if a process or machine was lost. Without checkpoints, a bounded job restarts
+# only after such a loss, and an unbounded job never restarts.
 # Takes `none`, `fixed-delay`, `failure-rate` or `exponential-delay`.
 # restart-strategy.type: ~
 
