@@ -265,6 +265,8 @@ impl OperatorInfo {
         // Of a program that was built before states were declared nothing is known.
         let Some(now) = self.states.iter().find(|state| state.name == written.name) else {
             return match written.layout {
+                // A sink may become at-least-once. Whether its transactions are committed is checked for the whole checkpoint.
+                Some((None, _)) if written.name == TRANSACTIONS => Ok(None),
                 Some((_, value)) if !self.states.is_empty() && !parts(value).is_empty() => {
                     Err(unreadable(Why::NotKept { written: described(Some(value), written.types.1) }))
                 }

@@ -28,7 +28,7 @@ fn documents(server: &Server, indices: &str) -> Vec<String> {
 
 const KEYED: &str = "k INT PRIMARY KEY NOT ENFORCED";
 const IGNORE: &str = "'failure-handler' = 'ignore', 'sink.bulk-flush.backoff.max-retries' = '1'";
-const APPENDS: &str = "'sink.delivery-guarantee' = 'at-least-once'";
+const AT_LEAST_ONCE: &str = "'sink.delivery-guarantee' = 'at-least-once'";
 const ONE_BY_ONE: &str = "'sink.bulk-flush.max-actions' = '1'";
 
 #[test]
@@ -58,7 +58,8 @@ fn existing_documents_are_found(server: &Server) {
 
 fn changes_are_applied_by_key(server: &Server) {
     let columns = format!("{KEYED}, n BIGINT");
-    table(&format!("{} INSERT INTO t {COUNTS}", declare(server, &columns, "'index' = 'counts'")));
+    let counts = declare(server, &columns, &format!("'index' = 'counts', {AT_LEAST_ONCE}"));
+    table(&format!("{counts} INSERT INTO t {COUNTS}"));
     table(&format!(
         "{} INSERT INTO t VALUES (0, 5)",
         declare(server, &format!("{KEYED}, other INT"), "'index' = 'counts'")
@@ -96,7 +97,7 @@ fn values_stay_data(server: &Server) {
     let dated = declare(
         server,
         "s STRING, d DATE, ts TIMESTAMP_LTZ(3)",
-        &format!("'index' = '{{s}}-{{d|yyyy.MM}}-{{ts|HH}}', {APPENDS}"),
+        &format!("'index' = '{{s}}-{{d|yyyy.MM}}-{{ts|HH}}', {AT_LEAST_ONCE}"),
     );
     let insert = |name: &str| {
         format!(
@@ -166,7 +167,7 @@ fn documents_that_a_pipeline_rejects_are_skipped(server: &Server) {
     ] {
         create_with_pipeline(server, name, &format!(r#"{{"{name}": {{{settings}}}}}"#));
         let insert = |options: &str| {
-            let sink = declare(server, "s STRING", &format!("'index' = '{name}', {APPENDS}, {options}"));
+            let sink = declare(server, "s STRING", &format!("'index' = '{name}', {AT_LEAST_ONCE}, {options}"));
             format!("{sink} INSERT INTO t SELECT CASE n WHEN 50 THEN 'x' ELSE '{valid}' END FROM numbers")
         };
         table(&insert(IGNORE));

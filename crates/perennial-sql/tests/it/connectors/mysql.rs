@@ -385,7 +385,10 @@ fn appends_are_exact_through_failures(server: &Server) {
     let counts = || server.sql("SELECT COUNT(*), COUNT(DISTINCT k) FROM `journal`");
     let add = |round: usize| add_file(dir.path(), round, &String::from_iter((0..10).map(|n| format!("{round}-{n}\n"))));
     let settle = |job: &TestJob, rounds: usize| {
-        wait_until(|| job.checkpoint().is_ok() && counts().ends_with(&format!("|{}", 10 * rounds)));
+        wait_until(|| {
+            job.checkpoint().unwrap();
+            counts().ends_with(&format!("|{}", 10 * rounds))
+        });
         assert_eq!(counts(), format!("{0}|{0}", 10 * rounds));
     };
     let mut job = TestJob::start(&program(&direct)).unwrap();
@@ -409,14 +412,26 @@ fn appends_are_exact_through_failures(server: &Server) {
     add(6);
     settle(&job, 6);
     let stopped = job.stop().unwrap();
-    let refusal = |savepoint| {
-        let error = TestJob::start_from(savepoint, &program(staged)).and_then(TestJob::wait).unwrap_err();
-        perennial_types::error_chain(&error)
-    };
-    assert!(refusal(&before).contains("has 10 of them"));
-    server.sql("UPDATE perennial_commits SET `transaction` = 0 WHERE task LIKE '%journal%'");
-    assert!(refusal(&stopped).contains("10 rows of the stopped job are missing"));
-    assert_eq!(counts(), "60|60");
+    assert_job_fails(TestJob::start_from(&before, &program(staged)).unwrap(), "has 10 of them");
+    job = TestJob::start_from(&stopped, &program(staged)).unwrap();
+    add(7);
+    settle(&job, 7);
+    server.sql("UPDATE perennial_commits SET `transaction` = 0");
+    assert_job_fails(job, "10 rows of one subtask are missing");
+    assert_eq!(counts(), "70|70");
+}
+
+/// Takes checkpoints until the job fails. Either call may be the one that reports the failure.
+#[track_caller]
+fn assert_job_fails(job: TestJob, expected: &str) {
+    let mut errors = Vec::new();
+    wait_until(|| {
+        errors.extend(job.checkpoint().err());
+        job.has_ended()
+    });
+    errors.extend(job.wait().err());
+    let errors = Vec::from_iter(errors.iter().map(|error| perennial_types::error_chain(error)));
+    assert!(errors.iter().any(|error| error.contains(expected)), "{errors:?}");
 }
 
 fn a_commit_is_resumed_after_the_table_is_fixed(server: &Server) {
@@ -430,8 +445,7 @@ fn a_commit_is_resumed_after_the_table_is_fixed(server: &Server) {
     add_file(dir.path(), 1, "a\nA\n");
     wait_until(|| server.sql("SELECT COUNT(*) FROM perennial_staged") == "2");
     let savepoint = job.savepoint().unwrap();
-    _ = job.checkpoint();
-    assert!(perennial_types::error_chain(&job.wait().unwrap_err()).contains("collation"));
+    assert_job_fails(job, "collation");
     assert_eq!(
         server.sql("SELECT COUNT(*) FROM codes; ALTER TABLE codes MODIFY k varchar(9) COLLATE utf8mb4_bin"),
         "0"
