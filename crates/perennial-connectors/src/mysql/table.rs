@@ -116,12 +116,15 @@ impl Table {
         Ok(indexes)
     }
 
-    /// The `ON DELETE` action of each foreign key that refers to the same table.
+    /// The `ON DELETE` action of each foreign key that refers to the same table. MariaDB hides it from a user who has rights only on
+    /// the table, and it then counts as `CASCADE`.
     pub(super) async fn rules_of_own_foreign_keys(&self, connection: &mut Connection) -> Result<Vec<String>, Failure> {
         let (database, table) = (literal(self.database()), literal(&self.name.table));
         let query = format!(
-            "SELECT DELETE_RULE FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE CONSTRAINT_SCHEMA = {database} \
-             AND TABLE_NAME = {table} AND UNIQUE_CONSTRAINT_SCHEMA = CONSTRAINT_SCHEMA AND REFERENCED_TABLE_NAME = TABLE_NAME"
+            "SELECT COALESCE((SELECT DELETE_RULE FROM information_schema.REFERENTIAL_CONSTRAINTS r \
+             WHERE r.CONSTRAINT_SCHEMA = {database} AND r.TABLE_NAME = {table} AND r.CONSTRAINT_NAME = k.CONSTRAINT_NAME), 'CASCADE') \
+             FROM information_schema.KEY_COLUMN_USAGE k WHERE k.TABLE_SCHEMA = {database} AND k.TABLE_NAME = {table} \
+             AND k.REFERENCED_TABLE_SCHEMA = k.TABLE_SCHEMA AND k.REFERENCED_TABLE_NAME = k.TABLE_NAME"
         );
         Ok(connection.texts::<1>(&query).await?.concat())
     }
