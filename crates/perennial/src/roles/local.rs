@@ -11,6 +11,9 @@ use perennial_types::{JobGraph, PlanRequest};
 use super::{RoleError, log};
 use crate::{JobError, JobRegistry};
 
+/// The same as on a cluster.
+const CHECKPOINT_INTERVAL: &str = "10 s";
+
 /// How a job that ran in this process went.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobResult {
@@ -23,8 +26,18 @@ pub struct JobResult {
 }
 
 /// Runs a job in this process.
-pub(crate) fn run(job: &ExecutableJob, config: BTreeMap<String, String>) -> Result<JobResult, JobError> {
+pub(crate) fn run(job: &ExecutableJob, mut config: BTreeMap<String, String>) -> Result<JobResult, JobError> {
+    default_to_checkpoints(&job.graph, &mut config);
     Ok(JobResult::new(&job.graph, &LocalRun::new(config).run(job)?))
+}
+
+/// Without checkpoints, the transactions of a job that does not end would never be committed. These checkpoints turn on no restarts.
+fn default_to_checkpoints(graph: &JobGraph, config: &mut BTreeMap<String, String>) {
+    let interval = options::CHECKPOINTING_INTERVAL.key;
+    if graph.has_transactions() && !graph.is_bounded() && !config.contains_key(interval) {
+        config.insert(interval.to_owned(), CHECKPOINT_INTERVAL.to_owned());
+        config.entry(options::RESTART_STRATEGY.key.to_owned()).or_insert_with(|| "none".to_owned());
+    }
 }
 
 impl JobResult {
@@ -53,4 +66,35 @@ pub(super) fn play(registry: &JobRegistry, mut request: PlanRequest) -> Result<(
     let JobResult { duration, records_in, records_out } = run(&job, env.effective_options()).map_err(RoleError::Job)?;
     eprintln!("job `{}` finished in {duration:.3?}: {records_in} records in, {records_out} out", job.graph.name);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::StreamExecutionEnvironment;
+
+    #[test]
+    fn only_an_unbounded_job_with_transactions_gets_checkpoints() {
+        let key = options::CHECKPOINTING_INTERVAL.key;
+        for (is_bounded, has_transactions, chosen, expected) in [
+            (false, true, None, Some("10 s")),
+            (false, true, Some("0"), Some("0")),
+            (true, true, None, None),
+            (false, false, None, None),
+        ] {
+            let env = StreamExecutionEnvironment::local();
+            if has_transactions {
+                // It makes `collect` a sink with transactions.
+                env.enable_checkpointing(Duration::from_secs(1));
+            }
+            _ = if is_bounded {
+                env.from_collection([1_u64]).collect()
+            } else {
+                env.generate(|number| number).collect()
+            };
+            let mut config = BTreeMap::from_iter(chosen.map(|value: &str| (key.to_owned(), value.to_owned())));
+            default_to_checkpoints(&env.job_graph().unwrap(), &mut config);
+            assert_eq!(config.get(key).map(String::as_str), expected, "{is_bounded} {has_transactions}");
+        }
+    }
 }
