@@ -158,11 +158,11 @@ fn aborted_and_open_transactions_are_left_out() {
     let values = |read: BTreeMap<i32, Vec<(i64, String)>>| -> Vec<String> {
         read.into_values().flatten().map(|(_, value)| value).collect()
     };
-    let all = consumer(topic, ConsumerOptions::default());
+    let all = consumer(topic, ConsumerOptions { read_committed: false, ..ConsumerOptions::default() });
     all.assign([(to.clone(), Start::Earliest)]);
     assert_eq!(values(read(&all, 6)), ["plain", "first", "aborted", "second", "third", "hidden"]);
 
-    let committed = consumer(topic, ConsumerOptions { read_committed: true, ..ConsumerOptions::default() });
+    let committed = consumer(topic, ConsumerOptions::default());
     committed.assign([(to, Start::Earliest)]);
     assert_eq!(values(read(&committed, 3)), ["plain", "first", "second"]);
     open.commit(&mut cluster(), PATIENCE).unwrap();
