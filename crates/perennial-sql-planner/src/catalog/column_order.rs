@@ -32,8 +32,8 @@ pub(crate) fn moved_column<'a>(old: &'a [Field], new: &[Field]) -> Option<&'a st
 impl Catalog {
     /// Refuses a change to `changed` that moves a column below a view which takes columns by position.
     pub(crate) fn check_column_order(&self, changed: &Self, at: Span) -> Result<(), SqlError> {
-        for ((view, _), definition) in self.definitions.iter().filter(|(_, it)| it.depends_on_column_order) {
-            for input in definition.dependencies.values() {
+        for ((view, _), definition) in &self.definitions {
+            for input in &definition.positional_inputs {
                 let [old, new] = [self, changed].map(|it| it.visible(input).map(|it| it.entry.columns()));
                 if let Some(column) = old.as_deref().zip(new.as_deref()).and_then(|(old, new)| moved_column(old, new)) {
                     let (view, input) = (&view.name, &input.name);

@@ -69,8 +69,8 @@ pub(crate) struct Definition {
     nodes: usize,
     /// What a view reads, directly or not.
     dependencies: Dependencies,
-    /// Whether a view would read other columns if its inputs had them in another order.
-    depends_on_column_order: bool,
+    /// The tables and views whose columns a view takes by position.
+    positional_inputs: BTreeSet<Path>,
 }
 
 impl Definition {
@@ -311,7 +311,7 @@ impl Catalog {
                 number: self.created,
                 nodes,
                 dependencies,
-                depends_on_column_order: self.column_order.matters(),
+                positional_inputs: if self.column_order.matters() { self.named() } else { BTreeSet::new() },
             },
         );
         Ok(())

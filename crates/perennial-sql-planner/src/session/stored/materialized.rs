@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use perennial_types::config::ConfigValue;
-use perennial_types::config::options::{CHECKPOINTING_INTERVAL, PIPELINE_NAME};
+use perennial_types::config::options::{CHECKPOINTING_INTERVAL, PIPELINE_NAME, STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT};
 use perennial_types::deployment::is_valid_name;
 use perennial_types::sql_catalog::{self as stored, Kind};
 
@@ -84,6 +84,10 @@ impl Session {
         entry.connection_secrets = self.catalog.connection_secrets(&job.script);
         if !is_rebuild {
             self.check_exactness(subject, &job.plan, connectors)?;
+        }
+        if subject.existing.is_none() && !self.options.has_savepoint() {
+            // The user has accepted the rows that are there now, not the losses of a later restore.
+            job.options.remove(STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key);
         }
         Ok((entry, job))
     }

@@ -330,6 +330,16 @@ fn a_statement_that_would_make_a_table_differ_from_its_query_is_refused() {
 }
 
 #[test]
+fn accepting_the_rows_of_a_new_table_does_not_reach_its_job() {
+    let accept = "USE CATALOG cluster; SET 'execution.state-recovery.accept-inexact-output' = 'true'";
+    let script = format!("{accept}; {}", in_topic("a", "a", "SELECT 1 AS n"));
+    let mut catalog = shop();
+    let has_option =
+        [(); 2].map(|()| run(&mut Session::new(), &mut catalog, &script).contains("accept-inexact-output"));
+    assert_eq!(has_option, [false, true]);
+}
+
+#[test]
 fn no_column_moves_below_a_view_that_takes_columns_by_position() {
     for (view, is_positional) in [
         ("(a, b) AS SELECT * FROM t", true),
@@ -340,8 +350,12 @@ fn no_column_moves_below_a_view_that_takes_columns_by_position() {
         ("AS SELECT * FROM t ORDER BY 1 LIMIT 1", true),
         ("(a, b) AS SELECT x, y FROM t", false),
         ("AS SELECT * FROM whole", false),
+        ("(a, b) AS SELECT * FROM named", false),
     ] {
-        let create = format!("CREATE TABLE t (x INT, y INT); CREATE VIEW whole AS TABLE t; CREATE VIEW v {view}");
+        let create = format!(
+            "CREATE TABLE t (x INT, y INT); CREATE VIEW whole AS TABLE t;
+             CREATE VIEW named AS SELECT x, y FROM t; CREATE VIEW v {view}"
+        );
         let reason = if is_positional { "the view `v` takes columns by position" } else { "" };
         for catalog in ["cluster", "default_catalog"] {
             for change in ["MODIFY y INT FIRST", "DROP x"] {
