@@ -202,3 +202,12 @@ fn phrases_of_a_release_give_their_causes() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn the_mark_of_a_materialized_table_keeps_its_text() -> Result<()> {
+    let mut definition = perennial_types::layout::Definition::default();
+    ensure!(serde_json::to_string(&definition)? == r#"{"scope":"","parts":{},"sources":[]}"#);
+    definition.is_materialized = true;
+    ensure!(serde_json::to_string(&definition)? == r#"{"scope":"","parts":{},"sources":[],"is_materialized":true}"#);
+    Ok(())
+}
