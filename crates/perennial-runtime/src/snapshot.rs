@@ -90,10 +90,13 @@ impl SnapshotWriter {
     }
 
     /// Adds names of what is to be committed with this checkpoint: state that is a list, and that a chain has also when it is
-    /// finished.
-    pub fn uncommitted(&mut self, of: &StateContext, transactions: Vec<Vec<u8>>) {
+    /// finished. The sink's note is union state that goes with them: without it, a job that commits them would take the output
+    /// for another job's.
+    pub fn uncommitted(&mut self, of: &StateContext, transactions: Vec<Vec<u8>>, note: Option<Vec<u8>>) {
         if !self.finished || !transactions.is_empty() {
-            self.part(of).list.extend(transactions);
+            let part = self.part(of);
+            part.list.extend(transactions);
+            part.union_list.extend(note);
         }
     }
 

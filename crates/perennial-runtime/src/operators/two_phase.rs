@@ -257,8 +257,8 @@ impl<T: Send, S: TwoPhaseSink<T>> Output<T> for TwoPhaseOperator<T, S> {
                 if Bug::SinkCommitsEarly.is_planted() {
                     self.commit(checkpoint)?;
                 }
-                writer.union_list(&self.state, self.sink.note().into_iter().collect());
-                writer.uncommitted(&self.state, self.prepared.values().flatten().map(encoded).collect());
+                let transactions = self.prepared.values().flatten().map(encoded).collect();
+                writer.uncommitted(&self.state, transactions, self.sink.note());
             }
             // One taken without this attempt is of the attempt that has replaced it, which has written the same records again.
             ChainEvent::Completed(checkpoint) if *checkpoint > self.taken => {}
