@@ -81,7 +81,10 @@ fn each_connector_has_a_table() {
         ["print", "blackhole", "opensearch-2", "opensearch-3", "elasticsearch-6", "elasticsearch-7", "elasticsearch-8"];
     let sinks = [&["filesystem"][..], &SINKS, &exempt].concat();
     for name in CONNECTORS.iter().map(|connector| connector.name) {
-        let table = Table { options: vec![TableOption::implied("connector", name)], ..Table::default() };
+        // An Iceberg table without a catalog is refused for that reason.
+        let catalog = [("catalog-type", "hadoop"), ("warehouse", "/lake")].into_iter().filter(|_| name == "iceberg");
+        let options = catalog.chain([("connector", name)]).map(|(key, value)| TableOption::implied(key, value));
+        let table = Table { options: options.collect(), ..Table::default() };
         for (covered, answer, refusal) in
             [(&sources, Offline.source(&table), "cannot be read"), (&sinks, Offline.sink(&table), "cannot be written")]
         {

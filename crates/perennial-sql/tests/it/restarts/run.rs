@@ -17,13 +17,19 @@ use tempfile::TempDir;
 use super::Checked;
 use super::history::{Act, Change, Disturbance, Event, Write};
 use super::jobs::ACCOUNTS;
-use super::scenario::{IDLE_TIMEOUT, MONITOR_INTERVAL, NUMBERS, OUTPUT, SEEN, Scenario};
+use super::scenario::{MONITOR_INTERVAL, NUMBERS, OUTPUT, SEEN, Scenario, Timing};
 
 /// The default of `pipeline.auto-watermark-interval`.
 const TICK_MS: i64 = 200;
 
 /// How long a job may take to read its input, or to show rows that are due.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// How long a restored input that was idle is read for rows that came in the meantime, and may hold the watermark back.
+const RESTORED_IDLENESS: Duration = Duration::from_secs(2);
+
+/// The size of the windows in processing time.
+const WINDOW_SIZE: Duration = Duration::from_secs(1);
 
 /// For how many polls a stall lasts into a snapshot, so that barriers reach tasks that have a backlog.
 const STALLED_POLLS: u64 = 80;
@@ -86,7 +92,7 @@ impl<'a> Run<'a> {
                 Act::Start(parallelism) => self.start(*parallelism, None, None),
                 Act::Write(write) => self.write(write),
                 Act::Tick => self.tick(),
-                Act::Pause => (0..IDLE_TIMEOUT.as_millis() as i64 / TICK_MS + 3).try_for_each(|_| self.tick()),
+                Act::Pause => self.pass(self.scenario.timing.idle_timeout().unwrap_or(WINDOW_SIZE)),
                 Act::CatchUp => self.catch_up(expected.get(outputs.len())).map(|rows| outputs.push(rows)),
                 Act::Disturb(disturbance) if self.rng.is_some() => self.disturb(*disturbance),
                 Act::Disturb(_) => Ok(()),
@@ -108,9 +114,9 @@ impl<'a> Run<'a> {
 
     fn start(&mut self, parallelism: u32, from: Option<&str>, remembered: Option<Remembered>) -> Checked {
         let env = StreamExecutionEnvironment::local();
-        // Only the history and each start trigger checkpoints.
-        env.set_parallelism(parallelism).enable_checkpointing(Duration::from_secs(3600));
-        env.set_option("execution.checkpointing.min-pause", "1 h")
+        // Only the history and each start trigger checkpoints. A longer interval would exceed Kafka's transaction timeout.
+        env.set_parallelism(parallelism).enable_checkpointing(Duration::from_secs(600));
+        env.set_option("execution.checkpointing.min-pause", "10 min")
             .set_option("execution.checkpointing.dir", &self.path("checkpoints"))
             .set_option("restart-strategy.type", "fixed-delay")
             .set_option("restart-strategy.fixed-delay.attempts", "20")
@@ -142,6 +148,11 @@ impl<'a> Run<'a> {
         self.now_ms += TICK_MS;
         self.job.iter_mut().for_each(|job| _ = job.set_time(self.now_ms));
         self.settle()
+    }
+
+    /// Lets a little more than this time pass. Idle time counts only in whole intervals.
+    fn pass(&mut self, time: Duration) -> Checked {
+        (0..time.as_millis() as i64 / TICK_MS + 2).try_for_each(|_| self.tick())
     }
 
     fn write(&mut self, Write { table, parts }: &Write) -> Checked {
@@ -259,7 +270,7 @@ impl<'a> Run<'a> {
 
     fn catch_up(&mut self, expected: Option<&Rows>) -> Checked<Rows> {
         self.commit_until(|run| compare("the copy of the input", &run.seen(), &run.input))?;
-        self.tick()?;
+        self.pass(if self.scenario.timing == Timing::IdleInputs { RESTORED_IDLENESS } else { Duration::ZERO })?;
         let due = expected.filter(|_| self.scenario.has_fixed_watermarks() && !self.scenario.is_updating);
         self.commit_until(|run| {
             let rows = run.output();

@@ -19,9 +19,6 @@ use super::servers::Server;
 
 pub(super) const MONITOR_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Longer than all ticks of a history without late rows, so that only a pause makes an input idle.
-pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// The rows of the table `numbers`.
 pub(super) const NUMBERS: i64 = 40;
 
@@ -49,8 +46,13 @@ impl Timing {
         matches!(self, Self::Bounded | Self::Batch)
     }
 
-    fn idle_timeout(self) -> Option<Duration> {
-        matches!(self, Self::IdleInputs | Self::LateRows).then_some(IDLE_TIMEOUT)
+    pub(super) fn idle_timeout(self) -> Option<Duration> {
+        match self {
+            // Longer than all times to catch up of a history, so that only a pause makes an input idle.
+            Self::IdleInputs => Some(Duration::from_secs(14)),
+            Self::LateRows => Some(Duration::from_secs(2)),
+            Self::OwnClocks | Self::Bounded | Self::Batch => None,
+        }
     }
 }
 
