@@ -12,6 +12,8 @@ use perennial::{DataStream, KeyState, MapState, Record, StateTtlConfig};
 use perennial_sql_expr::{EvalError, Evaluator, Row, RowKind, Value};
 use perennial_sql_planner::calls::JoinKind;
 use perennial_sql_planner::physical::{Join, JoinKey, JoinStrategy, Time};
+use perennial_types::config::ConfigValue;
+use perennial_types::config::options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT;
 
 use self::interval::IntervalJoin;
 use self::regular::RegularJoin;
@@ -32,6 +34,8 @@ pub(crate) fn build(
     let matcher = Matcher::new(join, context);
     let ttls_ms @ [_, ttl_ms] = context.ttls_ms();
     let stores_results = matches!(join.strategy, JoinStrategy::Temporal(..)) && context.is_updating(0);
+    let option = left.environment().option(STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key);
+    let accepts_inexact_output = option.and_then(|text| bool::parse(&text)) == Some(true);
     let requiring_times = |operator: Keyed<JoinState>, left, right| {
         let operator = operator.requiring_time(Side::Left, context.required_time(0, left));
         operator.requiring_time(Side::Right, context.required_time(1, right))
@@ -46,8 +50,8 @@ pub(crate) fn build(
             Keyed::new(WindowJoin { matcher, left, right, zone: context.settings.zone.clone() })
         }
         JoinStrategy::Temporal(left, right) => {
-            let operator = Keyed::new(TemporalJoin { matcher, left, right, ttl_ms, stores_results });
-            requiring_times(operator, Time::Event(left), Time::Event(right))
+            let function = TemporalJoin { matcher, left, right, ttl_ms, stores_results, accepts_inexact_output };
+            requiring_times(Keyed::new(function), Time::Event(left), Time::Event(right))
         }
     };
     // The other strategies hold rows that wait for a watermark, which must not expire.

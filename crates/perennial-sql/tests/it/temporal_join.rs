@@ -51,9 +51,19 @@ fn a_deletion_without_a_time_fails_the_job_if_its_key_has_a_version() {
             declare(dir, "rates", ", PRIMARY KEY (k) NOT ENFORCED", "debezium-json", &[&changes]),
         )
     };
-    let [timed, unknown, untimed] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    assert_eq!(table(&script(&timed, r#"{"k": 1, "s": 20}"#)), ["15|7", "25|NULL"]);
-    assert_eq!(table(&script(&unknown, r#"{"k": 2}"#)), ["15|7", "25|7"]);
-    let error = run_script(&script(&untimed, r#"{"k": 1}"#)).unwrap_err().to_string();
+    let dir = || tempfile::tempdir().unwrap();
+    assert_eq!(table(&script(&dir(), r#"{"k": 1, "s": 20}"#)), ["15|7", "25|NULL"]);
+    assert_eq!(table(&script(&dir(), r#"{"k": 2}"#)), ["15|7", "25|7"]);
+    let error = run_script(&script(&dir(), r#"{"k": 1}"#)).unwrap_err().to_string();
     assert!(error.contains("a deletion in the versioned table has no event time"), "{error}");
+
+    let dir = dir();
+    let insert = format!(
+        "SET 'execution.state-recovery.accept-inexact-output' = 'true';
+        CREATE TABLE joined (s BIGINT, v INT) WITH ('connector' = 'filesystem', 'path' = '{}/joined', 'format' = 'json');
+        INSERT INTO joined SELECT",
+        dir.path().display()
+    );
+    let accepted = script(&dir, r#"{"k": 1}"#).replace("SELECT", &insert) + "; SELECT * FROM joined";
+    assert_eq!(table(&accepted), ["15|NULL", "25|NULL"]);
 }

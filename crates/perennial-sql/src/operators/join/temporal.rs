@@ -23,6 +23,8 @@ pub(super) struct TemporalJoin {
     pub(super) ttl_ms: Option<i64>,
     /// The left side is a changelog, so the output is the input of [`results`](crate::operators::sorted::results).
     pub(super) stores_results: bool,
+    /// The user accepts that a deletion without a time hides the latest version from all rows that still wait.
+    pub(super) accepts_inexact_output: bool,
 }
 
 impl RowFunction<JoinState> for TemporalJoin {
@@ -38,7 +40,7 @@ impl RowFunction<JoinState> for TemporalJoin {
             // The old version stays valid until the time of the new one.
             Side::Right if row.kind == RowKind::UpdateBefore => return Ok(()),
             Side::Right => {
-                let Some(time) = row.get(self.right).as_millis() else { return refuse_untimed_deletion(&state.right) };
+                let Some(time) = self.time_of_change(&row, &state.right)? else { return Ok(()) };
                 state.insert(Side::Right, time, Entry::new(&row, 0));
             }
         }
@@ -91,6 +93,20 @@ impl RowFunction<JoinState> for TemporalJoin {
 }
 
 impl TemporalJoin {
+    /// When a change of the versioned table takes effect; none if it deletes nothing. A deletion may have only the key. Any time for it
+    /// would be a guess, which decides the match of the rows after the latest version.
+    fn time_of_change(&self, row: &Row, versions: &Entries) -> Result<Option<i64>, UserError> {
+        match (row.get(self.right).as_millis(), versions.last()) {
+            (None, Some(((latest, _), entry))) if !entry.row.row()?.kind.is_retraction() => {
+                if !self.accepts_inexact_output {
+                    return Err(SuppressRestarts::new(TimeError::UntimedDeletion).into());
+                }
+                Ok(Some(*latest))
+            }
+            (time, _) => Ok(time),
+        }
+    }
+
     fn join(&self, row: Row, time: i64, versions: &Entries, out: &mut Vec<Row>) -> Result<(), UserError> {
         let entry = versions.floor(&(time, u64::MAX)).and_then(|slot| versions.get(&slot));
         let mut version = entry.map(|entry| entry.row.row()).transpose()?.filter(|it| !it.kind.is_retraction());
@@ -109,16 +125,6 @@ impl TemporalJoin {
             Some(right) => out.push(self.matcher.pair(Side::Left, &left, right)),
             None => self.matcher.emit_alone(Side::Left, left, 0, out),
         }
-    }
-}
-
-/// A deletion may carry only the key. Any time for it would be a guess, which decides the match of the rows after the latest version.
-fn refuse_untimed_deletion(versions: &Entries) -> Result<(), UserError> {
-    match versions.last() {
-        Some((_, latest)) if !latest.row.row()?.kind.is_retraction() => {
-            Err(SuppressRestarts::new(TimeError::UntimedDeletion).into())
-        }
-        _ => Ok(()),
     }
 }
 

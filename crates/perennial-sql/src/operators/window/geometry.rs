@@ -13,8 +13,10 @@ pub(crate) enum TimeError {
     #[error("the event time of a row is null: filter such rows with IS NOT NULL, or define the column with COALESCE")]
     Null,
     #[error(
-        "a deletion in the versioned table has no event time, so the temporal join cannot tell which rows are earlier: \
-         declare the table's WATERMARK for a METADATA column, such as 'timestamp' of Kafka or 'op_ts' of change capture"
+        "a deletion in the versioned table has no event time, so the temporal join cannot tell which rows are \
+         earlier: declare the table's WATERMARK for a METADATA column, such as 'timestamp' of Kafka or 'op_ts' of change \
+         capture. To keep the job's state and let such deletions apply to earlier rows too, set \
+         execution.state-recovery.accept-inexact-output=true"
     )]
     UntimedDeletion,
     #[error("a time or duration of {0} ms is out of range for a window")]
