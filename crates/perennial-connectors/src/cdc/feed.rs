@@ -28,7 +28,6 @@ pub(super) enum Message<S> {
 pub(crate) struct Feed<S> {
     pub(crate) context: RuntimeContext,
     /// The tables of a completed checkpoint: the log before their positions may be released.
-    #[cfg_attr(not(feature = "postgres-cdc"), expect(dead_code, reason = "MySQL retains no log for a reader"))]
     pub(crate) committed: watch::Receiver<Tables<S>>,
     /// After the last row of the current batch. Their order is fixed during a connection attempt.
     pub(crate) tables: Tables<S>,

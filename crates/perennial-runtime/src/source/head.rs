@@ -101,6 +101,11 @@ impl<T: Send + 'static, S: Source<T>> SourceHead<T, S> {
                 splits.push((index, operator.decode(SPLITS, &bytes)?));
             }
         }
+        let origin = operators.iter().find_map(|operator| match &operator.restored {
+            Restored::From(state) => state.origin.clone(),
+            Restored::Fresh => None,
+        });
+        let context = &context.clone().starting_from(origin);
         let owners = SplitOwners { operators, encode: |(index, split): &(u32, P)| (*index as usize, encoded(split)) };
         Ok(Self { owners: Some(owners), ..Self::open(of, restored, source, context, counters, first)? })
     }

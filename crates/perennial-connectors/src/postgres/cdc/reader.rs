@@ -216,7 +216,13 @@ impl Reader for PostgresReader {
             if is_resuming {
                 capture::send(&captures, feed).await;
             }
+            let takes_snapshot = captures.iter().any(|it| !it.state.borrow().ranges.is_complete());
             snapshot::read(&captures, &mut replication, &control, feed).await?;
+            // The snapshot has filled the session's caches with the present catalog, and the server would decode older changes with it.
+            if is_resuming && takes_snapshot {
+                capture::send(&captures, feed).await;
+                return Ok(Attempt::Reconnect);
+            }
             let slot = stream::StreamSlot { name: &name, is_permanent: self.slot.name.is_some() };
             let streamed = stream::read(&captures, &host, replication, &control, slot, feed).await;
             streamed.map_err(|error| self.advise_dropping_slot(error, &name))

@@ -36,6 +36,10 @@ impl Start<'_> {
             let settings = self.reader.settings(progress);
             let table = match state {
                 Some(state) => resume(self.reader, self.control, &settings, state).await,
+                // A verification reads a table a second time, and must not demand more of it than the first reading does.
+                None if tables.iter().any(|it| it.table.id == source.id && it.state.is_some()) => {
+                    Table::load(self.control, &settings, None).await
+                }
                 None => validate(self.reader, self.control, &settings).await,
             };
             captures.push(Capture::new(source, settings, table.in_table(&source.id)?, state.as_ref()));

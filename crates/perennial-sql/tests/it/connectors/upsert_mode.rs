@@ -180,6 +180,11 @@ fn a_repair_from_an_older_state_is_refused() {
     // The file sink would refuse its own later output.
     let other = tempfile::tempdir().unwrap();
     log.directory = other.path();
-    let error = failure(log.start("t", columns, "v", "upsert", Some(&older)));
+    let job = log.start("t", columns, "v", "upsert", Some(&older));
+    while !job.has_ended() {
+        assert!(Instant::now() < deadline, "the job has not failed");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    let error = failure(job);
     assert!(error.contains("would leave later rows in its sinks") && error.contains("REBUILD"), "{error}");
 }
