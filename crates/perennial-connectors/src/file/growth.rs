@@ -34,7 +34,7 @@ pub(super) struct Prefix {
 }
 
 impl Prefix {
-    /// Of a file that an earlier release has read, and that is gone. No file begins with it.
+    /// Of a file that is gone, if it is not known how much it had. No file begins with it.
     pub(super) const UNKNOWN: Self = Self { bytes: u64::MAX, checksum: 0, may_grow: false };
 }
 

@@ -209,15 +209,24 @@ impl Parts {
 
 /// Whether the header of the first file can be read as a record.
 fn header_fits(form: &Form) -> Result<bool, FileError> {
-    let mut row = Vec::new();
-    for file in form.store.files(&form.path, Changing::Yes)? {
-        let mut open = OpenPart::open(form, Split { path: file.path, start: 0, end: WHOLE })?;
+    let fits = |path| {
+        let (mut open, mut row) = (OpenPart::open(form, Split { path, start: 0, end: WHOLE })?, Vec::new());
         while let Some(open) = &mut open
             && open.next(&mut row)? > 0
         {
             if open.role(&row)? == Role::Header {
-                return Ok(open.fits(&row));
+                return Ok(Some(open.fits(&row)));
             }
+        }
+        Ok(None)
+    };
+    for file in form.store.files(&form.path, Changing::Yes)? {
+        match fits(file.path) {
+            Ok(Some(fits)) => return Ok(fits),
+            Ok(None) => {}
+            // It may still be written.
+            Err(FileError::Damaged { .. }) if form.is_watched => {}
+            Err(error) => return Err(error),
         }
     }
     Ok(true)

@@ -55,9 +55,11 @@ impl SeenFiles {
     /// Notes a listing. Returns the files that have disappeared while readers had only a part of them.
     pub(super) fn list(&mut self, files: Vec<FoundFile>, now: Instant) -> Vec<Vec<u8>> {
         let is_first = !std::mem::replace(&mut self.has_listed, true);
+        let mut vanished = Vec::new();
         if is_first {
             let present = BTreeSet::from_iter(files.iter().map(|file| &file.path));
-            for (_, seen) in self.files.iter_mut().filter(|(path, _)| !present.contains(path)) {
+            for (path, seen) in self.files.iter_mut().filter(|(path, _)| !present.contains(path)) {
+                vanished.extend(seen.is_partial().then(|| path.clone()));
                 seen.prefix.get_or_insert(Prefix::UNKNOWN);
             }
         }
@@ -86,8 +88,15 @@ impl SeenFiles {
             };
             self.waiting.insert(waiting.file.path.clone(), waiting);
         }
-        let is_partly_read = |path: &Vec<u8>| self.files.get(path).is_some_and(|seen| seen.is_partial());
-        before.into_keys().filter(is_partly_read).collect()
+        let given = |path: &Vec<u8>| self.files.get(path)?.prefix;
+        let has_rest = |file: &FoundFile| given(&file.path).is_some_and(|prefix| prefix.bytes < file.bytes);
+        vanished
+            .extend(before.into_values().filter(|waiting| has_rest(&waiting.file)).map(|waiting| waiting.file.path));
+        // If the job accepts the loss, later restores must not report it again.
+        for path in &vanished {
+            self.files.insert(path.clone(), Seen { fingerprint: None, prefix: Some(Prefix::UNKNOWN) });
+        }
+        vanished
     }
 
     /// The files to inspect after the listing at `now`, in order.
@@ -202,6 +211,8 @@ mod tests {
             seen.record(&seen.due(at(1))[0].file, prefix(2), Some(LAST_ROW_DELAY), at(1));
             assert!(seen.has_initial_input());
             assert_eq!(due(&mut seen, at(second), &[("a", 1), ("z", bytes)]), expected, "{second}");
+            let mut restored = SeenFiles { files: seen.files.clone(), ..SeenFiles::default() };
+            assert_eq!(restored.list(Vec::new(), at(11)), [b"z"]);
             assert_eq!(seen.list(Vec::new(), at(11)), [b"z"]);
         }
     }

@@ -73,8 +73,10 @@ fn tables_that_arrive_in_pieces_are_read_once() {
     let orders = Vec::from_iter((0..100).map(|id| Order { id }));
     let [avro, parquet] = ["avro", "parquet"].map(|name| directory.path().join(name));
     let (mut avro_bytes, mut parquet_bytes) = (Vec::new(), Vec::new());
-    AvroFile::default().serialize_all(&orders, &mut avro_bytes).unwrap();
-    Parquet::default().serialize_all(&orders, &mut parquet_bytes).unwrap();
+    let schema = r#"{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}"#;
+    AvroFile::new().with_schema(schema).unwrap().serialize_all(&orders, &mut avro_bytes).unwrap();
+    let schema = "message order { required int64 id; }";
+    Parquet::new().with_schema(schema).unwrap().serialize_all(&orders, &mut parquet_bytes).unwrap();
     for (source, path, bytes) in [
         (FileSource::new(&avro, AvroFile::<Order>::default()), &avro, avro_bytes),
         (FileSource::new(&parquet, Parquet::<Order>::default()), &parquet, parquet_bytes),

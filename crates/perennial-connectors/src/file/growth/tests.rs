@@ -18,7 +18,7 @@ struct Follower {
 impl Follower {
     fn new<T>(source: FileSource<T>) -> Self {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let form = Form { path: file.path().to_owned(), ..source.form };
+        let form = Form { path: file.path().to_owned(), is_watched: true, ..source.form };
         Self { form, file, given: Given::Nothing, splits: Vec::new() }
     }
 
