@@ -50,7 +50,8 @@ impl TwoPhaseSink<WrittenFile> for Committer {
 
         let mut client = CommitClient::new(&self.table, context);
         let table = client.open().map_err(IcebergError::for_task)?;
-        delete_scope::check(&self.table, &table, restored.is_some()).map_err(IcebergError::for_task)?;
+        let has_upserted = restored.is_some() && notes.first().is_none_or(|bytes| Progress::is_of_upserts(bytes));
+        delete_scope::check(&self.table, &table, has_upserted).map_err(IcebergError::for_task)?;
         let mut progress =
             state.as_ref().map_or_else(|| Progress::new(writer_id(context), &table), |state| state.moved_to(&table));
         progress.commit = match state {

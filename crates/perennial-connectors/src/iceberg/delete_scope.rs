@@ -6,9 +6,9 @@
 use super::IcebergTable;
 use super::error::IcebergError;
 use super::metadata::Metadata;
-use super::properties::{self, TABLE_WIDE_DELETES};
+use super::properties::{self, TABLE_WIDE_DELETES, UPSERT_ENABLED};
 
-/// A table property that commits set while they need no such deletes. Its table is also checked for jobs that have state.
+/// A table property that commits set while they need no such deletes. Its table is also checked for jobs that have upserted before.
 const MARKER: &str = "perennial.partitioned-deletes";
 
 /// Why a delete may miss the old row in the partition of its key. `None` also if the job does not fit the table, which its writers report.
@@ -25,10 +25,10 @@ pub(super) fn marker(table: &IcebergTable, metadata: &Metadata) -> Option<(Strin
     (table.has_upserts() && cause(table, metadata).is_none()).then(|| (MARKER.to_owned(), "true".to_owned()))
 }
 
-/// A job that `has_state` may be from a release up to 0.1.5, and continues with the table that it had.
-pub(super) fn check(table: &IcebergTable, metadata: &Metadata, has_state: bool) -> Result<(), IcebergError> {
+/// A job that `has_upserted` may be from a release up to 0.1.5, and continues with the table that it had.
+pub(super) fn check(table: &IcebergTable, metadata: &Metadata, has_upserted: bool) -> Result<(), IcebergError> {
     let is_allowed = table.declares_table_wide_deletes() || properties::allows_table_wide_deletes(metadata);
-    if !table.has_upserts() || is_allowed || has_state && !metadata.properties.contains_key(MARKER) {
+    if !table.has_upserts() || is_allowed || has_upserted && !metadata.properties.contains_key(MARKER) {
         return Ok(());
     }
     let Some(cause) = cause(table, metadata) else { return Ok(()) };
@@ -36,7 +36,7 @@ pub(super) fn check(table: &IcebergTable, metadata: &Metadata, has_state: bool) 
         "{cause}, so upserts need deletes that apply to the whole table. Spark's compaction option \
          `remove-dangling-deletes` can remove those, and old rows would return. Write to a table that is partitioned \
          only by columns of the key, or set '{TABLE_WIDE_DELETES}' = 'true' if this one is never compacted with that \
-         option"
+         option. To append the rows of an insert-only query, set '{UPSERT_ENABLED}' = 'false'"
     )))
 }
 
@@ -76,7 +76,7 @@ mod tests {
             (&[2], &allowed, [true, true]),
         ] {
             let metadata = metadata(sources, properties);
-            let passes = [false, true].map(|has_state| check(&table(), &metadata, has_state).is_ok());
+            let passes = [false, true].map(|has_upserted| check(&table(), &metadata, has_upserted).is_ok());
             assert_eq!(passes, expected, "{sources:?} {properties}");
             check(&table().with_property(TABLE_WIDE_DELETES, "true"), &metadata, false).unwrap();
             check(&table().with_upserts(false), &metadata, false).unwrap();

@@ -148,6 +148,10 @@ impl Progress {
         [&version.to_le_bytes()[..], &encoded(self)].concat()
     }
 
+    pub(super) fn is_of_upserts(state: &[u8]) -> bool {
+        state.starts_with(&UPSERTS_VERSION.to_le_bytes())
+    }
+
     pub(super) fn from_state(bytes: &[u8]) -> Option<Self> {
         let body = [VERSION, UPSERTS_VERSION].iter().find_map(|version| bytes.strip_prefix(&version.to_le_bytes()));
         decoded(body?).ok()
@@ -200,7 +204,9 @@ mod tests {
         let mut state = *b"\x01\0\0\0\x01\0\0\0w\x01\0\0\0d\x01\0\0\0t\x01\0\0\0u\x05\0\0\0\0\0\0\0\x01\0\0\0a\0\0\0\0";
         assert_eq!(progress(5, "a").to_state(false), state);
         assert_eq!(Progress::from_state(&state), Some(progress(5, "a")));
+        assert!(!Progress::is_of_upserts(&state));
         state[0] = 2;
+        assert!(Progress::is_of_upserts(&state));
         assert_eq!(progress(5, "a").to_state(true), state);
         assert_eq!(Progress::from_state(&state), Some(progress(5, "a")));
         state[0] = 3;

@@ -16,7 +16,7 @@ use super::partition::{PartitionField, PartitionSpec};
 use super::properties::{self, TABLE_WIDE_DELETES, UPSERT_ENABLED};
 use super::schema::{self, Field, Primitive, Schema, Type};
 use super::storage::{self, Storage};
-use super::vended::{self, REMOTE_SIGNING, Vended};
+use super::vended::{self, REMOTE_SIGNING, SSE_TYPE, Vended};
 use crate::http::client::parse_url;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -73,7 +73,7 @@ impl IcebergTable {
 
     /// Sets `warehouse`, `prefix`, `header.NAME`, `token`, `credential`, `scope`, `audience`, `resource`, `oauth2-server-uri`,
     /// `s3.endpoint`, `s3.path-style-access`, `s3.access-key-id`, `s3.secret-access-key`, `s3.session-token`, `s3.region` or
-    /// `client.region`, as in Iceberg's own clients. `s3.remote-signing-enabled` can only be `false`.
+    /// `client.region`, as in Iceberg's own clients. `s3.remote-signing-enabled` can only be `false`, and `s3.sse.type` only `none`.
     pub fn with_catalog_property(mut self, key: &str, value: &str) -> Self {
         self.catalog_properties.insert(key.to_owned(), value.to_owned());
         self
@@ -209,6 +209,7 @@ impl IcebergTable {
             CatalogKind::Rest { .. } => {}
         }
         let is_known = |key: &str, value: &str| match key {
+            SSE_TYPE => value.eq_ignore_ascii_case("none"),
             REMOTE_SIGNING => value.eq_ignore_ascii_case("false"),
             _ => catalog::is_property(key, value) || storage::PROPERTIES.contains(&key),
         };
@@ -270,7 +271,7 @@ impl IcebergTable {
         let layout = metadata.layout(metadata.current_schema_id, metadata.default_spec_id)?;
         self.check_location(&metadata.directory("data"))?;
         if let Some((key, remedy)) =
-            metadata.vended.refused().filter(|_| storage::is_in_s3(&metadata.directory("data")))
+            metadata.vended.refused(&self.catalog_properties).filter(|_| storage::is_in_s3(&metadata.directory("data")))
         {
             return Err(self
                 .name

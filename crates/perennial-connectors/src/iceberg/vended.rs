@@ -9,11 +9,16 @@ type Properties = BTreeMap<String, String>;
 
 /// The beginnings of the settings that do harm if they are ignored, whether a job or its catalog has them, and what to do instead.
 pub(super) const REFUSED: [(&str, &str); 2] = [
-    ("s3.sse.", "set the default encryption of the bucket instead"),
-    ("client.assume-role.", "give the TaskManagers that role, or let the catalog vend credentials"),
+    ("s3.sse.", "set the default encryption of the bucket instead, and 's3.sse.type' = 'none'"),
+    (ASSUME_ROLE, "give the TaskManagers that role, or let the catalog vend credentials"),
 ];
 
 pub(super) const REMOTE_SIGNING: &str = "s3.remote-signing-enabled";
+
+const ASSUME_ROLE: &str = "client.assume-role.";
+
+/// A job sets this to `none` to store files without the encryption that its catalog asks for.
+pub(super) const SSE_TYPE: &str = "s3.sse.type";
 
 const EXPIRES_AT_MS: &str = "s3.session-token-expires-at-ms";
 
@@ -43,10 +48,13 @@ impl Vended {
         self.layers().any(|layer| layer.contains_key(ACCESS_KEY))
     }
 
-    /// The first setting that is refused, and what to do instead.
-    pub(super) fn refused(&self) -> Option<(&str, &'static str)> {
+    /// The first setting that is refused, and what to do instead. `options` are those of the job.
+    pub(super) fn refused(&self, options: &Properties) -> Option<(&str, &'static str)> {
         let is_off = |value: &str| value.is_empty() || value.eq_ignore_ascii_case("none");
-        self.layers().flatten().filter(|(_, value)| !is_off(value)).find_map(|(key, _)| {
+        // Vended keys take the place of the role.
+        let is_met =
+            |key: &str| if key.starts_with(ASSUME_ROLE) { self.has_keys() } else { options.contains_key(SSE_TYPE) };
+        self.layers().flatten().filter(|(key, value)| !is_off(value) && !is_met(key)).find_map(|(key, _)| {
             REFUSED.iter().find(|(start, _)| key.starts_with(start)).map(|(_, remedy)| (key.as_str(), *remedy))
         })
     }
@@ -87,8 +95,17 @@ mod tests {
 
     #[test]
     fn encryption_and_remote_signing_are_noticed_unless_they_are_off() {
-        assert_eq!(vended(&[], &[("s3.sse.type", "kms")]).refused(), Some(("s3.sse.type", REFUSED[0].1)));
-        assert_eq!(vended(&[("s3.sse.type", "none"), ("s3.endpoint", "http://s3")], &[]).refused(), None);
+        assert_eq!(
+            vended(&[], &[("s3.sse.type", "kms")]).refused(&Properties::new()),
+            Some(("s3.sse.type", REFUSED[0].1))
+        );
+        assert_eq!(
+            vended(&[("s3.sse.type", "none"), ("s3.endpoint", "http://s3")], &[]).refused(&Properties::new()),
+            None
+        );
+        let declining: Properties = [(SSE_TYPE.to_owned(), "none".to_owned())].into();
+        assert_eq!(vended(&[(SSE_TYPE, "kms")], &[]).refused(&declining), None);
+        assert_eq!(vended(&[("client.assume-role.arn", "a")], &[(ACCESS_KEY, "id")]).refused(&Properties::new()), None);
         assert!(vended(&[(REMOTE_SIGNING, "true")], &[]).needs_remote_signing());
         assert!(!vended(&[(REMOTE_SIGNING, "true")], &[(ACCESS_KEY, "id")]).needs_remote_signing());
         assert!(!vended(&[(REMOTE_SIGNING, "false")], &[]).needs_remote_signing());

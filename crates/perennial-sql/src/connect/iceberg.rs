@@ -17,7 +17,8 @@ use crate::formats::NamedColumns;
 use crate::operators::upserts::Buffering;
 use crate::options::Options;
 use options::{
-    CATALOG_PROPERTIES, FIXED, OWN, REMOTE_SIGNING, TABLE_PROPERTIES, TABLE_WIDE_DELETES, UNSUPPORTED, UPSERT_ENABLED,
+    CATALOG_PROPERTIES, FIXED, OWN, REMOTE_SIGNING, SSE_TYPE, TABLE_PROPERTIES, TABLE_WIDE_DELETES, UNSUPPORTED,
+    UPSERT_ENABLED,
 };
 
 pub(super) const ICEBERG: ConnectorSpec = ConnectorSpec {
@@ -43,6 +44,9 @@ pub(crate) fn is_iceberg_table(table: &Table) -> bool {
 fn locate(table: &Table) -> Result<IcebergTable, SqlError> {
     let options = Options::new(table, "");
     options.flag("s3.path-style-access")?;
+    if options.text(SSE_TYPE).is_some_and(|value| !value.eq_ignore_ascii_case("none")) {
+        return Err(options.error(SSE_TYPE, "must be `none`").hint("set the default encryption of the bucket instead"));
+    }
     if options.flag(REMOTE_SIGNING)? {
         return Err(options.error(REMOTE_SIGNING, "must be `false`").hint("let the catalog vend credentials"));
     }

@@ -50,15 +50,21 @@ impl Warehouse {
         reader.read_exact(&mut sent).unwrap();
         let (status, body) = match method {
             "PUT" => self.upload(path, header("x-amz-security-token").parse().unwrap(), sent.len()),
-            "HEAD" => (200, " ".repeat(self.uploads.iter().rfind(|(own, ..)| own == path).unwrap().2)),
+            "GET" if path.starts_with("/bucket") => (200, self.list_data_file()),
             _ => {
                 self.commits.extend((method == "POST").then(|| header("authorization").to_owned()));
                 (200, self.load().to_string())
             }
         };
-        let head = "connection: close\r\netag: \"1\"\r\nlast-modified: Wed, 01 Jan 2020 00:00:00 GMT";
-        let shown = if method == "HEAD" { "" } else { &body };
-        write!(client, "HTTP/1.1 {status} -\r\n{head}\r\ncontent-length: {}\r\n\r\n{shown}", body.len()).unwrap();
+        let head = format!("HTTP/1.1 {status} -\r\nconnection: close\r\netag: \"1\"\r\ncontent-length: {}", body.len());
+        write!(client, "{head}\r\n\r\n{body}").unwrap();
+    }
+
+    /// The committer looks up the only data file.
+    fn list_data_file(&self) -> String {
+        let (path, _, bytes) = self.uploads.iter().rfind(|(path, ..)| path.ends_with(".parquet")).unwrap();
+        let (key, time) = (path.trim_start_matches("/bucket/"), "<LastModified>2020-01-01T00:00:00Z</LastModified>");
+        format!("<ListBucketResult><Contents><Key>{key}</Key><Size>{bytes}</Size>{time}</Contents></ListBucketResult>")
     }
 
     fn upload(&mut self, path: &str, token: u32, bytes: usize) -> (u16, String) {

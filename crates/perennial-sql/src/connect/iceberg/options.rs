@@ -13,6 +13,8 @@ pub(super) const UPSERT_ENABLED: &str = "write.upsert.enabled";
 
 pub(super) const TABLE_WIDE_DELETES: &str = "write.upsert.table-wide-deletes";
 
+pub(super) const SSE_TYPE: &str = "s3.sse.type";
+
 pub(super) const REMOTE_SIGNING: &str = "s3.remote-signing-enabled";
 
 pub(super) const OWN: &[OptionSpec] = &[
@@ -84,6 +86,7 @@ pub(super) const CATALOG_PROPERTIES: &[OptionSpec] = &[
     OptionSpec::new("s3.session-token", "", "The token that belongs to these keys, if they are temporary"),
     OptionSpec::new("client.region", "", "The S3 region for this table. Overrides the TaskManagers' `s3.region`"),
     OptionSpec::new("s3.region", "", "The same as `client.region`"),
+    OptionSpec::new(SSE_TYPE, "", "`none` declines a catalog's encryption settings, which are not supported"),
     OptionSpec::new(REMOTE_SIGNING, "", "`false` declines a catalog's remote signing, which is not supported"),
 ];
 
