@@ -19,9 +19,13 @@ pub(super) fn respelled<'m, 'j>(
 ) -> Result<Vec<(&'m str, Scanner<'j>)>, RowError> {
     let (mut keys, mut values) = (Vec::new(), Vec::new());
     object.items(b'}', |json| {
-        keys.push(json.string()?);
+        let key = json.string()?;
         json.colon()?;
-        values.push(*json);
+        // Candidates for columns that the query does not read may be ambiguous.
+        if is_similar(members, &key) || members.iter().any(|member| member.name == key) {
+            keys.push(key);
+            values.push(*json);
+        }
         json.skip()
     })?;
     let names = Vec::from_iter(members.iter().map(|member| member.name.as_str()));
