@@ -511,8 +511,8 @@
 
 # Restarts in a row that failed tasks may cause on a cluster; one more failure fails the job. A checkpoint in which a
 # source has advanced, 1 s or more after a restart, resets the count. Lost processes and machines do not count. The
-# default is 5 for a bounded SQL job without a checkpoint interval and without `restart-strategy` options, and 0 for a
-# Rust job without an interval and without a strategy. Deployments and other jobs have no limit.
+# default is 5 for a bounded SQL job without a checkpoint interval and without `restart-strategy` options. For such a
+# Rust job, bounded or not, it is 5 with a transactional sink, and else 0. Deployments and other jobs have no limit.
 # Takes a whole number.
 # restart-strategy.attempts-without-progress: ~
 

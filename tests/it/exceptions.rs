@@ -44,7 +44,9 @@ fn however_code_dies_its_cause_is_told_and_the_job_beside_it_does_not_notice() -
         ("overflow", "ExecutorFailed", &["(SIGABRT: ", "has overflowed its stack"]),
         ("allocate", "ExecutorFailed", &["(SIGABRT: ", "memory allocation of 4611686018427387904 bytes failed"]),
     ] {
-        let job = cluster.submit("failing", 1, &["--how", how])?;
+        // By default, a job with a transactional sink restarts.
+        let flags: &[&str] = if how == "commit" { &["-D", "restart-strategy.type=none"] } else { &[] };
+        let job = cluster.submit_with("failing", 1, flags, &["--how", how])?;
         cluster.wait_state(&job, "FAILED", LIMIT)?;
         let entries = history(&cluster, &job)?;
         let newest = entries.first().with_context(|| format!("{how}: nothing is remembered"))?;

@@ -21,7 +21,7 @@ fn history(cluster: &Cluster, asked: usize) -> Result<Vec<Value>> {
 #[ignore = "slow: real processes"]
 fn a_take_over_is_on_record_with_its_cause_and_phases() -> Result<()> {
     let mut cluster = cluster().jobmanagers(3).taskmanagers(2, 1).start()?;
-    let job = cluster.submit("idle", 2, &[])?;
+    let job = cluster.submit_with("idle", 2, &["-D", "execution.checkpointing.interval=0"], &[])?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     let first = history(&cluster, 0)?.first().cloned().context("a first leadership")?;
     let old = usize::try_from(first["leader"].as_u64().context("its leader")?)? - 1;

@@ -152,7 +152,7 @@ fn a_rescale_that_cannot_be_is_refused_and_one_without_slots_given_up() -> Resul
     judge(&mut cluster, &job, &out)?;
     refused(&cluster, &job.job, "2", 6, "is CANCELED")?;
 
-    let job = submit(&cluster, 1, &cluster.dir().join("without"), &[])?;
+    let job = submit(&cluster, 1, &cluster.dir().join("without"), &["-D", "execution.checkpointing.interval=0"])?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     refused(&cluster, &job.job, "2", 6, "execution.checkpointing.interval")
 }

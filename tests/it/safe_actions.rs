@@ -71,10 +71,10 @@ fn start(cluster: &Cluster, out: &str) -> Result<String> {
     Ok(job)
 }
 
-fn wait_state(cluster: &Cluster, job: &str, states: &[&str]) -> Result<()> {
+fn wait_state(cluster: &Cluster, job: &str, expected: &str) -> Result<()> {
     wait_for("the job's state", LIMIT + FINAL_COMMIT_TIMEOUT, || {
         let state = text_at(&cluster.rest(&format!("/jobs/{job}"))?, "/state")?;
-        ensure!(states.contains(&state.as_str()), "{state}");
+        ensure!(state == expected, "{state}");
         Ok(())
     })
 }
@@ -90,7 +90,7 @@ fn every_way_to_cancel_publishes_the_checkpointed_rows() -> Result<()> {
             "rest" => ensure!(cluster.request("PATCH", 0, &format!("/jobs/{job}?mode=cancel"), LIMIT)?.0 == 202),
             _ => _ = cluster.run_cli(&["sql", "--execute", &format!("STOP JOB '{job}'")])?,
         }
-        wait_state(&cluster, &job, &["CANCELED"])?;
+        wait_state(&cluster, &job, "CANCELED")?;
         ensure!((rows(&cluster, way, false)?, rows(&cluster, way, true)?) == (ROWS, 0), "{way}");
     }
     let retained = json(&cluster, &["savepoint", "list"])?;
@@ -101,19 +101,18 @@ fn every_way_to_cancel_publishes_the_checkpointed_rows() -> Result<()> {
 #[test]
 #[ignore = "slow: real processes"]
 fn the_next_leader_cancels_a_stuck_job_and_only_a_job_with_its_sink_restores_it() -> Result<()> {
-    let mut cluster = ClusterBuilder::new(binary()).jobmanagers(3).taskmanagers(1, 1).start()?;
+    // The TaskManager must not replace the paused executor before the deadline.
+    let builder = ClusterBuilder::new(binary()).config("heartbeat.timeout", "5 min");
+    let mut cluster = builder.jobmanagers(1).taskmanagers(1, 1).start()?;
     let (job, executors) = (start(&cluster, "out")?, cluster.executors());
     executors.iter().try_for_each(|pid| send_signal(*pid, Signal::STOP))?;
     let (leader, _) = cluster.leader(LIMIT)?;
     ensure!(cluster.request("PATCH", leader, &format!("/jobs/{job}?mode=cancel"), LIMIT)?.0 == 202);
     cluster.jobmanager(leader)?.kill()?;
     cluster.start_jobmanager(leader)?;
-    wait_state(&cluster, &job, &["CANCELLING", "CANCELED"])?;
-    for pid in executors {
-        // Its TaskManager may have ended it.
-        _ = send_signal(pid, Signal::KILL);
-    }
-    wait_state(&cluster, &job, &["CANCELED"])?;
+    wait_state(&cluster, &job, "CANCELLING")?;
+    executors.into_iter().try_for_each(|pid| send_signal(pid, Signal::KILL))?;
+    wait_state(&cluster, &job, "CANCELED")?;
     let retained = json(&cluster, &["savepoint", "list"])?;
     text_at(&retained, "/snapshots/0/uncommitted-sinks/0")?;
     ensure!(rows(&cluster, "out", false)? == 0);

@@ -178,7 +178,7 @@ fn a_savepoint_is_taken_though_the_leader_dies() -> Result<()> {
     std::fs::create_dir_all(&points)?;
     let mut cluster =
         cluster().jobmanagers(3).taskmanagers(1, 2).environment("PERENNIAL_CRASH_POINTS", &points).start()?;
-    let job = submit(&cluster, 2, &[], &cluster.dir().join("out"), None)?;
+    let job = submit(&cluster, 2, &["-D", "execution.checkpointing.interval=0"], &cluster.dir().join("out"), None)?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     let directory = savepoints.display().to_string();
     let mut paths = Vec::new();

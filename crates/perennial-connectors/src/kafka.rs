@@ -101,9 +101,11 @@ where
         env.fail(JobError::Operator { operator, problem: problem.to_string(), remedy });
     }
     let plan = plan.map(Arc::new).map_err(|problem| problem.to_string());
-    env.add_source("Kafka Source", move |_| {
+    let is_bounded = plan.as_ref().is_ok_and(|plan| plan.bounded);
+    let records = env.add_source("Kafka Source", move |_| {
         Ok::<_, UserError>(KafkaReader::new(plan.clone()?, schema.clone(), sort.clone()))
-    })
+    });
+    if is_bounded { records.declare_bounded() } else { records }
 }
 
 /// Sinks that write to topics of Apache Kafka.

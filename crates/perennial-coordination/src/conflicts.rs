@@ -29,8 +29,8 @@ pub enum Conflict {
     /// The consumer group's offsets may be ahead of the output.
     #[error(
         "job {job} has ended without a final commit, so its consumer group's offsets may be ahead of its output, and \
-         this job would skip those rows. To commit them, start from {location} (execution.state-recovery.path); to \
-         skip them, set {}=true",
+         this job would skip those rows. To commit them, start from {location} (execution.state-recovery.path). If \
+         a later job has done so, delete that snapshot with `perennial savepoint --dispose`. To skip them, set {}=true",
         STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key
     )]
     SkippedOutput {

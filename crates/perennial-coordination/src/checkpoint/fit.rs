@@ -145,8 +145,8 @@ pub enum CannotRestore {
     },
     /// The job lacks sinks whose transactions nobody else would commit.
     #[error(
-        "it may hold uncommitted rows of {}, which the job does not have. To commit them, end the old job with \
-         `perennial stop`, after restoring it if it has ended, and start from that savepoint; a deployment does so \
+        "it may hold uncommitted rows of {}, which the job lacks or writes without transactions. To commit them, end the \
+         old job with `perennial stop`, after restoring it if it has ended, and start from that savepoint; a deployment does so \
          itself once its old version runs. To drop them, set {}=true",
         named(sinks), STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key
     )]
@@ -423,15 +423,16 @@ fn check_pending_records(taken: &Taken<'_>, graph: &JobGraph) -> Result<(), Cann
     Ok(())
 }
 
-/// Refuses a job that lacks a sink whose transactions in this checkpoint may be uncommitted. To skip state is not to drop output.
+/// Refuses a job that has no transactional sink for transactions in this checkpoint that may be uncommitted. To skip state is not to drop output.
 pub fn check_output(taken: &Taken<'_>, graph: &JobGraph) -> Result<(), CannotRestore> {
     if is_committed(taken.metadata) {
         return Ok(());
     }
-    let pending = sinks_with_transactions(taken.metadata);
-    let mut removed = compare(taken, graph);
-    removed.retain(|fit| fit.wanted.is_none() && pending.iter().any(|sink| sink.id == fit.operator));
-    let sinks = Vec::from_iter(removed.into_iter().map(|fit| fit.uid));
+    let moves = Moves::new(taken.metadata, graph);
+    let committers = graph.vertices.iter().flat_map(|vertex| &vertex.operators).filter(|it| it.has_transactions());
+    let restored = Vec::from_iter(committers.filter_map(|sink| taken_as(taken.metadata, &moves, sink)));
+    let dropped = sinks_with_transactions(taken.metadata).into_iter().filter(|sink| !restored.contains(&sink.id));
+    let sinks = Vec::from_iter(dropped.map(|sink| sink.uid.clone()));
     if sinks.is_empty() { Ok(()) } else { Err(CannotRestore::DroppedOutput { sinks }) }
 }
 
@@ -623,18 +624,21 @@ mod tests {
     #[test]
     fn a_removed_sink_is_refused_if_its_transactions_may_be_uncommitted() {
         let (checkpoint, stop) = (SnapshotKind::Checkpoint, SnapshotKind::Suspend { drain: false });
-        for (state, kind, elements, successor, expected) in [
-            (TRANSACTIONS, checkpoint, 1, "other", "sink"),
-            (TRANSACTIONS, checkpoint, 1, "sink", ""),
-            (TRANSACTIONS, checkpoint, 0, "other", ""),
-            (TRANSACTIONS, stop, 1, "other", ""),
-            (REQUESTS, checkpoint, 1, "other", ""),
+        for (state, kind, elements, (successor, its_state), expected) in [
+            (TRANSACTIONS, checkpoint, 1, ("other", TRANSACTIONS), "sink"),
+            (TRANSACTIONS, checkpoint, 1, ("sink", TRANSACTIONS), ""),
+            (TRANSACTIONS, checkpoint, 1, ("sink", "buffer"), "sink"),
+            (TRANSACTIONS, checkpoint, 0, ("other", TRANSACTIONS), ""),
+            (TRANSACTIONS, stop, 1, ("other", TRANSACTIONS), ""),
+            (REQUESTS, checkpoint, 1, ("other", TRANSACTIONS), ""),
         ] {
+            let mut after = job(&[(successor, None)]);
+            after.vertices[0].operators[0].states = vec![StateLayout::opaque(its_state)];
             let mut before = job(&[("sink", None)]);
             before.vertices[0].operators[0].states = vec![StateLayout::opaque(state)];
             let mut metadata = CheckpointMetadata { kind, ..savepoint(&before, false) };
             metadata.vertices[0].subtasks[0].operators[0].list = vec![Vec::new(); elements];
-            let refusal = check_output(&Taken { metadata: &metadata, keyed: &[] }, &job(&[(successor, None)])).err();
+            let refusal = check_output(&Taken { metadata: &metadata, keyed: &[] }, &after).err();
             let expected =
                 (!expected.is_empty()).then(|| CannotRestore::DroppedOutput { sinks: vec![expected.to_owned()] });
             assert_eq!(refusal, expected, "{elements} {state} of {kind:?} for {successor}");

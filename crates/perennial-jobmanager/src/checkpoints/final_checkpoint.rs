@@ -60,10 +60,14 @@ pub(crate) fn pending_sinks(state: &StateReader, job: JobId) -> Result<Vec<Opera
     if has_finished || committed(state, job)?.is_some() { Ok(Vec::new()) } else { transactional_sinks(state, job) }
 }
 
-/// The newest checkpoint or savepoint that a job has taken itself.
+/// The newest checkpoint or savepoint that a job has taken or claimed. A savepoint that later checkpoints have followed does not count,
+/// even if those are deleted.
 pub(crate) fn newest_snapshot(state: &StateReader, job: JobId) -> Result<Option<CompletedCheckpoint>, ReadError> {
-    let restored = state.checkpoint_head(job)?.and_then(|head| head.restored).map(|from| from.checkpoint);
-    Ok(state.checkpoints(job)?.pop().filter(|newest| Some(newest.id) != restored))
+    let head = state.checkpoint_head(job)?.unwrap_or_default();
+    let restored = head.restored.map(|from| from.checkpoint);
+    // The end of the job may have aborted one more checkpoint.
+    let is_last = |savepoint: CheckpointId| Some(savepoint) != restored && savepoint.0 + 1 >= head.counter.0;
+    Ok(state.checkpoints(job)?.pop().filter(|newest| !newest.kind.is_savepoint() || is_last(newest.id)))
 }
 
 /// The snapshots whose output a later job has taken over: it has started from one, and has its own since or has finished.

@@ -1,8 +1,9 @@
 //! Finds the jobs in the metadata that a new job conflicts with. The rules are in `perennial_coordination::conflicts`.
 
 use perennial_coordination::conflicts::{Conflict, Program, skips_output, starts_at_group_offsets};
-use perennial_meta::ReadError;
+use perennial_meta::{JobHead, ReadError};
 use perennial_types::config::options::{PIPELINE_ALLOW_DUPLICATE, STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT};
+use perennial_types::{JobGraph, JobId};
 
 use super::Dispatcher;
 use crate::checkpoints::{self, final_checkpoint};
@@ -30,20 +31,39 @@ impl Dispatcher {
         {
             return Ok(None);
         }
-        let state = self.meta.state();
-        let (heads, continued) = (state.job_heads()?, final_checkpoint::continued_locations(&state)?);
-        for job in heads.iter().filter(|head| head.desired.ends(head.status)).map(|head| head.job) {
-            let Some(newest) = final_checkpoint::newest_snapshot(&state, job)? else { continue };
-            if continued.contains(&newest.location) || final_checkpoint::pending_sinks(&state, job)?.is_empty() {
-                continue;
-            }
-            // A checkpoint that cannot be read offers no way to commit its output.
-            if let Ok(newest) = checkpoints::stored(&self.settings.places, newest)
-                && skips_output(new.graph, &newest.metadata)
-            {
-                return Ok(Some(Conflict::SkippedOutput { job, location: newest.location }));
+        for head in self.meta.state().job_heads()?.iter().filter(|head| head.desired.ends(head.status)) {
+            if let Some(location) = self.skipped_snapshot(new.graph, head)? {
+                return Ok(Some(Conflict::SkippedOutput { job: head.job, location }));
             }
         }
         Ok(None)
+    }
+
+    /// Whether an ended job has to stay in the log, because the same job would skip its uncommitted output if it were submitted again.
+    pub(super) fn prevents_skipping(&self, job: JobId) -> Result<bool, ReadError> {
+        let state = self.meta.state();
+        let Some((head, record)) = state.job_head(job)?.zip(state.job(job)?) else { return Ok(false) };
+        Ok(starts_at_group_offsets(&record.graph) && self.skipped_snapshot(&record.graph, &head)?.is_some())
+    }
+
+    /// The location of an ended job's snapshot with output that `graph` would skip, unless a later job has restored or skipped it.
+    fn skipped_snapshot(&self, graph: &JobGraph, ended: &JobHead) -> Result<Option<String>, ReadError> {
+        let state = self.meta.state();
+        let Some(newest) = final_checkpoint::newest_snapshot(&state, ended.job)? else { return Ok(None) };
+        if final_checkpoint::pending_sinks(&state, ended.job)?.is_empty()
+            || final_checkpoint::continued_locations(&state)?.contains(&newest.location)
+        {
+            return Ok(None);
+        }
+        // A checkpoint that cannot be read offers no way to commit its output.
+        let stored = checkpoints::stored(&self.settings.places, newest).ok();
+        let Some(stored) = stored.filter(|stored| skips_output(graph, &stored.metadata)) else { return Ok(None) };
+        for later in state.job_heads()?.into_iter().filter(|head| head.submitted_ms > ended.submitted_ms) {
+            let has_run_afresh = state.checkpoint_head(later.job)?.is_some_and(|head| head.restored.is_none());
+            if has_run_afresh && state.job(later.job)?.is_some_and(|it| skips_output(&it.graph, &stored.metadata)) {
+                return Ok(None);
+            }
+        }
+        Ok(Some(stored.location))
     }
 }

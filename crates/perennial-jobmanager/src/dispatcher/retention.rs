@@ -68,7 +68,11 @@ async fn forget(dispatcher: &Dispatcher, ended: &mut Ended) {
         jobs.retain(|job| *job != pinned);
     }
     // A job whose executors are still being stopped is not forgotten yet.
-    let may_go = |job: &JobId| masters.get(*job).is_none() && !keeps_checkpoints(&meta.state(), *job);
+    let may_go = |job: &JobId| {
+        masters.get(*job).is_none()
+            && !keeps_checkpoints(&meta.state(), *job)
+            && !dispatcher.prevents_skipping(*job).unwrap_or(true)
+    };
     let jobs: Vec<JobId> = jobs.into_iter().filter(may_go).take(BATCH_MAX).collect();
     if jobs.is_empty() {
         return;

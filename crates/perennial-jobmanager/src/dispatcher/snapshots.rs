@@ -173,10 +173,28 @@ impl Dispatcher {
             return self.dispose_kept(location).await;
         }
         let refused = |reason: String| DisposeSavepointError::Refused { reason };
-        let this = Arc::clone(self);
-        perennial_base::spawn_blocking(move || this.delete_external(&location))
-            .await
-            .map_err(|panic| refused(panic.to_string()))?
+        let (this, path) = (Arc::clone(self), location.clone());
+        let deleting = perennial_base::spawn_blocking(move || this.delete_external(&path));
+        let deleted = deleting.await.map_err(|panic| refused(panic.to_string()))?;
+        if matches!(deleted, Ok(()) | Err(DisposeSavepointError::Missing { .. })) {
+            self.forget_uncommitted(&location).await?;
+        }
+        deleted
+    }
+
+    /// Forgets a deleted snapshot that had the uncommitted output of an ended job, so that no new job is refused for that output.
+    async fn forget_uncommitted(&self, location: &str) -> Result<(), Unavailable> {
+        let state = self.meta.state();
+        let ended = state.job_heads().map_err(unreadable)?.into_iter().filter(|it| it.status.is_globally_terminal());
+        for job in ended.map(|head| head.job) {
+            let newest = final_checkpoint::newest_snapshot(&state, job).map_err(unreadable)?;
+            if let Some(newest) = newest.filter(|newest| savepoint_at(&newest.location) == location)
+                && !final_checkpoint::pending_sinks(&state, job).map_err(unreadable)?.is_empty()
+            {
+                self.leadership.write(Command::DisposeCheckpoint { job, checkpoint: newest.id }).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Says which deployment needs the snapshot at a location, if one does.

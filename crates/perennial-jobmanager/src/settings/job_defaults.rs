@@ -40,7 +40,9 @@ pub(crate) fn apply(config: &BTreeMap<String, String>, graph: &mut JobGraph, ori
     }
     // Checkpoints turn on unlimited restarts, but a script that waits for the job must learn of its failure.
     if !graph.config.contains_key(options::PIPELINE_SQL_SCRIPT.key) {
-        graph.config.insert(LIMIT_KEY.to_owned(), 0.to_string());
+        // A transactional sink recovers from an outage by a restart.
+        let limit = if graph.has_transactions() { ATTEMPTS_WITHOUT_PROGRESS } else { "0" };
+        graph.config.insert(LIMIT_KEY.to_owned(), limit.to_owned());
     } else if graph.is_bounded() && !config.keys().any(|key| key.starts_with("restart-strategy.")) {
         graph.config.insert(LIMIT_KEY.to_owned(), ATTEMPTS_WITHOUT_PROGRESS.to_owned());
     }

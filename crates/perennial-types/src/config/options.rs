@@ -365,8 +365,8 @@ options! {
         "Restarts in a row that failed tasks may cause on a cluster; one more failure fails the job. A checkpoint \
          in which a source has advanced, 1 s or more after a restart, resets the count. Lost processes and machines do not \
          count. The default is 5 for a bounded SQL job without a checkpoint interval and without `restart-strategy` \
-         options, and 0 for a Rust job without an interval and without a strategy. Deployments and other jobs have \
-         no limit.";
+         options. For such a Rust job, bounded or not, it is 5 with a transactional sink, and else 0. Deployments and \
+         other jobs have no limit.";
     RESTART_FIXED_DELAY_ATTEMPTS: u32 = "restart-strategy.fixed-delay.attempts", "1",
         "Restarts allowed with `fixed-delay`; the next failure fails the job.";
     RESTART_FIXED_DELAY_DELAY: Duration = "restart-strategy.fixed-delay.delay", "1 s",
