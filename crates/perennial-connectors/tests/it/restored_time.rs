@@ -78,8 +78,8 @@ fn a_rescale_makes_no_row_of_a_backlog_late() {
         let counted: u64 = early.take().iter().map(|(_, count)| count).sum();
         let (late, env) = job(after);
         let second = TestJob::start_from(&savepoint, &env).unwrap();
-        // Each reader gets some of these, which close all earlier windows and none of their own.
-        (0..6).for_each(|file| put(directory.path(), &format!("end-{file}"), 10_000..10_001));
+        // These close all earlier windows and none of their own. Files go to readers by size, so smaller ones could all go to one.
+        (0..6).for_each(|file| put(directory.path(), &format!("end-{file}"), 10_000..10_099));
         await_count(&second, &late, (FILES * ROWS_PER_FILE) as u64 - counted);
     }
 }
