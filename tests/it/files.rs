@@ -109,12 +109,20 @@ impl Incoming {
 
     pub(crate) fn add(&mut self, count: u64) -> Result<()> {
         for _ in 0..count {
-            let first = self.files * Self::LINES;
-            let lines: String = (first..first + Self::LINES).map(|number| format!("{number}\n")).collect();
-            write_atomically(self.directory.join(format!("{:04}", self.files)), lines)?;
-            self.files += 1;
+            write_atomically(self.directory.join(format!("{:04}", self.files)), self.next_lines())?;
         }
         Ok(())
+    }
+
+    fn append_to_first(&mut self) -> Result<()> {
+        let mut file = fs::File::options().append(true).open(self.directory.join("0000"))?;
+        Ok(file.write_all(self.next_lines().as_bytes())?)
+    }
+
+    fn next_lines(&mut self) -> String {
+        let first = self.files * Self::LINES;
+        self.files += 1;
+        (first..first + Self::LINES).map(|number| format!("{number}\n")).collect()
     }
 
     /// Waits until so many lines are finished, and looks that each line is there once.
@@ -131,8 +139,8 @@ impl Incoming {
     }
 }
 
-/// Files appear while executors and leaders die, and later at another parallelism; each line of each is written once. What is written
-/// to a file later is not read.
+/// Files appear while executors and leaders die, and later at another parallelism; each line of each is written once. So is what is
+/// appended to a file later.
 #[test]
 #[ignore = "slow: real processes"]
 fn files_that_appear_are_read_once_whoever_dies() -> Result<()> {
@@ -151,7 +159,7 @@ fn files_that_appear_are_read_once_whoever_dies() -> Result<()> {
     incoming.add(3)?;
     let job = submit(&mut cluster, 2, &incoming.directory, &[])?;
     incoming.wait_copied(&out)?;
-    fs::write(incoming.directory.join("0000"), "999999\n".repeat(5000))?;
+    incoming.append_to_first()?;
     incoming.add(20)?;
     kill_an_executor(&cluster, &job, 1)?;
     incoming.add(20)?;
