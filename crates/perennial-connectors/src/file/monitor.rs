@@ -29,6 +29,8 @@ const THREAD_WAIT: Duration = Duration::from_secs(60);
 /// Objects in S3 that are inspected at once. Files on a disk are inspected in order, because one may hold back the others.
 const REQUESTS_MAX: usize = 16;
 
+const LOGGED_NAMES_MAX: usize = 10;
+
 /// Names in one element of the state.
 const NAMES_PER_ELEMENT: usize = 4096;
 
@@ -118,6 +120,15 @@ impl FileEnumerator {
     }
 
     fn on_listing(&mut self, files: Vec<FoundFile>) -> Result<(), UserError> {
+        let changed = self.seen.changed_without_prefix(&files);
+        if !changed.is_empty() {
+            let names = changed.iter().take(LOGGED_NAMES_MAX).map(|file| String::from_utf8_lossy(&file.path));
+            tracing::warn!(
+                "files that changed before the upgrade are not read again ({} in all): {}. Rename a file to have it read",
+                changed.len(),
+                Vec::from_iter(names).join(", ")
+            );
+        }
         let now = Instant::now();
         for path in self.seen.list(files, now) {
             self.on_lost_rows(&path, "was removed or renamed before its last rows were read. Put it back")?;

@@ -52,6 +52,15 @@ pub(super) struct SeenFiles {
 }
 
 impl SeenFiles {
+    /// The files with another size or time than when a release up to 0.1.5 read them. Their state cannot tell an edit from a copy.
+    pub(super) fn changed_without_prefix<'a>(&self, files: &'a [FoundFile]) -> Vec<&'a FoundFile> {
+        let has_changed = |file: &&FoundFile| {
+            let seen = self.files.get(&file.path).filter(|seen| seen.prefix.is_none());
+            seen.and_then(|seen| seen.fingerprint).is_some_and(|old| old != file.fingerprint)
+        };
+        if self.has_listed { Vec::new() } else { files.iter().filter(has_changed).collect() }
+    }
+
     /// Notes a listing. Returns the files that have disappeared while readers had only a part of them.
     pub(super) fn list(&mut self, files: Vec<FoundFile>, now: Instant) -> Vec<Vec<u8>> {
         let is_first = !std::mem::replace(&mut self.has_listed, true);
