@@ -67,7 +67,7 @@ mod tests {
             (None, in_tmp, temporary),
             (None, in_both, persistent),
             (Some(("io.tmp.dirs", "/tmp")), in_both, temporary),
-            (Some(("process.working-dir", "/work")), in_tmp, "/work/jobmanager-1"),
+            (Some(("process.working-dir", "/srv")), in_tmp, "/srv/jobmanager-1"),
             (Some(("jobmanager.data-dir", "/data")), in_tmp, "/data"),
         ] {
             let mut config = Configuration::new();

@@ -91,7 +91,7 @@ pub trait Source<T>: Send {
         false
     }
 
-    /// Describes the order of the splits that `snapshot` has just returned. Older releases ignore it.
+    /// Describes the order of the splits that `snapshot` has just returned.
     #[doc(hidden)]
     fn split_order(&self) -> Option<Vec<u8>> {
         None

@@ -8,7 +8,7 @@ use perennial_kafka::producer::{Extent, PreparedTransaction};
 /// A transaction that any process can commit.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub(super) struct KafkaTransaction {
-    /// None: nothing was written, and the sink waits for the checkpoint all the same.
+    /// None: nothing was written, and the sink waits for the checkpoint anyway.
     pub(super) written: Option<Written>,
 }
 

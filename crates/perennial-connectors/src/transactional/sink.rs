@@ -10,7 +10,7 @@ use crate::resumable::{Opening, ResumableSink, SinkState};
 use crate::start::Start;
 use crate::turn::{self, History};
 
-/// What a checkpoint has of one subtask, for all that go on from it.
+/// The state of one subtask in a checkpoint. Every subtask that resumes from that checkpoint gets it.
 #[derive(Debug, Clone, PartialEq, Eq, Record)]
 pub(crate) struct Memo {
     line: String,
