@@ -13,7 +13,7 @@ mod reader;
 mod record;
 mod writer;
 
-pub use format::{CsvFormat, Quotes, RowEnd};
+pub use format::{CsvFormat, CsvTable, Quotes, RowEnd};
 pub use head::CsvFile;
 #[cfg(feature = "csv")]
 pub use message::{Csv, CsvError};

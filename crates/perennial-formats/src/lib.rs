@@ -29,6 +29,7 @@ pub mod names;
 #[cfg(feature = "parquet")]
 mod parquet;
 mod partition;
+mod precision;
 #[cfg(feature = "protobuf")]
 mod protobuf;
 #[cfg(all(feature = "schema-registry", any(feature = "avro", feature = "protobuf")))]
@@ -49,13 +50,15 @@ pub use bytes::Bytes;
 #[cfg(feature = "csv")]
 pub use csv::{Csv, CsvError};
 #[doc(hidden)] // for the connectors of Perennial, which show some of them
-pub use csv::{CsvFile, CsvFormat, CsvReader, CsvRow, CsvRowError, CsvWriter, Quotes, RowEnd, write_row, write_row_as};
+pub use csv::{
+    CsvFile, CsvFormat, CsvReader, CsvRow, CsvRowError, CsvTable, CsvWriter, Quotes, RowEnd, write_row, write_row_as,
+};
 pub use dates::DateOrder;
 #[cfg(feature = "debezium")]
 #[doc(hidden)] // for Perennial's SQL
 pub use debezium::UnavailableValue;
 #[cfg(feature = "debezium")]
-pub use debezium::{Debezium, DebeziumOp, DebeziumSource, RowKind};
+pub use debezium::{Debezium, DebeziumOp, DebeziumSource, RowKind, TruncatedTable};
 pub use error::FormatError;
 #[doc(hidden)] // for the connectors of Perennial
 pub use file::{ColumnError, FileRecords, OpenFile, SeekRead, SkippedRecord};
@@ -70,9 +73,14 @@ pub use parquet::Parquet;
 #[doc(hidden)] // for the connectors of Perennial
 pub use partition::Partition;
 pub use perennial_types::TextRecord;
+#[doc(hidden)] // for the connectors of Perennial
+pub use precision::Precision;
 #[cfg(feature = "protobuf")]
 pub use protobuf::Protobuf;
 #[cfg(all(feature = "schema-registry", any(feature = "avro", feature = "protobuf")))]
 pub use registry::SchemaRegistry;
 pub use schema::{DeserializationSchema, SerializationSchema};
 pub use text::{NotUtf8, Text};
+#[cfg(any(feature = "avro", feature = "parquet"))]
+#[doc(hidden)] // for Perennial's SQL
+pub use value::Exact;

@@ -199,7 +199,7 @@ fn options_say_how_rows_are_written() {
     assert_eq!(read("prices.tsv", text.as_bytes(), source), Ok(expect));
     let error = read("prices.tsv", b"Name\tPrice\n", source).unwrap_err();
     assert!(
-        error.contains("/prices.tsv has no header with `unit_price`, `name`, `since`: it begins with \"Name\\tPrice\""),
+        error.contains("/prices.tsv has no column `unit_price`, `since` in its header \"Name\\tPrice\""),
         "{error}"
     );
     let quoted = |path: &Path| FileSource::<(String, u8)>::csv(path).with_quote(None);
@@ -215,6 +215,24 @@ fn options_say_how_rows_are_written() {
         let error = text_of(env(1).read_files(source).execute_and_collect().unwrap_err());
         assert!(error.contains(problem), "{error}");
     }
+}
+
+#[test]
+fn a_report_gives_the_rows_of_the_clean_file_to_any_number_of_subtasks() {
+    #[derive(Clone, Debug, PartialEq, PartialOrd, Record, CsvRow, serde::Deserialize)]
+    struct Note {
+        name: String,
+        count: Option<u8>,
+    }
+    let text = b"Name,\n,\nExported,today\nname, count\napple , 1\n,\n \" pear\", \nname, count\nplum, 3\n,,\n";
+    let expected = [(" pear", None), ("apple", Some(1)), ("plum", Some(3))];
+    let expected = Ok(Vec::from_iter(expected.map(|(name, count)| Note { name: name.to_owned(), count })));
+    assert_eq!(read("report.csv", text, |path| FileSource::csv(path).with_header()), expected);
+    let text = &text[b"Name,\n".len()..];
+    assert_eq!(
+        read("report.csv", text, |path| FileSource::new(path, perennial_formats::Csv::new().with_header())),
+        expected
+    );
 }
 
 /// `split` leaves the header in the first file alone, and so do exports that write it once.

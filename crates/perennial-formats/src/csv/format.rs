@@ -2,11 +2,14 @@
 
 use std::borrow::Cow;
 use std::error::Error;
+use std::fmt;
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
 
 use memchr::memchr;
 
-use super::CsvRowError;
 use super::head::DELIMITERS;
+use super::{CsvFile, CsvRowError};
 use crate::{DateOrder, FieldNames};
 
 /// What a CSV file is made of.
@@ -24,6 +27,10 @@ pub struct CsvFormat {
     pub null: Option<String>,
     /// Whether spaces around unquoted text are none of it.
     pub trim: bool,
+    /// Whether spaces and tabs around unquoted text are ignored, provided that quotes could protect them.
+    pub trims_padding: bool,
+    /// Whether a row of only delimiters and padding is skipped.
+    pub skips_blank_rows: bool,
     /// Whether numbers have a comma in front of their fraction.
     pub decimal_comma: bool,
     /// How dates with the year at the end are read. Without an order they are rejected.
@@ -39,7 +46,27 @@ pub struct CsvFormat {
     /// Whether a file needs a column for each of them.
     pub needs_all: bool,
     /// Whether a row can be read as a record.
-    pub fits: fn(&str, &CsvFormat) -> bool,
+    pub fits: fn(&str, &CsvFile) -> bool,
+    /// The columns that a header must have, if they are known only at run time. Replaces `names`.
+    pub table: Option<Arc<dyn CsvTable>>,
+}
+
+/// Columns that are known only at run time, and are read by the names in a header.
+pub trait CsvTable: Send + Sync + RefUnwindSafe {
+    /// The names of the columns.
+    fn names(&self) -> Vec<&str>;
+
+    /// Whether a row is valid below the header of this file.
+    fn fits(&self, row: &str, file: &CsvFile) -> bool;
+
+    /// Advice for a file that has none of the names.
+    fn hint(&self) -> String;
+}
+
+impl fmt::Debug for dyn CsvTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.names()).finish()
+    }
 }
 
 impl CsvFormat {
@@ -51,6 +78,8 @@ impl CsvFormat {
         comment: None,
         null: None,
         trim: false,
+        trims_padding: false,
+        skips_blank_rows: false,
         decimal_comma: false,
         date_order: None,
         escapes_formulas: false,
@@ -59,7 +88,33 @@ impl CsvFormat {
         group_names: |names| names.chunks(1).collect(),
         needs_all: true,
         fits: |_, _| true,
+        table: None,
     };
+
+    /// Reads files as people save them: with a header, blank rows, and spaces around fields.
+    pub fn expect_header(&mut self) {
+        (self.header, self.trims_padding, self.skips_blank_rows) = (true, true, true);
+    }
+
+    /// Whether an unquoted field starts or ends with padding that readers ignore.
+    #[inline]
+    pub(super) fn is_padded(&self, field: &[u8]) -> bool {
+        let is_padding = |byte: Option<&u8>| byte.is_some_and(|byte| self.is_padding(*byte));
+        self.trims_padding && (is_padding(field.first()) || is_padding(field.last())) && self.quote.is_some()
+    }
+
+    /// An unquoted field without the padding that readers ignore.
+    #[inline]
+    pub fn without_padding<'a>(&self, field: &'a str) -> &'a str {
+        let is_padding = |character: char| character.is_ascii() && self.is_padding(character as u8);
+        if self.is_padded(field.as_bytes()) { field.trim_matches(is_padding) } else { field }
+    }
+
+    /// Whether readers skip a row as blank. A writer keeps a row of empty fields by quoting one.
+    #[inline]
+    pub fn is_skipped(&self, row: &[u8]) -> bool {
+        self.skips_blank_rows && row.iter().all(|byte| *byte == self.delimiter || self.is_padding(*byte))
+    }
 
     /// Whether a byte may stand between a delimiter and a quote.
     pub fn is_padding(&self, byte: u8) -> bool {
@@ -173,6 +228,8 @@ pub(super) struct Columns {
     pub(super) count: usize,
     /// In the order of the record: the partition column's value, for a field that the row does not have.
     pub(super) partition: Vec<Option<String>>,
+    /// The header as it is written, if it names several fields.
+    pub(super) header: Option<String>,
 }
 
 /// Where a row ends of which some lines were read.

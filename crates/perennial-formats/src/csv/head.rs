@@ -7,7 +7,7 @@ use crate::aliases::best_names;
 use crate::names::{AmbiguousName, are_similar, match_columns};
 
 /// Rows in which a header is looked for: spreadsheets have titles and notes above it.
-const HEADER_ROWS_MAX: u32 = 20;
+const HEADER_ROWS_MAX: usize = 20;
 
 /// What fields are usually separated by. Where a header leaves no doubt, that counts and not what the job says.
 pub(super) const DELIMITERS: [u8; 4] = *b";,\t|";
@@ -19,8 +19,22 @@ pub struct CsvFile {
     pub(super) columns: Columns,
     partition: Partition,
     expected: Expected,
-    /// Rows in which the header was looked for, and what the first of them lacks.
-    no_header: (u32, String),
+    /// The rows that were searched for the header in vain.
+    above: Vec<String>,
+    /// Records so far.
+    records: usize,
+    /// Whether the last row is both a valid record and a copy of the header.
+    repeats_header: bool,
+}
+
+/// A row, taken apart as a header.
+struct Candidate {
+    delimiter: u8,
+    columns: Vec<String>,
+    /// The number of fields that have a column.
+    named: usize,
+    /// The fields that have neither a column nor a partition column.
+    missing: Vec<String>,
 }
 
 /// What the next row may be.
@@ -29,6 +43,8 @@ enum Expected {
     /// The line `sep=;`, with which Excel names the delimiter, or what comes behind it.
     Delimiter,
     Header,
+    /// A record, or the real header: the row that was taken for it names only one field, as a title may.
+    FullerHeader,
     Records,
 }
 
@@ -40,7 +56,9 @@ impl CsvFile {
             columns: Columns::default(),
             partition: Partition::default(),
             expected: Expected::Delimiter,
-            no_header: Default::default(),
+            above: Vec::new(),
+            records: 0,
+            repeats_header: false,
         }
     }
 
@@ -63,12 +81,27 @@ impl CsvFile {
 
     /// Whether a row is to be read as a record. What is wrong with the header is wrong with the whole file.
     pub fn has_record(&mut self, row: &[u8]) -> Result<bool, String> {
-        if self.format.is_comment(row) {
+        self.repeats_header = false;
+        if self.format.is_comment(row)
+            || self.expected != Expected::Records && !self.is_below_header(row)?
+            || self.format.is_skipped(row)
+        {
             return Ok(false);
         }
-        if self.expected == Expected::Records {
-            return Ok(true);
+        // Concatenated files repeat their header.
+        if let Some(header) = self.columns.header.as_ref().filter(|header| header.as_bytes() == row) {
+            if !self.fits(header) {
+                return Ok(false);
+            }
+            self.repeats_header = true;
         }
+        self.records = self.records.saturating_add(1);
+        Ok(true)
+    }
+
+    /// Searches one of the first rows for the header.
+    #[cold]
+    fn is_below_header(&mut self, row: &[u8]) -> Result<bool, String> {
         if self.expected == Expected::Delimiter {
             self.expected = Expected::Header;
             if let Some([delimiter]) = row.strip_prefix(b"sep=") {
@@ -76,25 +109,84 @@ impl CsvFile {
                 return Ok(false);
             }
         }
+        let has_header = self.expected == Expected::FullerHeader;
         if self.format.is_blank(row) {
-            return Ok(!self.format.header);
+            return Ok(has_header || !self.format.header);
         }
-        let text = String::from_utf8_lossy(row);
-        let ambiguous = |error| format!("has an ambiguous header: {error}");
-        let is_header = self.find_columns(&text).map_err(ambiguous)?
-            || self.format.header && self.take_columns(&text).map_err(ambiguous)?;
-        if is_header || !self.format.header {
-            self.expected = Expected::Records;
-            // A row with the names of all fields is a header, also where nobody has said so.
-            return Ok(!self.format.header && self.columns.of_fields.is_empty());
+        let row = String::from_utf8_lossy(row).into_owned();
+        let candidate = self.candidate(&row);
+        if has_header && candidate.named < 2 {
+            if self.records >= HEADER_ROWS_MAX {
+                self.expected = Expected::Records;
+            }
+            return Ok(true);
         }
-        self.no_header.0 += 1;
-        if self.no_header.0 == 1 {
-            let missing = self.format.names.join("`, `");
-            self.no_header.1 =
-                format!("has no header with `{missing}`: it begins with {:?}", String::from_utf8_lossy(row));
+        if has_header && self.records > 0 {
+            return Err(format!(
+                "has two possible headers: {row:?}, and an earlier row with the name of a field; remove the rows above \
+                 the header"
+            ));
         }
-        if self.no_header.0 == HEADER_ROWS_MAX { self.end().map(|()| false) } else { Ok(false) }
+        self.records = 0;
+        match self.columns_of(&candidate).map_err(|error| format!("has an ambiguous header: {error}"))? {
+            Some(columns) => self.take_header(row, &candidate, columns).map(|()| false),
+            None if self.format.header => {
+                self.above.push(row);
+                if self.above.len() < HEADER_ROWS_MAX { Ok(false) } else { self.end().map(|()| false) }
+            }
+            None => {
+                self.expected = Expected::Records;
+                Ok(true)
+            }
+        }
+    }
+
+    fn take_header(&mut self, row: String, candidate: &Candidate, columns: Columns) -> Result<(), String> {
+        // A row with the names of all fields is a header, also where nobody has said so.
+        if !self.format.header {
+            self.format.expect_header();
+        }
+        self.format.delimiter = candidate.delimiter;
+        self.columns = Columns { header: (candidate.named > 1).then_some(row), ..columns };
+        let may_be_title = candidate.named == 1 && !candidate.missing.is_empty();
+        self.expected = if may_be_title { Expected::FullerHeader } else { Expected::Records };
+        // A title or a note fills few columns, or has other types than a record.
+        let is_record = |row: &&String| {
+            let filled = texts(row, &self.format).unwrap_or_default().iter().filter(|text| !text.is_empty()).count();
+            filled > 1 && 2 * filled > self.columns.count && self.fits(row)
+        };
+        match self.above.iter().find(is_record) {
+            Some(row) => Err(format!(
+                "has a row above its header that could be a title or a record: {row:?}; remove it, or move it below \
+                 the header"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn fits(&self, row: &str) -> bool {
+        self.format.table.as_ref().map_or_else(|| (self.format.fits)(row, self), |table| table.fits(row, self))
+    }
+
+    /// Whether the last row is the file's first record.
+    #[inline]
+    pub fn is_first_record(&self) -> bool {
+        self.records == 1
+    }
+
+    /// Whether the rows so far decide how all others are read, so that a reader may seek to a later row.
+    pub fn is_settled(&self) -> bool {
+        self.expected == Expected::Records && self.records > 0
+    }
+
+    /// Fails if the last row may be either a record or a repeated header.
+    #[inline]
+    pub fn check_row(&self) -> Result<(), CsvRowError> {
+        if !self.repeats_header {
+            return Ok(());
+        }
+        let text = self.columns.names.first().cloned().unwrap_or_default();
+        Err(CsvRowError::Field { index: 1, text, problem: "the row repeats the header; remove it".to_owned() })
     }
 
     /// Whether the next row may be a header without names that the job knows.
@@ -102,10 +194,23 @@ impl CsvFile {
         self.expected != Expected::Records && self.format.header && self.format.names.is_empty()
     }
 
+    /// Whether there were rows, but no header among them.
+    pub fn lacks_header(&self) -> bool {
+        self.expected == Expected::Header && !self.above.is_empty()
+    }
+
     /// The file has ended: its header must have been found.
     pub fn end(&self) -> Result<(), String> {
-        let (rows, problem) = &self.no_header;
-        if self.expected == Expected::Header && *rows > 0 { Err(problem.clone()) } else { Ok(()) }
+        let Some(first) = self.above.first().filter(|_| self.lacks_header()) else { return Ok(()) };
+        let candidates = self.above.iter().map(|row| (row, self.candidate(row)));
+        // Of equals, the first counts.
+        let best = candidates.rev().max_by_key(|(_, candidate)| candidate.named);
+        if let Some((row, Candidate { missing, .. })) = best.filter(|(_, it)| it.named > 0 && !it.missing.is_empty()) {
+            return Err(format!("has no column `{}` in its header {row:?}", missing.join("`, `")));
+        }
+        let names = self.field_names(&[]).join("`, `");
+        let hint = self.format.table.as_ref().map(|table| format!("; {}", table.hint())).unwrap_or_default();
+        Err(format!("has no header with `{names}`: it begins with {first:?}{hint}"))
     }
 
     /// The names in the header, if the format has a header and no [`names`](CsvFormat::names).
@@ -116,42 +221,56 @@ impl CsvFile {
 
     /// Reads a record.
     pub fn read<T: CsvRow>(&self, row: &str) -> Result<T, CsvRowError> {
+        self.check_row()?;
         CsvReader::row(row, &self.format, &self.columns, T::read_row)
     }
 
-    /// Looks where the fields are that the record names. `false` if one is missing.
-    fn find_columns(&mut self, header: &str) -> Result<bool, AmbiguousName> {
-        for delimiter in [self.format.delimiter].into_iter().chain(DELIMITERS) {
-            let format = CsvFormat { delimiter, ..self.format.clone() };
-            let found = texts(header, &format).unwrap_or_default();
-            // A title or a record may repeat a name. Only in a header is that an error.
-            let has_column = |name: &str| found.iter().any(|column| column == name || are_similar(column, name));
-            if !self.names(&found).iter().all(|name| has_column(name) || self.is_in_partition(name)) {
-                continue;
+    /// Splits a row at the job's delimiter, or at a usual one that yields more names of fields.
+    fn candidate(&self, row: &str) -> Candidate {
+        let mut best = self.split(row, self.format.delimiter);
+        for delimiter in DELIMITERS {
+            if best.missing.is_empty() {
+                break;
             }
-            if let Some(columns) = self
-                .map_columns(&found)?
-                .filter(|columns| columns.absent.iter().all(|name| !format.needs_all && self.is_in_partition(name)))
-            {
-                self.format = format;
-                self.columns = columns;
-                return Ok(true);
+            let other = self.split(row, delimiter);
+            if other.missing.is_empty() || other.named > best.named.max(1) {
+                best = other;
             }
         }
-        Ok(false)
+        best
     }
 
-    /// Takes a row for the header that has not all the names. `false` if it needs them.
-    fn take_columns(&mut self, header: &str) -> Result<bool, AmbiguousName> {
-        let found = texts(header, &self.format).unwrap_or_default();
-        if self.format.names.is_empty() {
-            self.columns = Columns { count: found.len(), names: found, ..Columns::default() };
-        } else if !self.format.needs_all
-            && let Some(columns) = self.map_columns(&found)?
-        {
-            self.columns = columns;
+    fn split(&self, row: &str, delimiter: u8) -> Candidate {
+        let columns = texts(row, &CsvFormat { delimiter, ..self.format.clone() }).unwrap_or_default();
+        let names = self.field_names(&columns);
+        // A title or a record may repeat a name. Only in a header is that an error.
+        let has_column = |name: &&str| columns.iter().any(|column| column == *name || are_similar(column, name));
+        let (found, absent): (Vec<&str>, Vec<&str>) = names.into_iter().partition(has_column);
+        let missing = absent.into_iter().filter(|name| !self.is_in_partition(name)).map(str::to_owned).collect();
+        Candidate { delimiter, named: found.len(), missing, columns }
+    }
+
+    /// Where the fields are, if the candidate is the header.
+    fn columns_of(&self, candidate: &Candidate) -> Result<Option<Columns>, AmbiguousName> {
+        let (CsvFormat { header, needs_all, names, table, .. }, found) = (&self.format, &candidate.columns);
+        let may_lack_fields = *header && !needs_all;
+        if found.is_empty() || !candidate.missing.is_empty() && !may_lack_fields {
+            return Ok(None);
         }
-        Ok(!self.columns.names.is_empty())
+        if names.is_empty() {
+            let matches = table.as_ref().map(|table| match_columns(&table.names(), found)).transpose()?;
+            let is_header = *header && matches.iter().flatten().all(Option::is_some);
+            return Ok(is_header.then(|| Columns { count: found.len(), names: found.clone(), ..Columns::default() }));
+        }
+        let may_be_absent = |name: &&str| may_lack_fields || !needs_all && self.is_in_partition(name);
+        Ok(self.map_columns(found)?.filter(|columns| columns.absent.iter().all(may_be_absent)))
+    }
+
+    fn field_names(&self, header: &[String]) -> Vec<&str> {
+        match &self.format.table {
+            Some(table) => table.names(),
+            None => self.names(header),
+        }
     }
 
     /// The fields that have a column or a partition column. `None` if the row names no field.
@@ -233,6 +352,15 @@ mod tests {
     }
 
     #[test]
+    fn a_missing_column_is_named_with_the_row_that_is_most_like_a_header() {
+        let mut file = file(true, &["id", "name", "price"]);
+        for line in ["Price", "id;price", "7;1.5"] {
+            assert_eq!(file.has_record(line.as_bytes()), Ok(false), "{line}");
+        }
+        assert_eq!(file.end(), Err("has no column `name` in its header \"id;price\"".to_owned()));
+    }
+
+    #[test]
     fn an_ambiguous_header_is_refused_with_both_names() {
         let error = file(true, &["unit_price"]).has_record(b"id,UnitPrice,Unit price").unwrap_err();
         assert!(error.contains("the columns `UnitPrice` and `Unit price` both match"), "{error}");
@@ -243,6 +371,8 @@ mod tests {
         let mut named = file(false, &["name", "id"]);
         assert_eq!(named.has_record(b"id,name"), Ok(false));
         assert_eq!(named.has_record(b"id,name"), Ok(true), "only the first row is one");
+        assert!(named.read::<(String, String)>("id,name").is_err(), "but it may be a repeated header");
+        assert_eq!(named.has_record(b"7,pear"), Ok(true));
         assert_eq!(named.read::<(String, u8)>("7,pear"), Ok(("pear".to_owned(), 7)));
         assert_eq!(file(false, &["name", "id"]).has_record(b"pear,7"), Ok(true));
         assert_eq!(file(false, &[]).has_record(b"id,name"), Ok(true));

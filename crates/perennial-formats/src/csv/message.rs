@@ -66,9 +66,10 @@ impl<T> Csv<T> {
     /// request of HTTP, and not into messages of Kafka.
     ///
     /// Fields are found by these names, wherever they stand. Upper case, spaces and punctuation make no difference: `Unit price` is `unit_price`.
+    /// Titles above the header, blank rows, and spaces around unquoted fields are ignored.
     #[must_use]
     pub fn with_header(self) -> Self {
-        self.with(|format| format.header = true)
+        self.with(CsvFormat::expect_header)
     }
 
     /// This ASCII character stands between two fields, such as `b';'` or `b'\t'`.
@@ -151,8 +152,9 @@ impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for Csv<T> 
         }
         let message = message.strip_prefix("\u{feff}".as_bytes()).unwrap_or(message);
         let (whole, mut rest, before) = (text(message)?, message, out.len());
-        let names = if self.format.header { field_names::<T>() } else { &[] };
-        let mut file = CsvFile::of_message(CsvFormat { names, group_names: |_| fields::<T>(), ..self.format.clone() });
+        let mut file = CsvFile::of_message(
+            self.format.header.then(|| self.rows()).flatten().unwrap_or_else(|| self.format.clone()),
+        );
         let mut read = || -> Result<(), String> {
             while !rest.is_empty() {
                 let row = file.format.next_row(&mut rest, true).unwrap_or_default();
@@ -182,7 +184,7 @@ impl<T: DeserializeOwned + Clone + 'static> DeserializationSchema<T> for Csv<T> 
     }
 
     fn rows(&self) -> Option<CsvFormat> {
-        let fits = |row: &str, format: &CsvFormat| record::read::<T>(row, &CsvFile::new(format.clone())).is_ok();
+        let fits = |row: &str, file: &CsvFile| record::read::<T>(row, file).is_ok();
         Some(CsvFormat { names: field_names::<T>(), group_names: |_| fields::<T>(), fits, ..self.format.clone() })
     }
 

@@ -187,7 +187,7 @@ fn take_plain<'a>(format: &CsvFormat, rest: &mut Option<&'a str>) -> Option<&'a 
     if !format.is_plain() || Some(*first) == format.quote || format.is_padding(*first) {
         return None;
     }
-    Some(take_unquoted(format, row, rest))
+    Some(format.without_padding(take_unquoted(format, row, rest)))
 }
 
 #[inline]
@@ -205,7 +205,7 @@ fn next_field<'a>(format: &CsvFormat, rest: &mut Option<&'a str>) -> Result<Fiel
     let begin = row.as_bytes().iter().position(|byte| !format.is_padding(*byte)).unwrap_or(0);
     let Some(quote) = format.quote.filter(|quote| row.as_bytes().get(begin) == Some(quote)) else {
         let text = take_unquoted(format, row, rest);
-        let text = if format.trim { text.trim() } else { text };
+        let text = if format.trim { text.trim() } else { format.without_padding(text) };
         return Ok(Field { text: text.into(), is_quoted: false });
     };
     let is_padding = |character: char| character.is_ascii() && format.is_padding(character as u8);

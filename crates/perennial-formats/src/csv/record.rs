@@ -19,6 +19,7 @@ const CORRECTIONS_MAX: usize = 1000;
 
 /// Reads a row by the names of its columns, or in their order.
 pub(super) fn read<T: DeserializeOwned>(row: &str, file: &CsvFile) -> Result<T, Box<dyn Error + Send + Sync>> {
+    file.check_row()?;
     let mut respelled = BTreeMap::new();
     loop {
         let record = CsvReader::row(row, &file.format, &file.columns, |reader| {

@@ -57,7 +57,9 @@ impl<'a> CsvWriter<'a> {
         let has_special =
             field.iter().fold(false, |has, byte| special.iter().fold(has, |has, one| has | (one == byte)));
         let has_mark = || self.count == 1 && MARKS.iter().any(|mark| field.starts_with(mark));
-        has_special || quote.is_some() && (has_mark() || !self.format.is_plain() && self.is_changed_by_reader(field))
+        has_special
+            || self.format.is_padded(field)
+            || quote.is_some() && (has_mark() || !self.format.is_plain() && self.is_changed_by_reader(field))
     }
 
     /// Whether a reader with this format would trim the field or take it for null, unless it is quoted.
@@ -85,10 +87,12 @@ impl<'a> CsvWriter<'a> {
     }
 
     /// Ends the row, without a line break. `false` if it cannot be read back, because the format has no quotes.
-    pub(super) fn end(mut self) -> bool {
-        // An empty line would be no row.
-        if self.line.len() == self.start {
-            self.quote(self.start);
+    pub(super) fn end(self) -> bool {
+        // Readers would skip an empty line or a blank row.
+        let row = self.line.get(self.start..).unwrap_or_default();
+        if row.is_empty() || self.format.is_skipped(row) {
+            let Some(quote) = self.format.quote else { return false };
+            self.line.splice(self.start..self.start, [quote; 2]);
         }
         !self.lacks_quotes
     }

@@ -1,9 +1,11 @@
 //! `PARTITIONED BY` of files: directories such as `region=north/day=2026-03-29` hold the values that the files omit.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use percent_encoding::percent_decode_str;
+use perennial_formats::names::{AmbiguousName, match_columns};
 use perennial_sql_expr::{DataType, Field, Row, Value, Zone, text};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{ColumnKind, Table};
@@ -26,11 +28,18 @@ pub(super) enum PartitionError {
     Missing(PathBuf, Field),
     #[error("the value of the partition column `{}` in the path {} is not a valid {}", .1.name, .0.display(), .1.ty)]
     Invalid(PathBuf, Field),
+    #[error("the directories in the path {} are ambiguous: {}", .0.display(), .1)]
+    AmbiguousName(PathBuf, AmbiguousName),
     #[error(
         "the partition `{0:.60}…` is too long: the limit is {NAME_BYTES_MAX} bytes for each directory name, and \
          {PATH_BYTES_MAX} bytes for the whole partition path"
     )]
     TooLong(String),
+    #[error(
+        "the value {1} of the partition column `{0}` occurs twice in the session's time zone, so its directory would \
+         stand for another instant; set 'table.local-time-zone' to UTC, or partition by a TIMESTAMP"
+    )]
+    Ambiguous(String, String),
 }
 
 #[derive(Clone)]
@@ -66,25 +75,40 @@ impl Partitioning {
         Ok(Self { columns, default_name, zone: zone.clone() })
     }
 
-    /// The directory of a row, below the table's. Blank text counts as null, as in Flink.
+    /// The directory of a row, below the table's.
     pub(super) fn directory(&self, row: &Row) -> String {
         let mut path = String::new();
         for (column, field) in &self.columns {
-            let value = match row.get(*column) {
-                Value::Null => String::new(),
-                Value::Bool(value) => value.to_string(),
-                value => text::format(value, &field.ty, &self.zone),
-            };
             escape(&field.name, &mut path);
             path.push('=');
-            escape(if value.trim().is_empty() { &self.default_name } else { &value }, &mut path);
+            match row.get(*column) {
+                Value::Null => escape(&self.default_name, &mut path),
+                Value::Bool(value) => path.push_str(if *value { "true" } else { "false" }),
+                // Written plainly, readers would take these for null.
+                Value::String(value) if value.trim().is_empty() || self.means_null(value) => {
+                    value.bytes().for_each(|byte| _ = write!(path, "%{byte:02X}"));
+                }
+                value => escape(&text::format(value, &field.ty, &self.zone), &mut path),
+            }
             path.push('/');
         }
         path.pop();
         path
     }
 
-    pub(super) fn check_length(&self, row: &Row) -> Result<(), PartitionError> {
+    fn means_null(&self, text: &str) -> bool {
+        text == self.default_name || text == HIVE_DEFAULT_NAME
+    }
+
+    /// Refuses a row whose directory would not give its values back.
+    pub(super) fn check(&self, row: &Row) -> Result<(), PartitionError> {
+        for (column, field) in &self.columns {
+            if let (value @ Value::Timestamp(time), DataType::TimestampLtz(_)) = (row.get(*column), &field.ty)
+                && self.zone.to_instant(self.zone.to_local(time.millis)) != time.millis
+            {
+                return Err(PartitionError::Ambiguous(field.name.clone(), text::format(value, &field.ty, &self.zone)));
+            }
+        }
         let path = self.directory(row);
         let fits = path.len() <= PATH_BYTES_MAX && path.split('/').all(|name| name.len() <= NAME_BYTES_MAX);
         if fits { Ok(()) } else { Err(PartitionError::TooLong(path)) }
@@ -94,16 +118,27 @@ impl Partitioning {
     pub(super) fn values(&self, file: &Path) -> Result<Vec<(usize, Value)>, PartitionError> {
         // A `%` that was never meant as an escape stays as it is.
         let decode = |text: &str| percent_decode_str(text).decode_utf8().unwrap_or(text.into()).into_owned();
-        let value = |field: &Field| {
-            let mut directories = file.iter().rev().skip(1).filter_map(|name| name.to_str()?.split_once('='));
-            match directories.find(|(name, _)| decode(name) == field.name).map(|(_, value)| decode(value)) {
-                None => Err(PartitionError::Missing(file.to_owned(), field.clone())),
-                Some(value) if value == self.default_name || value == HIVE_DEFAULT_NAME => Ok(Value::Null),
-                Some(value) => text::parse(&value, &field.ty, &self.zone)
-                    .ok_or_else(|| PartitionError::Invalid(file.to_owned(), field.clone())),
-            }
+        let mut escaped_default = String::new();
+        escape(&self.default_name, &mut escaped_default);
+        let directories = file.parent().into_iter().flatten().filter_map(|name| name.to_str()?.split_once('='));
+        let directories = BTreeMap::from_iter(directories.map(|(name, value)| (decode(name), value)));
+        let names = Vec::from_iter(self.columns.iter().map(|(_, field)| &field.name));
+        let matches = match_columns(&names, &Vec::from_iter(directories.keys()))
+            .map_err(|error| PartitionError::AmbiguousName(file.to_owned(), error))?;
+        let value = |field: &Field, directory: Option<usize>| match directory
+            .and_then(|index| directories.values().nth(index))
+            .copied()
+        {
+            None => Err(PartitionError::Missing(file.to_owned(), field.clone())),
+            Some(value) if self.means_null(value) || value == escaped_default => Ok(Value::Null),
+            Some(value) => text::parse(&decode(value), &field.ty, &self.zone)
+                .ok_or_else(|| PartitionError::Invalid(file.to_owned(), field.clone())),
         };
-        self.columns.iter().map(|(column, field)| Ok((*column, value(field)?))).collect()
+        self.columns
+            .iter()
+            .zip(matches)
+            .map(|((column, field), directory)| Ok((*column, value(field, directory)?)))
+            .collect()
     }
 }
 

@@ -34,8 +34,13 @@ pub(super) const SPEC: FormatSpec = FormatSpec {
 
 const DELIMITER: OptionSpec =
     OptionSpec::new("field-delimiter", ",", r"One ASCII character, or an escape such as `\t` or `\u0001`.");
-const HEADER: OptionSpec =
-    OptionSpec::new("header", "false", "Each file starts with a header, and columns are read by name. Not in Flink.");
+const HEADER: OptionSpec = OptionSpec::new(
+    "header",
+    "false",
+    "Each file has a header within its first 20 rows, and columns are read by name. The header's delimiter counts, and \
+     titles above it and spaces around unquoted fields are ignored. Unless this is set to either value, a row of \
+     column names is an error. Not in Flink.",
+);
 const SKIP_FIRST: OptionSpec = OptionSpec::new(
     "ignore-first-line",
     "false",
@@ -53,7 +58,8 @@ const COMMENTS: OptionSpec = OptionSpec::new("allow-comments", "false", "Skips l
 const SKIP_BLANK: OptionSpec = OptionSpec::new(
     "ignore-blank-rows",
     "false",
-    "Skips rows without text in any field, as spreadsheets save empty rows. Not in Flink.",
+    "Skips rows without text in any field, as spreadsheets save empty rows. Below a header, rows of only \
+     delimiters are skipped unless this is set to `false`. Not in Flink.",
 );
 const ELEMENT_DELIMITER: OptionSpec =
     OptionSpec::new("array-element-delimiter", ";", "Separates the elements of an `ARRAY` and the fields of a `ROW`.");
@@ -104,8 +110,18 @@ impl Dialect {
         let element_delimiter = options
             .parse(ELEMENT_DELIMITER.key, "at least one character", |text| (!text.is_empty()).then_some(text))?;
         Ok(Self {
-            // With `fits`, the file source would guess whether a file has the declared header.
-            format: CsvFormat { delimiter, quote, escape, comment, header, fits: |_, _| false, ..CsvFormat::RFC_4180 },
+            format: CsvFormat {
+                delimiter,
+                quote,
+                escape,
+                comment,
+                header,
+                trims_padding: options.flag(HEADER.key)?,
+                skips_blank_rows: header && options.get(SKIP_BLANK.key)? != Some(false),
+                // With `fits`, the file source would guess whether a file has the declared header.
+                fits: |_, _| false,
+                ..CsvFormat::RFC_4180
+            },
             null: options.text(NULL.key).map(str::to_owned),
             element_delimiter: element_delimiter.unwrap_or(ELEMENT_DELIMITER.default).to_owned(),
             prefix: format.prefix.clone(),

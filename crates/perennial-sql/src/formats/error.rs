@@ -12,8 +12,8 @@ const EXCERPT_CHARS: usize = 60;
 pub(super) enum Problem {
     #[error("`{found}` is not a valid {expected}")]
     Invalid { found: String, expected: String },
-    #[error("invalid JSON at byte {offset}: expected {expected}")]
-    Syntax { offset: usize, expected: &'static str },
+    #[error("invalid JSON at byte {offset}: expected {expected}, found {found}")]
+    Syntax { offset: usize, expected: &'static str, found: String },
     #[error("byte {0} is not valid UTF-8; convert the input to UTF-8, or set 'source.charset' for files")]
     NotUtf8(usize),
     #[error("the field is missing")]
@@ -28,18 +28,26 @@ pub(super) enum Problem {
     Quote,
     #[error("the row contains the column names instead of data")]
     Header,
-    #[error("the header has no column `{name}`, only `{found}`")]
-    NotInHeader { name: String, found: String },
+    #[error("a row of only nulls would be blank, and blank rows below a header are skipped")]
+    BlankRow,
     #[error("none of the file's columns (`{0}`) is in the table")]
     NoColumn(String),
     #[error("the value `{0}` contains a delimiter or a line break, so the written CSV could not be read back")]
     Delimiter(String),
+    #[error("the value `{0}` would be read as null")]
+    NullLiteral(String),
+    #[error("an array of one empty element would be read as an empty array; use the format `json`")]
+    EmptyElement,
+    #[error("a line cannot end with a carriage return; use the format `csv` or `json`")]
+    CarriageReturn,
     #[error("a map has a null key")]
     NullKey,
     #[error("the format `raw` cannot write null into a file")]
     RawNull,
     #[error("the Debezium change has no `{0}` field")]
     Incomplete(&'static str),
+    #[error("the before image of a Debezium deletion lacks the table's primary key")]
+    KeylessDeletion,
 }
 
 /// Boxed, so that results on the hot path stay small.
@@ -74,6 +82,15 @@ impl RowError {
 
     pub(super) fn has_hint(&self) -> bool {
         self.0.hint.is_some()
+    }
+
+    pub(super) fn is_header(&self) -> bool {
+        matches!(self.0.problem, Problem::Header)
+    }
+
+    /// Whether the database has left values out of a change, which may be those of a good row.
+    pub(super) fn lacks_values(&self) -> bool {
+        matches!(self.0.problem, Problem::Incomplete("before") | Problem::Unavailable(_))
     }
 
     pub(super) fn is_syntax(&self) -> bool {

@@ -3,7 +3,6 @@
 mod decode;
 mod encode;
 mod scanner;
-mod spelling;
 
 pub(super) use self::scanner::KeyPattern;
 

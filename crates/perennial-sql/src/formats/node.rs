@@ -2,9 +2,11 @@
 
 use std::fmt;
 
+use perennial_formats::names::{may_match_key, respelled_keys};
 use perennial_sql_expr::{DataType, Value};
 use perennial_sql_planner::physical::Usage;
 
+use super::error::{Problem, RowError};
 use super::json::KeyPattern;
 
 #[derive(Clone, Debug)]
@@ -12,6 +14,8 @@ use super::json::KeyPattern;
 pub(super) enum Node {
     /// Skipped, and read as null.
     Unused,
+    /// Skipped, and read as true unless it is null.
+    Presence,
     Scalar(DataType),
     Array(Box<Node>),
     /// Also a multiset, whose values are counts.
@@ -54,7 +58,7 @@ impl Node {
 impl fmt::Display for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unused => f.write_str("NULL"),
+            Self::Unused | Self::Presence => f.write_str("NULL"),
             Self::Scalar(ty) => ty.fmt(f),
             Self::Array(_) => f.write_str("ARRAY"),
             Self::Map(..) => f.write_str("MAP"),
@@ -83,6 +87,23 @@ impl Member {
 pub(super) fn find<'m>(members: &'m [Member], name: &str, next: usize) -> Option<(usize, &'m Member)> {
     let all = members.iter().enumerate();
     all.clone().skip(next).chain(all.take(next)).find(|(_, member)| member.name == name)
+}
+
+/// Whether an unknown key may belong to a column that the query reads. Many tables declare only some keys, and must not pay for more.
+#[inline]
+pub(super) fn is_similar(members: &[Member], key: &str) -> bool {
+    members.iter().any(|member| member.is_used() && may_match_key(&member.name, key))
+}
+
+/// The members whose keys differ from their names in letter case or punctuation: the index of each, and that of its key.
+pub(super) fn respelled(members: &[Member], keys: &[impl AsRef<str>]) -> Result<Vec<(usize, usize)>, RowError> {
+    // Candidates for columns that the query does not read may be ambiguous.
+    let keys = keys.iter().map(AsRef::as_ref).enumerate();
+    let (indexes, keys): (Vec<usize>, Vec<&str>) =
+        keys.filter(|(_, key)| is_similar(members, key) || find(members, key, 0).is_some()).unzip();
+    let names = Vec::from_iter(members.iter().map(|member| member.name.as_str()));
+    let matches = respelled_keys(&names, &keys).map_err(Problem::Ambiguous)?;
+    Ok(matches.into_iter().filter_map(|(name, key)| Some((find(members, name, 0)?.0, *indexes.get(key)?))).collect())
 }
 
 /// Spare capacity lets a source append the table's other columns without reallocating.

@@ -58,10 +58,11 @@ fn read(table: &Table, transport: Transport, usage: &[Usage], mut input: &[u8]) 
     if let Some(mut file) = reader.rows().filter(|_| transport == Files).map(CsvFile::new) {
         while !input.is_empty() {
             let row = file.format.next_row(&mut input, true).unwrap();
-            if file.has_record(row).unwrap() {
+            if file.has_record(row).map_err(|problem| FormatError::BadRecord(problem.into()))? {
                 reader.deserialize_row(row, &file, &mut rows)?;
             }
         }
+        file.end().map_err(|problem| FormatError::BadRecord(problem.into()))?;
     }
     let framing = if transport == Files { reader.framing() } else { Framing::LengthPrefixed };
     while let Some(message) = framing.next(&mut input, true)? {
@@ -101,6 +102,26 @@ fn invalid_declarations_are_refused() {
         ("parquet utc-timezone=false", Files, T::Int, "parquet.utc-timezone"),
         ("avro-confluent", Files, T::Int, "only for messages"),
         ("avro-confluent", Messages, T::Int, "avro-confluent.url"),
+        ("avro-confluent url=http://a:1,b:2", Messages, T::Int, "address 2 of the schema registry"),
+        (
+            "avro-confluent url=http://a properties.ssl.trustore.location=x",
+            Messages,
+            T::Int,
+            "`ssl.truststore.location`",
+        ),
+        ("avro-confluent url=http://a bearer-auth.credentials-source=OAUTHBEARER", Messages, T::Int, "STATIC_TOKEN"),
+        (
+            "avro-confluent url=http://a bearer-auth.credentials-source=STATIC_TOKEN",
+            Messages,
+            T::Int,
+            "bearer-auth.token",
+        ),
+        (
+            "avro-confluent url=http://a bearer-auth.token=t properties.schema.registry.basic.auth.user.info=a:b",
+            Messages,
+            T::Int,
+            "cannot be combined",
+        ),
         ("avro encoding=json", Messages, T::Int, "avro.encoding"),
         ("avro schema={", Messages, T::Int, "not a valid schema"),
         ("json", Files, T::Array(T::Multiset(T::Int.into()).into()), "must be strings"),

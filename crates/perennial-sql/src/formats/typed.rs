@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use perennial_formats::dynamic::{TableFile, Value as Input};
-use perennial_formats::names::match_columns;
+use perennial_formats::names::{match_columns, may_match_key};
 use perennial_formats::{ColumnError, FileRecords, FormatError};
 use perennial_sql_expr::{DataType, Row, Timestamp, Value};
 
@@ -81,6 +81,7 @@ impl Converter {
         if let Input::Fields(fields) = &input
             && !self.members.is_empty()
             && fields.iter().all(|(name, _)| node::find(&self.members, name, 0).is_none())
+            && !fields.iter().any(|(name, _)| self.members.iter().any(|member| may_match_key(&member.name, name)))
         {
             let names: Vec<&str> = fields.iter().map(|(name, _)| &**name).collect();
             return Err(Problem::NoColumn(excerpt(&names.join(", "))).into());
@@ -96,24 +97,49 @@ impl Converter {
         }
     }
 
-    fn fields(&self, fields: Fields<'_>, members: &[Member], capacity: usize) -> Result<Vec<Value>, RowError> {
+    fn fields(&self, mut fields: Fields<'_>, members: &[Member], capacity: usize) -> Result<Vec<Value>, RowError> {
         let mut values = node::nulls(members.len(), capacity);
-        let mut next = 0;
-        for (name, input) in fields {
-            if let Some((index, member)) = node::find(members, &name, next)
+        let (mut next, mut found) = (0, 0);
+        for (name, input) in &mut fields {
+            if let Some((index, member)) = node::find(members, name, next)
                 && let Some(slot) = values.get_mut(index)
             {
-                *slot = self.value(input, &member.node).map_err(|error| error.within(&name))?;
-                next = index + 1;
+                *slot = self
+                    .value(std::mem::replace(input, Input::Null), &member.node)
+                    .map_err(|error| error.within(name))?;
+                (next, found) = (index + 1, found + 1);
             }
         }
+        if found < members.len().min(fields.len()) {
+            self.fill_respelled(fields, members, &mut values)?;
+        }
         Ok(values)
+    }
+
+    /// Reads the fields whose names differ from those of their members.
+    #[inline(never)]
+    fn fill_respelled(&self, mut fields: Fields<'_>, members: &[Member], values: &mut [Value]) -> Result<(), RowError> {
+        if !fields.iter().any(|(name, _)| node::find(members, name, 0).is_none() && node::is_similar(members, name)) {
+            return Ok(());
+        }
+        let matches = node::respelled(members, &Vec::from_iter(fields.iter().map(|(name, _)| name)))?;
+        for (index, field) in matches {
+            if let (Some(member), Some(slot), Some((name, input))) =
+                (members.get(index), values.get_mut(index), fields.get_mut(field))
+            {
+                *slot = self
+                    .value(std::mem::replace(input, Input::Null), &member.node)
+                    .map_err(|error| error.within(name))?;
+            }
+        }
+        Ok(())
     }
 
     fn value(&self, input: Input<'_>, node: &Node) -> Result<Value, RowError> {
         match (input, node) {
             (Input::Null, _) | (_, Node::Unused) => Ok(Value::Null),
             (Input::Branch { value, .. }, _) => self.value(*value, node),
+            (_, Node::Presence) => Ok(Value::Bool(true)),
             (Input::Fields(fields), Node::Row(members)) => self.fields(fields, members, 0).map(Value::List),
             (Input::List(items), Node::Array(element)) => {
                 items.into_iter().map(|item| self.value(item, element)).collect::<Result<_, _>>().map(Value::List)

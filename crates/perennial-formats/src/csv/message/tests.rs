@@ -44,6 +44,45 @@ fn a_header_says_where_fields_are() {
 }
 
 #[test]
+fn titles_blank_rows_and_padding_around_a_header_are_ignored() {
+    let expected = Ok(vec![order(1, "pear", None), order(2, " red ", None)]);
+    for message in [
+        "Orders,\n,\nid, product\n1, pear \n, \n2, \" red \"\n,,,\n",
+        "Exported,2026-03-01\nid;product\n1;pear\n;\n2;\" red \"",
+        "Product,all\n,\nid,product\n1,pear\n2,\" red \"",
+        "id,product\n1,pear\nid,product\n2,\" red \"",
+    ] {
+        assert_eq!(read(Csv::new().with_header(), message.as_bytes()), expected, "{message}");
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct Address {
+    name: Option<String>,
+    city: Option<String>,
+}
+
+#[test]
+fn rows_that_may_or_may_not_be_records_are_refused() {
+    for (message, cause) in [
+        ("ann,Oslo\nname,city\nbob,Rome", "could be a title or a record: \"ann,Oslo\""),
+        ("name,city\nann,Oslo\nname,city", "line 3: field 1 `name`: the row repeats the header"),
+        ("City\nof March\nname,city\nann,Oslo", "two possible headers"),
+    ] {
+        let error = read(Csv::<Address>::new().with_header(), message.as_bytes()).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn empty_and_padded_fields_below_a_header_are_read_back() {
+    let records = [None, Some(" a\t"), Some(" ")].map(|name| Address { name: name.map(str::to_owned), city: None });
+    let text = written(Csv::new().with_header(), &records).unwrap();
+    assert_eq!(text, "name,city\n\"\",\n\" a\t\",\n\" \",\n");
+    assert_eq!(read(Csv::new().with_header(), text.as_bytes()), Ok(records.to_vec()));
+}
+
+#[test]
 fn a_format_says_how_rows_are_written() {
     let format =
         Csv::new().with_delimiter(b';').with_quote(b'\'').with_comment(b'#').with_null("NULL").with_trimmed_fields();

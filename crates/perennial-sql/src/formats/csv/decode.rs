@@ -1,14 +1,15 @@
 //! Reads the fields of CSV into values.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use perennial_formats::names::match_columns;
-use perennial_formats::{ColumnError, CsvFile, CsvFormat, FormatError};
+use perennial_formats::{ColumnError, CsvFile, CsvFormat, CsvTable, FormatError};
 use perennial_sql_expr::{DataType, Row, Value};
 use perennial_sql_planner::SqlError;
 
 use super::{DELIMITER, Dialect, HEADER, NULL, SKIP_BLANK, SKIP_FIRST};
-use crate::formats::error::{Problem, RowError, excerpt, utf8};
+use crate::formats::error::{Problem, RowError, utf8};
 use crate::formats::node::{self, Member, Node};
 use crate::formats::{Format, NulledFields, Transport, scalar};
 
@@ -21,8 +22,10 @@ pub(in crate::formats) struct Decoder {
     pub(in crate::formats) nulled: Option<NulledFields>,
     is_by_name: bool,
     skips_blank_rows: bool,
-    /// Whether a header that was not declared is an error. Among strings alone, it is a valid row.
+    /// Whether a header that was not declared is an error.
     rejects_header: bool,
+    /// The same below the first row. In a single string column, the column's name is an ordinary value there.
+    rejects_later_header: bool,
     /// The header that `targets` was made for.
     header: Vec<String>,
     /// For each field of a row, the index of its member.
@@ -33,20 +36,26 @@ impl Decoder {
     pub(in crate::formats) fn new(format: &Format<'_>, members: Vec<Member>) -> Result<Self, SqlError> {
         let dialect = Dialect::new(format)?;
         let is_typed = format.columns.iter().any(|(_, column)| column.ty != DataType::String);
-        Ok(Self {
+        let has_header: Option<bool> = format.options.get(HEADER.key)?;
+        let rejects_header = has_header.is_none() && !format.skips_bad_rows && format.transport == Transport::Files;
+        let mut decoder = Self {
             capacity: format.table.columns.len(),
             nulled: format.skips_bad_rows.then(NulledFields::default),
-            is_by_name: format.options.flag(HEADER.key)?,
+            is_by_name: has_header == Some(true),
             skips_blank_rows: format.options.flag(SKIP_BLANK.key)?,
-            rejects_header: is_typed
-                && !dialect.format.header
-                && !format.skips_bad_rows
-                && format.transport == Transport::Files,
+            rejects_header,
+            rejects_later_header: rejects_header && (is_typed || members.len() > 1),
             header: Vec::new(),
             targets: (0..members.len()).map(Some).collect(),
             dialect,
             members,
-        })
+        };
+        if decoder.is_by_name {
+            // Which rows of a file are records must not depend on the columns that the query reads.
+            let strict = Self { members: format.members(&[]), nulled: None, ..decoder.clone() };
+            decoder.dialect.format.table = Some(Arc::new(strict));
+        }
+        Ok(decoder)
     }
 
     pub(in crate::formats) fn format(&self) -> &CsvFormat {
@@ -75,31 +84,34 @@ impl Decoder {
         if self.is_by_name && self.header != file.header() {
             self.match_header(file)?;
         }
+        if file.check_row().is_err() {
+            return Err(RowError::from(Problem::Header).hint("remove the repeated header from the file").into());
+        }
+        if file.is_first_record() && self.rejects_header {
+            self.check_first_row(utf8(row)?, &file.format)?;
+        }
         Ok(self.read(row, &file.format, out)?)
     }
 
     fn match_header(&mut self, file: &CsvFile) -> Result<(), FormatError> {
         let header = file.header();
         let columns = match_columns(&self.names(), header).map_err(ColumnError::from)?;
-        if let Some((member, _)) = self.members.iter().zip(&columns).find(|(_, column)| column.is_none()) {
-            let found = header.join(&char::from(file.format.delimiter).to_string());
-            let hint = self.delimiter_hint(&found, &file.format).unwrap_or_else(|| {
-                format!(
-                    "to read columns by position, set '{0}{1}' instead of '{0}{2}'",
-                    self.dialect.prefix, SKIP_FIRST.key, HEADER.key
-                )
-            });
-            let problem = Problem::NotInHeader { name: member.name.clone(), found: excerpt(&found) };
-            return Err(RowError::from(problem).hint(hint).for_whole_file());
-        }
         self.targets =
             (0..header.len()).map(|field| columns.iter().position(|column| *column == Some(field))).collect();
         self.header = header.to_vec();
         Ok(())
     }
 
-    fn names(&self) -> Vec<&str> {
-        self.members.iter().map(|member| member.name.as_str()).collect()
+    /// Fails if the row has the names of most columns. A query that reads only strings would take it for data.
+    #[cold]
+    fn check_first_row(&self, row: &str, format: &CsvFormat) -> Result<(), RowError> {
+        let (named, count) = (self.count_names(row, format), self.members.len());
+        let has_number =
+            fields(row, format).any(|field| field.trim_start().starts_with(|it: char| it.is_ascii_digit()));
+        if named > 0 && named == count || 2 * named > count && !has_number {
+            return Err(self.explain(Problem::Header.into(), row, format));
+        }
+        Ok(())
     }
 
     fn read(&self, row: &[u8], format: &CsvFormat, out: &mut Vec<Row>) -> Result<(), RowError> {
@@ -129,7 +141,7 @@ impl Decoder {
             let (text, is_quoted) = field.ok_or_else(|| RowError::from(Problem::Quote).within(&member.name))?;
             // A query that reads only strings would not notice the header.
             if found == 1
-                && self.rejects_header
+                && self.rejects_later_header
                 && text.eq_ignore_ascii_case(&member.name)
                 && self.count_names(row, format) == self.members.len()
             {
@@ -153,7 +165,7 @@ impl Decoder {
         let field = format.take_field(rest)?;
         let Some(escape) = format.escape.map(char::from) else { return Some(field) };
         let written = row.get(..row.len() - rest.map_or(0, |rest| rest.len() + 1))?;
-        if !written.contains(escape) || self.dialect.null.as_deref() == Some(written) {
+        if !written.contains(escape) || self.dialect.null.as_deref() == Some(format.without_padding(written)) {
             return Some(field);
         }
         // Flink also has escapes outside quotes, and for more characters.
@@ -162,7 +174,8 @@ impl Decoder {
             Some(quote) => written.split_once(quote)?.1.rsplit_once(quote)?.0.chars(),
             None => {
                 *rest = None;
-                row.chars()
+                let padding = written.find(format.without_padding(written))?;
+                row.get(padding..)?.chars()
             }
         };
         let mut text = String::new();
@@ -219,8 +232,7 @@ impl Decoder {
 
     /// How many of the columns a row names.
     fn count_names(&self, row: &str, format: &CsvFormat) -> usize {
-        let mut rest = Some(row);
-        let fields: Vec<_> = std::iter::from_fn(|| Some(format.take_field(&mut rest)?.0)).collect();
+        let fields = Vec::from_iter(fields(row, format));
         match_columns(&self.names(), &fields).map_or(0, |columns| columns.iter().flatten().count())
     }
 
@@ -231,12 +243,20 @@ impl Decoder {
             return error.hint(hint);
         }
         let named = self.count_names(row, format);
-        if self.rejects_header && (named > 0 || !error.has_hint() && !row.bytes().any(|byte| byte.is_ascii_digit())) {
-            let option = if named == self.members.len() { HEADER } else { SKIP_FIRST };
-            return error
-                .hint(format!("if this line is a header, set '{}{}' = 'true'", self.dialect.prefix, option.key));
+        if !self.rejects_header || named == 0 && (error.has_hint() || row.bytes().any(|byte| byte.is_ascii_digit())) {
+            return error;
         }
-        error
+        let [header, skip_first] =
+            [HEADER, SKIP_FIRST].map(|option| format!("'{}{}'", self.dialect.prefix, option.key));
+        let advice = match (named == self.members.len(), format.header) {
+            (true, false) => format!("set {header} = 'true'"),
+            (true, true) => format!("set {header} = 'true' instead of {skip_first}"),
+            (false, false) => format!("set {skip_first} = 'true'"),
+            (false, true) => format!("remove it, because {skip_first} skips only one line"),
+        };
+        let otherwise =
+            if error.is_header() { format!("; if it is data, set {header} = 'false'") } else { String::new() };
+        error.hint(format!("if this line is a header, {advice}{otherwise}"))
     }
 
     fn delimiter_hint(&self, row: &str, format: &CsvFormat) -> Option<String> {
@@ -245,6 +265,30 @@ impl Decoder {
             [',', ';', '\t', '|'].into_iter().find(is_enough).filter(|_| !is_enough(&format.delimiter.into()))?;
         Some(format!("the table may need '{}{}' = {other:?}", self.dialect.prefix, DELIMITER.key))
     }
+}
+
+impl CsvTable for Decoder {
+    fn names(&self) -> Vec<&str> {
+        self.members.iter().map(|member| member.name.as_str()).collect()
+    }
+
+    fn fits(&self, row: &str, file: &CsvFile) -> bool {
+        let mut decoder = self.clone();
+        decoder.match_header(file).is_ok() && decoder.values(row, &file.format).is_ok()
+    }
+
+    fn hint(&self) -> String {
+        format!(
+            "to read columns by position, remove '{0}{1}', and set '{0}{2}' = 'true' if the file has a header",
+            self.dialect.prefix, HEADER.key, SKIP_FIRST.key
+        )
+    }
+}
+
+/// The fields of a row, up to one that is quoted badly.
+fn fields<'a>(row: &'a str, format: &CsvFormat) -> impl Iterator<Item = Cow<'a, str>> {
+    let mut rest = Some(row);
+    std::iter::from_fn(move || Some(format.take_field(&mut rest)?.0))
 }
 
 fn unescape(character: char) -> char {

@@ -1,10 +1,10 @@
-//! Writes values as CSV. Flink quotes more fields than it has to, and the same ones are quoted here.
+//! Writes values as CSV. Flink quotes more fields than it has to, and the same ones are quoted here, as is the empty string.
 
 use perennial_formats::CsvFormat;
-use perennial_sql_expr::Value;
+use perennial_sql_expr::{DataType, Value};
 use perennial_sql_planner::SqlError;
 
-use super::{Dialect, ELEMENT_DELIMITER, ESCAPE, SCIENTIFIC};
+use super::{Dialect, ELEMENT_DELIMITER, ESCAPE, NULL, SCIENTIFIC};
 use crate::formats::Format;
 use crate::formats::error::{Problem, RowError, excerpt};
 use crate::formats::node::{Member, Node, RowView};
@@ -41,11 +41,32 @@ impl Encoder {
     }
 
     pub(in crate::formats) fn row(&self, row: RowView<'_>, out: &mut String) -> Result<(), RowError> {
+        let start = out.len();
         for (member, value) in row.fields() {
             self.field(value, &member.node, out).map_err(|error| error.within(&member.name))?;
             out.push(self.dialect.format.delimiter.into());
         }
         out.pop();
+        if self.dialect.format.is_skipped(out.as_bytes().get(start..).unwrap_or_default()) {
+            return self.protect_blank_row(row.members, start, out);
+        }
+        Ok(())
+    }
+
+    /// Quotes a field of the blank row at `start`, so that readers do not skip the row. The field must still be read as the same value.
+    #[cold]
+    fn protect_blank_row(&self, members: &[Member], start: usize, out: &mut String) -> Result<(), RowError> {
+        let depends_on_quotes = |member: &Member| {
+            self.dialect.null.is_some()
+                && matches!(member.node, Node::Scalar(DataType::String | DataType::Bytes) | Node::Array(_))
+        };
+        let (Some(quote), Some(field)) =
+            (self.dialect.format.quote, members.iter().position(|it| !depends_on_quotes(it)))
+        else {
+            let hint = format!("set '{}{}' to a text such as 'NULL'", self.dialect.prefix, NULL.key);
+            return Err(RowError::from(Problem::BlankRow).hint(hint));
+        };
+        (0..2).for_each(|_| out.insert(start + field, quote.into()));
         Ok(())
     }
 
@@ -60,6 +81,13 @@ impl Encoder {
         }
         if value.is_null() {
             return Ok(());
+        }
+        // Without a literal for null, an empty field has several meanings anyway.
+        if let (Value::List(values), Node::Array(_), Some(_)) = (value, node, &self.dialect.null)
+            && values.len() == 1
+            && out.len() == start
+        {
+            return Err(Problem::EmptyElement.into());
         }
         self.protect(start, matches!(node, Node::Scalar(ty) if scalar::is_bare(value, ty)), out)
     }
@@ -86,6 +114,10 @@ impl Encoder {
             self.scalar(value, node, out);
             if let Some(element) = out.get(start..).filter(|element| element.contains(delimiter)) {
                 return Err(self.unreadable(element, ELEMENT_DELIMITER.key));
+            }
+            // Elements have no quotes, which tell a field from null.
+            if !value.is_null() && self.dialect.null.as_deref().filter(|null| !null.is_empty()) == out.get(start..) {
+                return Err(self.null_literal());
             }
         }
         Ok(())
@@ -122,6 +154,7 @@ impl Encoder {
                 }
             }
             _ if must => return Err(self.unreadable(field, ESCAPE.key)),
+            _ if !field.is_empty() && self.dialect.null.as_deref() == Some(field) => return Err(self.null_literal()),
             _ => {}
         }
         Ok(())
@@ -129,12 +162,19 @@ impl Encoder {
 
     fn is_quoted(&self, field: &str, quote: u8) -> bool {
         let highest = self.dialect.format.delimiter.max(quote);
-        field.chars().nth(UNQUOTED_CHARS_MAX).is_some()
+        // An empty field without quotes is null.
+        field.is_empty()
+            || field.chars().nth(UNQUOTED_CHARS_MAX).is_some()
             || field.bytes().any(|byte| byte <= highest)
             || self.dialect.null.as_deref() == Some(field)
             // Readers drop these at the start of a file.
             || field.starts_with('\u{feff}')
             || field.starts_with("sep=")
+    }
+
+    fn null_literal(&self) -> RowError {
+        let hint = format!("set '{}{}' to a text that is no value", self.dialect.prefix, NULL.key);
+        RowError::from(Problem::NullLiteral(self.dialect.null.clone().unwrap_or_default())).hint(hint)
     }
 
     fn unreadable(&self, text: &str, option: &str) -> RowError {

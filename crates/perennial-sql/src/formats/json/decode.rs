@@ -5,7 +5,7 @@ use perennial_sql_expr::{DataType, Value, decimal, text};
 use perennial_sql_planner::SqlError;
 
 use super::scanner::Scanner;
-use super::{FAIL_ON_MISSING, MULTI_LINE, TIMESTAMPS, spelling};
+use super::{FAIL_ON_MISSING, MULTI_LINE, TIMESTAMPS};
 use crate::formats::error::{Problem, RowError, utf8};
 use crate::formats::node::{self, Member, Node};
 use crate::formats::{Format, Kind, NulledFields, Transport, debezium, scalar};
@@ -106,12 +106,25 @@ impl Decoder {
     }
 
     #[cold]
-    fn fill_respelled(&self, object: Scanner<'_>, members: &[Member], values: &mut [Value]) -> Result<(), RowError> {
-        for (name, mut json) in spelling::respelled(object, members)? {
-            if let Some((member, slot)) = members.iter().zip(&mut *values).find(|(member, _)| member.name == name)
+    fn fill_respelled(
+        &self,
+        mut object: Scanner<'_>,
+        members: &[Member],
+        values: &mut [Value],
+    ) -> Result<(), RowError> {
+        let (mut keys, mut scanners) = (Vec::new(), Vec::new());
+        object.items(b'}', |json| {
+            keys.push(json.string()?);
+            json.colon()?;
+            scanners.push(*json);
+            json.skip()
+        })?;
+        for (index, key) in node::respelled(members, &keys)? {
+            if let (Some(member), Some(slot), Some(json)) =
+                (members.get(index), values.get_mut(index), scanners.get_mut(key))
                 && member.is_used()
             {
-                self.any_value(&mut json, &member.node, slot).map_err(|error| error.within(name))?;
+                self.any_value(json, &member.node, slot).map_err(|error| error.within(&member.name))?;
             }
         }
         Ok(())
@@ -166,6 +179,7 @@ impl Decoder {
             return Ok(());
         }
         match (node, first) {
+            (Node::Presence, _) => *slot = json.skip().map(|()| Value::Bool(true))?,
             (Node::Scalar(DataType::String), Some(b'"')) => *slot = Value::String(json.string()?.into()),
             (Node::Scalar(DataType::String), _) => *slot = Value::String(json.compact()?.into()),
             (Node::Scalar(ty), Some(b'"')) => *slot = self.tolerate(self.quoted(&json.string()?, ty), node)?,
@@ -237,7 +251,7 @@ fn other_key<'m>(
     }
     let key = json.string()?;
     let found = node::find(members, &key, next);
-    *has_similar_key |= found.is_none() && spelling::is_similar(members, &key);
+    *has_similar_key |= found.is_none() && node::is_similar(members, &key);
     json.colon()?;
     Ok(found)
 }

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use wide::u8x16;
 
-use crate::formats::error::{Problem, RowError};
+use crate::formats::error::{Problem, RowError, excerpt};
 
 /// The deepest nesting within a value that is skipped. It bounds the recursion.
 const DEPTH_MAX: u32 = 256;
@@ -176,7 +176,11 @@ impl<'a> Scanner<'a> {
 
     #[cold]
     pub(super) fn error(&self, expected: &'static str) -> RowError {
-        let error = RowError::from(Problem::Syntax { offset: self.at + 1, expected });
+        let found = match self.text.get(self.at..).unwrap_or_default() {
+            "" => "nothing".to_owned(),
+            rest => format!("`{}`", excerpt(rest)),
+        };
+        let error = RowError::from(Problem::Syntax { offset: self.at + 1, expected, found });
         if self.rest().is_empty() { error.hint("a row must be complete within its line or message") } else { error }
     }
 

@@ -48,6 +48,37 @@ fn columns_of_files_are_found_by_name() {
 }
 
 #[test]
+fn fields_of_messages_and_nested_records_match_by_their_letters() {
+    let named = |declaration: &str, [outer, inner]: [&str; 2]| {
+        let mut table = table(declaration, &[T::Int, T::Row(vec![Field::new(inner, T::Int)])]);
+        table.columns[0].name = outer.into();
+        table
+    };
+    let rows = [Row::insert(vec![Value::Int(7), Value::List(vec![Value::Int(8)])])];
+    for (declaration, transport) in [
+        ("avro".to_owned(), Files),
+        ("parquet".to_owned(), Files),
+        ("json".to_owned(), Messages),
+        ("debezium-json".to_owned(), Messages),
+        (with_registry("avro-confluent"), Messages),
+        (with_registry("debezium-avro-confluent"), Messages),
+    ] {
+        let bytes = write(&named(&declaration, ["userId", "ZipCode"]), transport, &rows).unwrap();
+        let table = named(&declaration, ["user_id", "zip_code"]);
+        assert_eq!(read(&table, transport, &[], &bytes).unwrap(), rows, "{declaration}");
+    }
+}
+
+#[test]
+fn two_nested_fields_that_match_are_refused_if_the_query_reads_them() {
+    let written = table("avro", &[T::Row(["A", "a_"].map(|name| Field::new(name, T::Int)).into())]);
+    let file = write(&written, Files, &[Row::insert(vec![Value::List(vec![Value::Int(1), Value::Int(2)])])]).unwrap();
+    let table = table("avro", &[T::Row(fields(&[T::Int]))]);
+    check(&show(&table, &[], &file), "!`A` and `a_` both match");
+    check(&show(&table, &[Usage::Fields(vec![Usage::Unused])], &file), "((NULL))");
+}
+
+#[test]
 fn int96_timestamps_keep_their_nanoseconds() {
     let schema = parse_message_type("message m { required int96 a; }").unwrap();
     let mut file = SerializedFileWriter::new(Vec::new(), schema.into(), Default::default()).unwrap();

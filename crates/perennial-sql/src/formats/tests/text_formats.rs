@@ -71,10 +71,17 @@ fn rows() {
         ("csv", "id,name", "!'csv.ignore-first-line' = 'true'"),
         ("csv header=true", "B,other,a\nx,y,1", "(1, x)"),
         ("csv header=true ignore-blank-rows=true", "a,b\n,\r\n1,\n,,,\n", "(1, )"),
-        ("csv header=true", "a,b\n,\n", "(NULL, )"),
+        ("csv header=true", "a,b\n,\n1,x\n , \n\"\",\n", "(1, x)(NULL, )"),
+        ("csv header=true ignore-blank-rows=false", "a,b\n,\n", "(NULL, )"),
+        ("csv header=true", "A,\n,\nExported,today\na, b\n1, x y \n2, \" z \"", "(1, x y)(2,  z )"),
+        (r"csv header=true escape-character=\ null-literal=\N", "a, b\n1, \\N\n2, x\\,y", "(1, NULL)(2, x,y)"),
+        ("csv header=true", "b;a\nx,y;1\nb;a\nz;2", "(1, x,y)(2, z)"),
+        ("csv header=true", "1,x\na,b\n2,y", "!could be a title or a record"),
+        ("csv header=true", "1,x", "!remove 'csv.header'"),
+        ("csv ignore-first-line=true", "title\na,b", "!'csv.header' = 'true' instead of"),
         ("csv", "\"1,300.00\",x", "!CAST(REPLACE(x, ',', '') AS INT)"),
         ("csv field-delimiter=;", "1,5;x", "!reads 1.300,50"),
-        ("csv header=true", "a,c\n1,x", "!the header has no column `b`"),
+        ("csv header=true", "a,c\n1,x", "!has no column `b` in its header \"a,c\""),
         ("csv ignore-first-line=true", "b,a\n1,x", "(1, x)"),
         ("csv ignore-parse-errors=true", "a,b\n1", "(NULL, b)(1, NULL)"),
         (r"csv field-delimiter=\u0001", "1\u{1}x", "(1, x)"),
@@ -82,6 +89,38 @@ fn rows() {
         check(&show(&table(declaration, &[T::Int, T::String]), &[], input.as_bytes()), expected);
     }
     check(&show(&table("csv", &[T::Int, T::String]), &[Usage::Unused], b"A,B"), "!'csv.header'");
+}
+
+#[test]
+fn a_header_over_strings_is_not_taken_for_data() {
+    for (declaration, columns, input, expected) in [
+        ("csv", 2, "a,b\nx,y", "!'csv.header' = 'true'; if it is data, set 'csv.header' = 'false'"),
+        ("csv", 2, "\nB, A,other\nx,y,z", "!'csv.header' = 'true'"),
+        ("csv", 2, "title,\na,b\nx,y", "!'csv.header' = 'true'"),
+        ("csv", 3, "a,b,other\nx,y,z", "!'csv.ignore-first-line' = 'true'"),
+        ("csv", 3, "a,b,1", "(a, b, 1)"),
+        ("csv", 1, "a\nx", "!'csv.header' = 'true'"),
+        ("csv", 1, "x\na", "(x)(a)"),
+        ("csv header=false", 2, "a,b", "(a, b)"),
+        ("csv header=true", 2, "a,b\nx,y\na,b", "!remove the repeated header"),
+    ] {
+        check(&show(&table(declaration, &vec![T::String; columns]), &[], input.as_bytes()), expected);
+    }
+}
+
+#[test]
+fn a_row_of_nulls_below_a_header_is_read_back_or_refused() {
+    for (options, types, expected) in [
+        ("", &[T::Int][..], "(NULL)"),
+        ("", &[T::Int, T::Date], "(NULL, NULL)"),
+        ("null-literal=", &[T::String, T::Int], "(NULL, NULL)"),
+        ("null-literal=", &[T::String, T::String], "!'csv.null-literal'"),
+        ("disable-quote-character=true", &[T::Int, T::Int], "!'csv.null-literal'"),
+    ] {
+        let table = table(&format!("csv header=true {options}"), types);
+        let file = written(&table, &from_json(types, "{}"));
+        check(&if file.starts_with('!') { file } else { show(&table, &[], file.as_bytes()) }, expected);
+    }
 }
 
 #[test]
