@@ -20,6 +20,7 @@ mod part;
 mod parts;
 mod read;
 mod rolling;
+mod row_starts;
 mod rows;
 #[cfg(feature = "s3")]
 mod s3;
@@ -30,6 +31,7 @@ mod source;
 mod store;
 mod sync;
 mod two_phase;
+mod version;
 mod whole;
 
 use std::path::Path;
@@ -57,13 +59,14 @@ pub(crate) use two_phase::FileTransaction;
 
 #[cfg(feature = "s3")]
 use ahead::ReadAhead;
-use find::Split;
+use find::{Changing, Split};
 use monitor::FileEnumerator;
 use parts::Parts;
 use read::FileReader;
 use share::{ShareReader, Sharing};
 use store::Store;
 use two_phase::TwoPhaseParts;
+use version::{Listing, Versions};
 
 /// Bytes of lines after which they are written out in the middle of a batch.
 const WRITE_BYTES: usize = 256 << 10;
@@ -121,20 +124,21 @@ fn read<S: Sort<Bad = BadRow>>(
     source: FileSource<S::Record>,
     sort: S,
 ) -> DataStream<S::Output> {
-    let FileSource { mut form, decode, annotate, monitor, sharing, problem, .. } = source;
+    let FileSource { mut form, decode, annotate, recover, monitor, sharing, problem, .. } = source;
     if let Some(problem) = problem {
         let (operator, remedy) = ("File Source".to_owned(), "see `FileSource`".to_owned());
         env.fail(JobError::Operator { operator, problem, remedy });
     }
     (form.store, form.path) = std::mem::take(&mut form.store).of(env, "File Source", &form.path);
     let files = form.clone();
-    let reader = move |store| {
-        FileReader::new(Parts::new(parts::Form { store, ..form.clone() }, Vec::new()), decode(), sort.clone())
+    let reader = move |store, versions| {
+        FileReader::new(Parts::new(parts::Form { store, versions, ..form.clone() }, Vec::new()), decode(), sort.clone())
             .annotating(annotate.as_ref().map(|make| make()))
+            .recovering(recover.as_ref().map(|make| make()))
     };
     #[cfg(feature = "s3")]
     if files.store.is_far() {
-        return read_by(env, files, monitor, sharing, move |store| ReadAhead::new(reader(store)));
+        return read_by(env, files, monitor, sharing, move |store, versions| ReadAhead::new(reader(store, versions)));
     }
     read_by(env, files, monitor, sharing, reader)
 }
@@ -145,19 +149,21 @@ fn read_by<O: Record, R: Source<O, Split = Split> + 'static>(
     form: parts::Form,
     monitor: Option<Duration>,
     sharing: Sharing,
-    reader: impl Fn(Store) -> R + Send + Sync + 'static,
+    reader: impl Fn(Store, Option<Versions>) -> R + Send + Sync + 'static,
 ) -> DataStream<O> {
     let (store, path) = (form.store.clone(), form.path.clone());
     let Some(interval) = monitor else {
         let files = env.add_source("File Source", move |context| {
             let store = store.in_task(context);
-            let splits = store.splits(&path, context.attempt.subtask, context.parallelism, sharing.block_bytes);
-            splits.map(|splits| ShareReader::new(reader(store), splits, sharing)).map_err(FileError::for_task)
+            let files = store.files(&path, Changing::No).map_err(FileError::for_task)?;
+            let splits = find::divide(&files, context.attempt.subtask, context.parallelism, sharing.block_bytes);
+            let listing = Listing::new(store.clone(), files);
+            Ok::<_, UserError>(ShareReader::new(reader(store, Some(listing.versions())), splits, sharing, listing))
         });
         return files.declare_bounded();
     };
     let found = found(env, form, interval);
-    found.read_with(move |context| Ok::<_, UserError>(ShareReader::enumerated(reader(store.in_task(context)))))
+    found.read_with(move |context| Ok::<_, UserError>(ShareReader::enumerated(reader(store.in_task(context), None))))
 }
 
 /// Files as they appear.

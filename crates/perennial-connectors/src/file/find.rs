@@ -9,6 +9,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use perennial::Record;
+use perennial_types::DecodeError;
 use wildmatch::WildMatch;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -21,7 +22,7 @@ pub(super) const WHOLE: u64 = u64::MAX;
 const OF_TEXT: u64 = 1 << 63;
 
 /// A part of a file. The lines that begin in it are read.
-#[derive(Debug, Clone, PartialEq, Eq, Record)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Split {
     /// The bytes of its name, which need not be text. Encoded as text is: checkpoints have both.
     pub(super) path: Vec<u8>,
@@ -30,7 +31,34 @@ pub(super) struct Split {
     pub(super) end: u64,
 }
 
+/// Follows the encoding of a split that starts within a prefix. Releases up to 0.1.5 would skip its rows, and this byte makes them
+/// refuse the checkpoint instead.
+const WITHIN_PREFIX: u8 = 1;
+
+impl Record for Split {
+    const FIXED_BYTES: Option<usize> = None;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.path.encode(out);
+        (self.start, self.end).encode(out);
+        out.extend(self.is_within_prefix().then_some(WITHIN_PREFIX));
+    }
+
+    fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
+        let (path, start, end) = Record::decode(input)?;
+        let split = Self { path, start, end };
+        if split.is_within_prefix() && u8::decode(input)? != WITHIN_PREFIX {
+            return Err(DecodeError::Invalid("split of a file"));
+        }
+        Ok(split)
+    }
+}
+
 impl Split {
+    fn is_within_prefix(&self) -> bool {
+        self.start > 0 && self.prefix_bytes().is_some()
+    }
+
     /// What the first `bytes` of a file decode to, from `start` on.
     pub(super) fn of_prefix(path: Vec<u8>, start: u64, bytes: u64) -> Self {
         Self { path, start, end: OF_TEXT | bytes }
@@ -237,6 +265,18 @@ mod tests {
             }
             assert!(seen.iter().flatten().all(|count| *count == 1), "parallelism {parallelism}");
         }
+    }
+
+    #[test]
+    fn a_split_within_a_prefix_keeps_its_bytes() {
+        use perennial_types::layout::{decoded, encoded};
+        let split = |start| Split::of_prefix(b"f".into(), start, 9);
+        let stored = b"\x01\0\0\0f\x03\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\x80\x01";
+        assert_eq!(encoded(&split(3)), stored);
+        assert_eq!(decoded(stored), Ok(split(3)));
+        // As releases up to 0.1.5 decode a split.
+        assert!(decoded::<(Vec<u8>, u64, u64)>(stored).is_err());
+        assert!(decoded::<(Vec<u8>, u64, u64)>(&encoded(&split(0))).is_ok());
     }
 
     #[test]

@@ -2,27 +2,26 @@
 //!
 //! Nothing says that a writer has finished. So readers get only complete rows, and the rest once the file has been unchanged for a while.
 
-use std::io::{ErrorKind, Read, Seek, SeekFrom};
+use std::cell::Cell;
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::time::Duration;
 
 use perennial::Record;
-use perennial_formats::Framing;
-use xxhash_rust::xxh3::xxh3_64;
+use perennial_formats::{CsvFile, Framing};
 
 use super::FileError;
 use super::find::{FoundFile, Split};
 use super::parts::{Form, OpenPart};
+use super::row_starts::RowStart;
 use super::store::FRESH;
+use super::version::{SAMPLE_BYTES, checksum};
 
 /// How long a file must be unchanged before a last row without a terminator is read.
 pub(super) const LAST_ROW_DELAY: Duration = Duration::from_secs(10);
 
 /// Bytes of a file that one subtask reads at once: a large file is read by several, and no one waits long for the last.
 const SPLIT_BYTES: u64 = 64 << 20;
-
-/// Bytes at each end of a prefix that its checksum covers. Checkpoints store checksums, so this must not change.
-const SAMPLE_BYTES: u64 = 64 << 10;
 
 /// The beginning of a file, which was given to readers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Record)]
@@ -66,6 +65,8 @@ pub(super) struct Increment {
     pub(super) held_for: Option<Duration>,
     /// Why the file cannot be continued. There are no splits then, and all of it counts as read.
     pub(super) conflict: Option<Conflict>,
+    /// The last start of a row that was found within the prefix.
+    pub(super) row_start: Option<RowStart>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -87,9 +88,15 @@ enum Ending {
     Damaged(FileError),
 }
 
-/// `None` if the file was removed or shortened since its listing, so that the next one decides.
-pub(super) fn inspect(form: &Form, candidate: &Candidate) -> Result<Option<Increment>, FileError> {
-    match (Inspection { form, file: &candidate.file }).increment(candidate.given, candidate.quiet) {
+/// `None` if the file was removed or shortened since its listing, so that the next one decides. `known` is from the previous increment.
+pub(super) fn inspect(
+    form: &Form,
+    candidate: &Candidate,
+    known: Option<RowStart>,
+) -> Result<Option<Increment>, FileError> {
+    match (Inspection { form, file: &candidate.file, known, found: Cell::new(None) })
+        .increment(candidate.given, candidate.quiet)
+    {
         Err(FileError::Io { source, .. })
             if matches!(source.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) =>
         {
@@ -104,6 +111,10 @@ pub(super) fn inspect(form: &Form, candidate: &Candidate) -> Result<Option<Incre
 struct Inspection<'a> {
     form: &'a Form,
     file: &'a FoundFile,
+    /// Where scans may begin.
+    known: Option<RowStart>,
+    /// The last start of a row that they have reached.
+    found: Cell<Option<RowStart>>,
 }
 
 impl Inspection<'_> {
@@ -116,7 +127,13 @@ impl Inspection<'_> {
                 return self.skip(Some(Conflict::Rewritten));
             }
             Given::Prefix(old) if old.bytes == size => {
-                return Ok(Increment { splits: Vec::new(), prefix: old, held_for: None, conflict: None });
+                return Ok(Increment {
+                    splits: Vec::new(),
+                    prefix: old,
+                    held_for: None,
+                    conflict: None,
+                    row_start: None,
+                });
             }
             Given::Prefix(old) if !old.may_grow => return self.skip(Some(Conflict::Finished)),
             Given::Prefix(old) => old.bytes,
@@ -149,28 +166,25 @@ impl Inspection<'_> {
         } else {
             Vec::from_iter((from < end).then(|| Split::of_prefix(path.clone(), start, end)))
         };
-        Ok(Increment { splits, prefix: self.prefix(end, is_plain || is_scanned)?, held_for, conflict: None })
+        let row_start = self.found.get().filter(|start| start.at <= end);
+        Ok(Increment { splits, prefix: self.prefix(end, is_plain || is_scanned)?, held_for, conflict: None, row_start })
     }
 
     /// Counts the file as read.
     fn skip(&self, conflict: Option<Conflict>) -> Result<Increment, FileError> {
         let prefix = self.prefix(self.file.bytes, self.encoding()?.0)?;
-        Ok(Increment { splits: Vec::new(), prefix, held_for: None, conflict })
+        Ok(Increment { splits: Vec::new(), prefix, held_for: None, conflict, row_start: None })
     }
 
     fn prefix(&self, bytes: u64, may_grow: bool) -> Result<Prefix, FileError> {
         let mut file = self.form.store.open(self.file.path())?;
-        let head = bytes.min(SAMPLE_BYTES);
-        let mut samples = vec![0; bytes.min(2 * SAMPLE_BYTES) as usize];
-        let (first, last) = samples.split_at_mut(head as usize);
-        let read = file.read_exact(first).and_then(|()| file.seek(SeekFrom::Start(bytes - last.len() as u64)));
-        read.and_then(|_| file.read_exact(last)).map_err(FileError::io("read", self.file.path()))?;
-        Ok(Prefix { bytes, checksum: xxh3_64(&samples), may_grow })
+        let checksum = checksum(&mut file, bytes).map_err(FileError::io("read", self.file.path()))?;
+        Ok(Prefix { bytes, checksum, may_grow })
     }
 
     /// Opens the first `bytes` of the file, at or before the row that has the byte before `position`.
     fn open(&self, bytes: u64, position: u64) -> Result<Option<OpenPart>, FileError> {
-        OpenPart::open(self.form, Split::of_prefix(self.file.path.clone(), position.min(bytes), bytes))
+        OpenPart::open_from(self.form, Split::of_prefix(self.file.path.clone(), position.min(bytes), bytes), self.known)
     }
 
     /// Whether positions of rows are positions in the file, and whether it is text in another encoding than UTF-8.
@@ -197,7 +211,11 @@ impl Inspection<'_> {
             while open.next(&mut row)? > 0 && !open.rows.is_cut {
                 // A header may name another delimiter, on which the ends of quoted fields depend.
                 open.role(&row)?;
-                complete = open.rows.at;
+                // Readers would refuse a title whose header is still to come.
+                if !open.rows.csv.as_ref().is_some_and(CsvFile::lacks_header) {
+                    complete = open.rows.at;
+                    self.found.set(self.found.get().max(open.rows.next_start()));
+                }
             }
             Ok(if open.rows.is_cut || complete == 0 { Ending::Open } else { Ending::Complete })
         };
@@ -216,6 +234,7 @@ impl Inspection<'_> {
             open.role(&row)?;
             std::mem::swap(&mut last, &mut row);
         }
+        self.found.set(self.found.get().max(open.rows.next_start()));
         Ok((last, open.rows.at))
     }
 }

@@ -15,6 +15,7 @@ use super::FileError;
 use super::find::{Changing, FoundFile, Split};
 use super::growth::{Candidate, Increment, inspect};
 use super::parts::Form;
+use super::row_starts::RowStarts;
 use super::seen::{SeenFiles, decode_details, encode_details};
 
 /// Shortest time between two looks.
@@ -50,6 +51,7 @@ pub(super) struct FileEnumerator {
     form: Arc<Form>,
     interval: Duration,
     seen: SeenFiles,
+    row_starts: RowStarts,
     /// The files of the last look that no thread has been given yet.
     due: VecDeque<Candidate>,
     /// The threads that list or inspect files, in the order in which their results count.
@@ -64,6 +66,7 @@ impl FileEnumerator {
             form: Arc::new(form),
             interval: interval.max(INTERVAL_MIN),
             seen: SeenFiles::default(),
+            row_starts: RowStarts::default(),
             due: VecDeque::new(),
             running: VecDeque::new(),
             next_look: Instant::now(),
@@ -90,7 +93,10 @@ impl FileEnumerator {
         while self.running.len() < threads_max
             && let Some(candidate) = self.due.pop_front()
         {
-            self.spawn(move |form| inspect(form, &candidate).map(|found| Done::Inspection(candidate.file, found)))?;
+            let known = self.row_starts.get(&candidate.file.path);
+            self.spawn(move |form| {
+                inspect(form, &candidate, known).map(|found| Done::Inspection(candidate.file, found))
+            })?;
         }
         let done = match self.running.front().map(Receiver::try_recv) {
             Some(Ok(done)) => done,
@@ -123,11 +129,13 @@ impl FileEnumerator {
         let changed = self.seen.changed_without_prefix(&files);
         if !changed.is_empty() {
             let names = changed.iter().take(LOGGED_NAMES_MAX).map(|file| String::from_utf8_lossy(&file.path));
-            tracing::warn!(
-                "files that changed before the upgrade are not read again ({} in all): {}. Rename a file to have it read",
+            let problem = format!(
+                "files have another size or time than when release 0.1.5 read them, so rows may be missing ({} in all): {}. \
+                 Remove such a file, or rename it to have all of it read, and restore the job",
                 changed.len(),
                 Vec::from_iter(names).join(", ")
             );
+            self.context.as_ref().ok_or("the file source is not open")?.on_inexact_output(&problem)?;
         }
         let now = Instant::now();
         for path in self.seen.list(files, now) {
@@ -140,8 +148,10 @@ impl FileEnumerator {
     }
 
     fn on_increment(&mut self, file: &FoundFile, increment: Increment, out: &mut Vec<Split>) -> Result<(), UserError> {
-        let Increment { splits, prefix, held_for, conflict } = increment;
+        let Increment { splits, prefix, held_for, conflict, row_start } = increment;
+        self.row_starts.insert(&file.path, row_start);
         if let Some(conflict) = conflict {
+            self.row_starts.remove(&file.path);
             let problem = format!(
                 "{conflict}, so its new content cannot be read exactly once. Write files under a name that begins with a \
                  dot, and rename them to a new name. Remove this one, or rename it to have all of it read"
@@ -325,6 +335,25 @@ mod tests {
         fs::rename(&path, directory.path().join("more")).unwrap();
         enumerator.restore(state).unwrap();
         assert_eq!(look(&mut enumerator).unwrap(), ["more 0..3"]);
+    }
+
+    #[test]
+    fn a_file_that_has_changed_since_an_earlier_release_read_it_fails_the_job() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("orders");
+        fs::write(&path, "1\n").unwrap();
+        let mut first = enumerator(directory.path());
+        look(&mut first).unwrap();
+        // That release wrote no prefixes: their version, and one of 18 bytes.
+        let mut state = first.snapshot().unwrap();
+        state.iter_mut().for_each(|element| element.truncate(element.len() - 19));
+        let mut restored = enumerator(directory.path());
+        restored.restore(state.clone()).unwrap();
+        assert!(look(&mut restored).unwrap().is_empty());
+        fs::write(&path, "1\n2\n").unwrap();
+        restored.restore(state).unwrap();
+        let error = look(&mut restored).unwrap_err();
+        assert!(error.is::<SuppressRestarts>() && error.to_string().contains("rows may be missing"), "{error}");
     }
 
     #[test]

@@ -18,8 +18,10 @@ use super::bad_row::explain;
 use super::charset::MALFORMED;
 use super::find::{Changing, Split, WHOLE};
 use super::input::{Content, Input};
+use super::row_starts::{RowStart, RowStarts};
 use super::rows::Rows;
 use super::store::Store;
+use super::version::{OpenVersion, Versions};
 use super::whole::Open;
 use super::{BadRow, FileError};
 use crate::abbreviate::abbreviate;
@@ -32,7 +34,7 @@ const NOT_UTF_8: &str = "is not UTF-8 text; specify its encoding, such as `with_
                          of older Windows programs (in SQL, 'source.charset'), or read any bytes with \
                          `read_lines_as_bytes`";
 
-/// Follows the error for a first line that is the beginning of a JSON value.
+/// Follows the error for a line that is a part of a JSON value.
 const SEVERAL_LINES: &str = "; if the file has one value on several lines, use `with_framing(Framing::Whole)`";
 
 /// How files are read, whatever records are made of them.
@@ -51,6 +53,8 @@ pub(super) struct Form {
     pub(super) open: Option<Open>,
     /// Whether files are read while others write them.
     pub(super) is_watched: bool,
+    /// The versions of the files, in a subtask of a bounded source.
+    pub(super) versions: Option<Versions>,
 }
 
 /// What comes next.
@@ -83,11 +87,14 @@ pub(super) struct Parts {
     taken: usize,
     /// Whether the header of the first file can be read as a record, once somebody has looked.
     header_fits: Option<bool>,
+    /// Where the last parts of monitored files have ended.
+    row_starts: RowStarts,
 }
 
 impl Parts {
     pub(super) fn new(form: Form, splits: Vec<Split>) -> Self {
-        Self { form, splits: splits.into(), open: None, row: Vec::new(), taken: 0, header_fits: None }
+        let row_starts = RowStarts::default();
+        Self { form, splits: splits.into(), open: None, row: Vec::new(), taken: 0, header_fits: None, row_starts }
     }
 
     pub(super) fn add(&mut self, split: Split) {
@@ -130,6 +137,11 @@ impl Parts {
         }
     }
 
+    /// Fails if the open file of a bounded source has changed.
+    pub(super) fn check_unchanged(&self) -> Result<(), UserError> {
+        self.open.as_ref().map_or(Ok(()), OpenPart::check_unchanged).map_err(FileError::for_task)
+    }
+
     /// Bytes that the last row takes.
     pub(super) fn taken(&self) -> usize {
         self.taken
@@ -156,7 +168,11 @@ impl Parts {
                 open.split.end = open.rows.at;
             }
             if let Some(open) = &mut self.open {
+                open.check_unchanged()?;
                 open.end()?;
+                if self.form.is_watched {
+                    self.row_starts.insert(&open.split.path, open.rows.next_start());
+                }
             }
             let Some(split) = self.splits.pop_front() else {
                 self.open = None;
@@ -164,9 +180,17 @@ impl Parts {
             };
             match self.open.as_mut().filter(|open| open.leads_to(&split)) {
                 Some(open) => open.split = split,
-                None => self.open = OpenPart::open(&self.form, split)?,
+                None => {
+                    let known = self.row_starts.get(&split.path);
+                    self.open = OpenPart::open_from(&self.form, split, known)?;
+                }
             }
         }
+    }
+
+    /// The row that was found last, unless the file has records of its own encoding.
+    pub(super) fn row(&self) -> Option<&[u8]> {
+        self.form.open.is_none().then_some(&*self.row)
     }
 
     /// The row that was found last is no record, for this reason; none is that its bytes are not text of the file's encoding. `None` if the row is
@@ -181,7 +205,14 @@ impl Parts {
             }
             _ => NOT_UTF_8.to_owned(),
         };
-        if offset == 0 && self.form.framing == Framing::Lines && problem.contains("EOF while parsing") {
+        // Another subtask may fail before the one with the first line.
+        let is_fragment = match self.row.trim_ascii_start() {
+            [b']' | b'}'] | [b']' | b'}', b','] | [b'{'] => true,
+            [b'"', ..] => self.row.first().is_some_and(u8::is_ascii_whitespace),
+            _ => false,
+        };
+        if self.form.framing == Framing::Lines && (is_fragment || offset == 0 && problem.contains("EOF while parsing"))
+        {
             problem.push_str(SEVERAL_LINES);
         }
         let path = open.split.path().display().to_string();
@@ -251,6 +282,7 @@ pub(super) struct OpenPart {
     lines_before: Option<u64>,
     /// Where reading began.
     opened_at: u64,
+    version: Option<OpenVersion>,
 }
 
 impl OpenPart {
@@ -264,7 +296,10 @@ impl OpenPart {
         }
         let partition = Partition::of_file(split.path(), &form.path, &form.fields);
         let partition = partition.map_err(|error| FileError::columns(split.path(), &error.into()))?;
-        let file = form.store.open_split(&split)?;
+        let (file, version) = match &form.versions {
+            Some(versions) => versions.open(&form.store, &split)?,
+            None => (form.store.open_split(&split)?, None),
+        };
         let (input, framing) = match &form.open {
             Some(open) => (Input::of_records(file, split.path(), open, &partition)?, Framing::LengthPrefixed),
             None => (Input::open(file, split.path(), form.content, at)?, form.framing),
@@ -279,6 +314,7 @@ impl OpenPart {
                 partition,
                 lines_before,
                 opened_at: at,
+                version,
             }));
         }
         if is_rest {
@@ -291,7 +327,32 @@ impl OpenPart {
             partition,
             lines_before: Some(0),
             opened_at: 0,
+            version,
         }))
+    }
+
+    /// The same, but searches for the part's rows from a `known` one instead of from the beginning of the file.
+    pub(super) fn open_from(form: &Form, split: Split, known: Option<RowStart>) -> Result<Option<Self>, FileError> {
+        let Some(mut open) = Self::open(form, split)? else { return Ok(None) };
+        let Some(known) = known.filter(|known| known.at <= open.split.start && open.rows.input.is_plain) else {
+            return Ok(Some(open));
+        };
+        let mut row = Vec::new();
+        while open.rows.csv.as_ref().is_some_and(|csv| !csv.is_settled())
+            && open.rows.at < known.at
+            && open.next(&mut row)? > 0
+        {
+            open.role(&row)?;
+        }
+        if open.rows.at < known.at {
+            let input = Input::open(form.store.open_split(&open.split)?, open.split.path(), form.content, known.at)?;
+            open.rows.resume(input, known);
+        }
+        Ok(Some(open))
+    }
+
+    fn check_unchanged(&self) -> Result<(), FileError> {
+        self.version.as_ref().map_or(Ok(()), |version| version.check(self.split.path()))
     }
 
     /// Whether another part is best read by going on: finding its rows from the beginning would read all of this again.
@@ -329,7 +390,11 @@ impl OpenPart {
     /// Whether a row of a CSV file can be read as a record.
     fn fits(&self, row: &[u8]) -> bool {
         let text = str::from_utf8(row);
-        self.rows.csv.as_ref().zip(text.ok()).is_some_and(|(csv, row)| (csv.format.fits)(row, &csv.format))
+        self.rows
+            .csv
+            .as_ref()
+            .zip(text.ok())
+            .is_some_and(|(csv, row)| (csv.format.fits)(row, &CsvFile::new(csv.format.clone())))
     }
 
     /// The part has ended.

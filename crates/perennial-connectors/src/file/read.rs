@@ -17,11 +17,15 @@ const POLL_BYTES: usize = 256 << 10;
 /// Changes a record, given the path of its file.
 pub(super) type Annotate<T> = Box<dyn FnMut(&mut T, &Path) -> Result<(), FormatError> + Send>;
 
+/// Makes records of a bad row, given its bytes if they are text of the file's encoding.
+pub(super) type Recover<T> = Box<dyn FnMut(&BadRow, Option<&[u8]>, &mut Vec<T>) -> Result<(), FormatError> + Send>;
+
 /// Reads parts of files, one after the other.
 pub(super) struct FileReader<S: Sort> {
     pub(super) parts: Parts,
     decode: Decode<S::Record>,
     annotate: Option<Annotate<S::Record>>,
+    recover: Option<Recover<S::Record>>,
     sort: S,
     /// Bad rows that are not counted in the metrics yet.
     pub(super) bad_rows: u64,
@@ -29,18 +33,29 @@ pub(super) struct FileReader<S: Sort> {
 
 impl<S: Sort> FileReader<S> {
     pub(super) fn new(parts: Parts, decode: Decode<S::Record>, sort: S) -> Self {
-        Self { parts, decode, annotate: None, sort, bad_rows: 0 }
+        Self { parts, decode, annotate: None, recover: None, sort, bad_rows: 0 }
     }
 
     pub(super) fn annotating(self, annotate: Option<Annotate<S::Record>>) -> Self {
         Self { annotate, ..self }
+    }
+
+    pub(super) fn recovering(self, recover: Option<Recover<S::Record>>) -> Self {
+        Self { recover, ..self }
     }
 }
 
 impl<S: Sort<Bad = BadRow>> FileReader<S> {
     /// Appends the records of up to `max` rows.
     pub(super) fn read(&mut self, out: &mut Vec<S::Output>, max: usize) -> Result<SourceStatus, UserError> {
-        let Self { parts, decode, annotate, sort, bad_rows } = self;
+        let status = self.read_rows(out, max);
+        // A change of the file spoils these records, and explains any other error.
+        self.parts.check_unchanged()?;
+        status
+    }
+
+    fn read_rows(&mut self, out: &mut Vec<S::Output>, max: usize) -> Result<SourceStatus, UserError> {
+        let Self { parts, decode, annotate, recover, sort, bad_rows } = self;
         let (mut rows, mut bytes) = (0, 0);
         while rows < max && bytes < POLL_BYTES {
             let problem = match parts.next()? {
@@ -71,8 +86,13 @@ impl<S: Sort<Bad = BadRow>> FileReader<S> {
             if let Some(problem) = problem
                 && let Some(bad) = parts.bad_row(problem.as_deref())
             {
-                *bad_rows += 1;
-                out.extend(sort.bad_record(bad)?);
+                if let Some(recover) = recover {
+                    let bytes = parts.row().filter(|_| problem.is_some());
+                    sort.read(out, |records| recover(&bad, bytes, records))?;
+                } else {
+                    *bad_rows += 1;
+                    out.extend(sort.bad_record(bad)?);
+                }
             }
         }
         Ok(SourceStatus::More)
@@ -141,6 +161,7 @@ mod tests {
             fields: Vec::new(),
             open: None,
             is_watched: true,
+            versions: None,
         }
     }
 

@@ -5,6 +5,7 @@ use std::io::{BufRead, Cursor, ErrorKind, Read};
 use perennial_formats::{CsvFile, Framing, Quotes, RowEnd};
 
 use super::input::Input;
+use super::row_starts::RowStart;
 use crate::lines::{LINE_BYTES_MAX, NextLineError, next_line};
 
 /// What text files of Windows begin with. It is no text.
@@ -32,6 +33,17 @@ impl Rows {
         Self { input, framing, csv, at, lines: 0, is_cut: false, again: Cursor::default() }
     }
 
+    /// Where the next row starts, if finding that takes a scan of the file, and later bytes cannot change it.
+    pub(super) fn next_start(&self) -> Option<RowStart> {
+        let needs_scan = self.input.is_plain && matches!(self.framing, Framing::Rows | Framing::LengthPrefixed);
+        (needs_scan && !self.is_cut && !self.is_rereading()).then_some(RowStart { at: self.at, lines: self.lines })
+    }
+
+    /// Continues with an input that is positioned at `start`.
+    pub(super) fn resume(&mut self, input: Input, start: RowStart) {
+        (self.input, self.at, self.lines, self.again) = (input, start.at, start.lines, Cursor::default());
+    }
+
     /// Reads the next row into `row`, without the line break at its end. Returns the bytes it takes; 0 is the end.
     pub(super) fn next(&mut self, row: &mut Vec<u8>) -> Result<usize, NextLineError> {
         row.clear();
@@ -40,11 +52,11 @@ impl Rows {
             // Other versions of the job may have records of other lengths.
             let taken = if self.input.has_records { taken.min(1) } else { taken };
             self.at += taken as u64;
-            self.lines += 1;
+            self.lines += u64::from(taken > 0);
             return Ok(taken);
         }
         let mut taken = self.next_line(row)?;
-        let mut lines = 1;
+        let mut lines = u64::from(taken > 0);
         // A CSV file that was put together of others has their marks in the middle. Fields that begin with one are quoted.
         if (self.at == 0 || self.csv.is_some()) && row.starts_with(BYTE_ORDER_MARK) {
             row.drain(..BYTE_ORDER_MARK.len());

@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
-use perennial::{CheckpointId, RuntimeContext, Source, SourceOutput, SourceStatus, UserError};
+use perennial::{CheckpointId, Record, RuntimeContext, Source, SourceOutput, SourceStatus, UserError};
 use perennial_types::layout::{decoded, encoded};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::find::Split;
+use super::version::{Listing, Version, Versions};
 
 /// How a bounded source divides its files.
 #[derive(Clone, Copy)]
@@ -40,6 +41,11 @@ pub(super) struct ShareReader<R> {
     initial: Vec<Split>,
     /// By the hash of each split, until `open`. Sequences are told apart by their subtask.
     restored: HashMap<u64, (u64, (usize, u64))>,
+    /// Of a bounded source, until `open`.
+    listing: Option<Listing>,
+    /// By the hash of each split, until `open`.
+    restored_versions: HashMap<u64, Version>,
+    versions: Option<Versions>,
     /// The sequence that is being read, and the numbers of the splits that `reader` may not have finished.
     sequence: u64,
     given: VecDeque<u64>,
@@ -50,12 +56,15 @@ pub(super) struct ShareReader<R> {
     next_number: u64,
     /// Of the last snapshot.
     stored: StoredOrder,
+    /// The versions of the same splits, which a bounded source stores after their order.
+    stored_versions: Option<Vec<Option<Version>>>,
 }
 
 impl<R> ShareReader<R> {
     /// Reads files that were there when the job started.
-    pub(super) fn new(reader: R, splits: Vec<Split>, sharing: Sharing) -> Self {
-        Self { sharing: Some(sharing), initial: splits, ..Self::enumerated(reader) }
+    pub(super) fn new(reader: R, splits: Vec<Split>, sharing: Sharing, listing: Listing) -> Self {
+        let versions = Some(listing.versions());
+        Self { sharing: Some(sharing), initial: splits, versions, listing: Some(listing), ..Self::enumerated(reader) }
     }
 
     /// Reads the splits that an enumerator finds.
@@ -65,6 +74,9 @@ impl<R> ShareReader<R> {
             sharing: None,
             initial: Vec::new(),
             restored: HashMap::new(),
+            listing: None,
+            restored_versions: HashMap::new(),
+            versions: None,
             sequence: 0,
             given: VecDeque::new(),
             withheld: VecDeque::new(),
@@ -72,6 +84,7 @@ impl<R> ShareReader<R> {
             has_new_sequences: true,
             next_number: 0,
             stored: Vec::new(),
+            stored_versions: None,
         }
     }
 
@@ -128,7 +141,13 @@ impl<T, R: Source<T, Split = Split>> Source<T> for ShareReader<R> {
 
     fn restore_split_order(&mut self, orders: Vec<Vec<u8>>) -> Result<(), UserError> {
         for (subtask, order) in orders.iter().enumerate() {
-            for (hash, number, sequence) in decoded::<StoredOrder>(order)? {
+            let mut rest = order.as_slice();
+            let order = StoredOrder::decode(&mut rest)?;
+            if !rest.is_empty() {
+                let versions = order.iter().zip(decoded::<Vec<Option<Version>>>(rest)?);
+                self.restored_versions.extend(versions.filter_map(|((hash, ..), version)| Some((*hash, version?))));
+            }
+            for (hash, number, sequence) in order {
                 self.restored.insert(hash, (number, (subtask, sequence)));
                 self.next_number = self.next_number.max(number.saturating_add(1));
             }
@@ -147,6 +166,13 @@ impl<T, R: Source<T, Split = Split>> Source<T> for ShareReader<R> {
             }),
         };
         (self.initial, self.restored) = (Vec::new(), HashMap::new());
+        let stored = std::mem::take(&mut self.restored_versions);
+        if let Some(listing) = self.listing.take() {
+            for (split, _) in &mut splits {
+                let version = stored.get(&hash(split)).copied();
+                listing.pin(split, version, context)?;
+            }
+        }
         // An unread split holds the watermark back, so only the last file needs its own.
         if self.has_watermarks_per_file() {
             splits.iter_mut().rev().enumerate().for_each(|(index, (_, order))| order.sequence = (index == 0).into());
@@ -216,11 +242,15 @@ impl<T, R: Source<T, Split = Split>> Source<T> for ShareReader<R> {
         splits.extend(self.withheld.iter().map(|(split, _)| split.clone()));
         self.stored =
             splits.iter().zip(orders).map(|(split, order)| (hash(split), order.number, order.sequence)).collect();
+        self.stored_versions =
+            self.versions.as_ref().map(|versions| splits.iter().map(|split| versions.of(split)).collect());
         Ok(splits)
     }
 
     fn split_order(&self) -> Option<Vec<u8>> {
-        (!self.stored.is_empty()).then(|| encoded(&self.stored))
+        let mut bytes = (!self.stored.is_empty()).then(|| encoded(&self.stored))?;
+        self.stored_versions.iter().for_each(|versions| versions.encode(&mut bytes));
+        Some(bytes)
     }
 
     fn has_opaque_splits() -> bool {

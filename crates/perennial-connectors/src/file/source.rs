@@ -15,7 +15,7 @@ use perennial_state::s3::S3Settings;
 
 use super::input::Content;
 use super::parts::Form;
-use super::read::Annotate;
+use super::read::{Annotate, Recover};
 use super::share::Sharing;
 use super::store::Store;
 use super::whole;
@@ -27,8 +27,8 @@ use crate::format::{Decode, ForEach, decode};
 /// `?` in its names. It is looked up where the tasks run, so every TaskManager must see the same files under it. With the feature `s3` it may
 /// be an address, such as `s3://bucket/logs/2026-*`.
 ///
-/// The files that are there when the job starts are divided by bytes among the subtasks, a large file among several; they must not
-/// change while the job runs, and the stream ends with them. With [`monitor_continuously`](Self::monitor_continuously) it goes on.
+/// The files that are there when the job starts are divided by bytes among the subtasks, a large file among several. The stream ends
+/// with them, and one that changes while it is read fails the job. With [`monitor_continuously`](Self::monitor_continuously) it goes on.
 ///
 /// What a file is packed in (gzip, zstd, bzip2) is seen by its first bytes, and so is a byte-order mark. Such a file is read by one subtask,
 /// unless it is UTF-8 and not compressed.
@@ -51,6 +51,7 @@ pub struct FileSource<T> {
     pub(super) form: Form,
     pub(super) decode: ForEach<Decode<T>>,
     pub(super) annotate: Option<ForEach<Annotate<T>>>,
+    pub(super) recover: Option<ForEach<Recover<T>>>,
     pub(super) sharing: Sharing,
     pub(super) monitor: Option<Duration>,
     pub(super) skip_bad_rows: bool,
@@ -89,10 +90,20 @@ impl<T: 'static> FileSource<T> {
             fields,
             open: None,
             is_watched: false,
+            versions: None,
         };
         let sharing = Sharing { block_bytes: 1, watermarks_per_file: false };
-        Self { form, decode, annotate: None, sharing, monitor: None, skip_bad_rows: false, problem: None }
-            .with_framing(framing)
+        Self {
+            form,
+            decode,
+            annotate: None,
+            recover: None,
+            sharing,
+            monitor: None,
+            skip_bad_rows: false,
+            problem: None,
+        }
+        .with_framing(framing)
     }
 }
 
@@ -126,7 +137,7 @@ impl<T: CsvRow + 'static> FileSource<T> {
     ///
     /// Quoted fields may have line breaks. Lines without any text are no rows.
     pub fn csv(path: impl AsRef<Path>) -> Self {
-        let fits = |row: &str, format: &CsvFormat| CsvFile::new(format.clone()).read::<T>(row).is_ok();
+        let fits = |row: &str, file: &CsvFile| file.read::<T>(row).is_ok();
         let format = CsvFormat { names: T::COLUMNS, fits, ..CsvFormat::RFC_4180 };
         let read = |row: &[u8], file: Option<&CsvFile>, _: &Partition, out: &mut Vec<T>| -> Result<(), FormatError> {
             let row = str::from_utf8(row).map_err(|_| NotUtf8 { offset: 0, byte: 0 })?;
@@ -148,9 +159,9 @@ impl<T: CsvRow + 'static> FileSource<T> {
     /// The first row of each file names its columns. A record that knows the names of its fields, as with `#[derive(CsvRow)]`, finds them by these names,
     /// wherever they stand; upper case, spaces and punctuation make no difference. A file without one of them is refused. For other records, such as
     /// tuples, the header is skipped. Where it is in the first of several files alone, the others are read from their first row on, unless all fields are
-    /// text: then nothing tells a header from a row.
+    /// text: then nothing tells a header from a row. Blank rows, and spaces around unquoted fields, are ignored.
     pub fn with_header(self) -> Self {
-        self.with_format(|format| format.header = true)
+        self.with_format(CsvFormat::expect_header)
     }
 
     /// Says what stands between two fields, such as `;` or `\t`: an ASCII character.
@@ -249,6 +260,19 @@ impl<T> FileSource<T> {
         annotate: impl FnMut(&mut T, &Path) -> Result<(), FormatError> + Clone + Send + Sync + 'static,
     ) -> Self {
         Self { annotate: Some(Arc::new(move || Box::new(annotate.clone()))), ..self }
+    }
+
+    /// Calls `recover` with each bad row, which then neither fails the job nor counts as skipped. For `perennial-sql`.
+    #[doc(hidden)]
+    pub fn with_recovery(
+        self,
+        recover: impl FnMut(&super::BadRow, Option<&[u8]>, &mut Vec<T>) -> Result<(), FormatError>
+        + Clone
+        + Send
+        + Sync
+        + 'static,
+    ) -> Self {
+        Self { recover: Some(Arc::new(move || Box::new(recover.clone()))), ..self }
     }
 
     /// Cuts files only at multiples of this size, so that one subtask reads a smaller file, in order. A monitoring source always uses 64 MiB.

@@ -79,17 +79,6 @@ impl Store {
         }
     }
 
-    /// The share of one subtask of all files under a path.
-    pub(super) fn splits(
-        &self,
-        path: &Path,
-        subtask: u32,
-        parallelism: u32,
-        block_bytes: u64,
-    ) -> Result<Vec<Split>, FileError> {
-        Ok(find::divide(&self.files(path, Changing::No)?, subtask, parallelism, block_bytes))
-    }
-
     /// Opens a file at its beginning.
     pub(super) fn open(&self, path: &Path) -> Result<Box<dyn SeekRead>, FileError> {
         Ok(match self {

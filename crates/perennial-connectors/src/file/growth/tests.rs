@@ -11,6 +11,7 @@ struct Follower {
     form: Form,
     file: tempfile::NamedTempFile,
     given: Given,
+    row_start: Option<RowStart>,
     /// Splits are read only at the end, when the file has grown beyond them.
     splits: Vec<Split>,
 }
@@ -19,13 +20,14 @@ impl Follower {
     fn new<T>(source: FileSource<T>) -> Self {
         let file = tempfile::NamedTempFile::new().unwrap();
         let form = Form { path: file.path().to_owned(), is_watched: true, ..source.form };
-        Self { form, file, given: Given::Nothing, splits: Vec::new() }
+        Self { form, file, given: Given::Nothing, row_start: None, splits: Vec::new() }
     }
 
     fn write(&mut self, bytes: &[u8], quiet: Duration) -> Result<Option<Conflict>, FileError> {
         fs::write(self.file.path(), bytes).unwrap();
         let file = FoundFile::new(self.file.path().to_str().unwrap().into(), bytes.len() as u64, &[]);
-        let increment = inspect(&self.form, &Candidate { file, quiet, given: self.given })?.unwrap();
+        let increment = inspect(&self.form, &Candidate { file, quiet, given: self.given }, self.row_start)?.unwrap();
+        self.row_start = increment.row_start.or(self.row_start);
         self.splits.extend(increment.splits);
         if increment.prefix.bytes > 0 {
             self.given = Given::Prefix(increment.prefix);
@@ -58,6 +60,12 @@ fn packed(compression: Compression, pieces: &[&str]) -> Vec<u8> {
 fn a_file_that_arrives_byte_by_byte_gives_each_row_once_and_whole() {
     let text = || Follower::new(FileSource::text(""));
     let csv = || Follower::new(FileSource::<(String, String)>::csv("").with_header());
+    #[derive(Clone, Record, serde::Deserialize)]
+    struct Pair {
+        a: u8,
+        b: u8,
+    }
+    let named = Follower::new(FileSource::new("", perennial_formats::Csv::<Pair>::new().with_header()));
     let messages = Follower::new(FileSource::new("", Bytes).with_framing(Framing::LengthPrefixed));
     let utf16 = Vec::from_iter("\u{feff}ä\nöü\nß".encode_utf16().flat_map(u16::to_le_bytes));
     for (mut follower, bytes, expected) in [
@@ -65,6 +73,7 @@ fn a_file_that_arrives_byte_by_byte_gives_each_row_once_and_whole() {
         (csv(), b"a,b\n1,\"x\ny\n\"\n2,1000".to_vec(), &["1,\"x\ny\n\"", "2,1000"]),
         (text(), packed(Compression::Gzip, &["one\n", "tw", "o\n", "three"]), &["one", "two", "three"]),
         (csv(), packed(Compression::Zstd, &["a,b\n1,2\n", "3,\"\n", "4\"\n"]), &["1,2", "3,\"\n4\""]),
+        (named, b"Title,\n,\na,b\n1,2\n,\n3,4\n".to_vec(), &["1,2", "3,4"]),
         (text(), utf16, &["ä", "öü", "ß"]),
         (messages, b"\0\0\0\x02a\n\0\0\0\x01b".to_vec(), &["a\n", "b"]),
         (Follower::new(FileSource::new("", Text).with_framing(Framing::Whole)), b"a\nb".to_vec(), &["a\nb"]),
@@ -108,6 +117,30 @@ fn only_growth_behind_the_last_row_is_continued() {
             found.filter(|is_row| *is_row).count()
         };
         assert_eq!(conflict.map_or_else(|| Ok(count()), Err), expected, "{} bytes", second.len());
+    }
+}
+
+#[test]
+fn the_rows_of_an_increment_are_found_without_scanning_the_earlier_ones() {
+    let mut follower = Follower::new(FileSource::<(String, String)>::csv("").with_header());
+    let mut parts = Parts::new(follower.form.clone(), Vec::new());
+    let mut bytes = format!("a,b\n{}", "1,\"x\ny\"\n".repeat(30_000)).into_bytes();
+    let mut read = |bytes: &[u8]| {
+        assert_eq!(follower.write(bytes, Duration::ZERO).unwrap(), None);
+        follower.splits.drain(..).for_each(|split| parts.add(split));
+        let (mut last, mut skipped) = (None, 0);
+        loop {
+            match parts.next().unwrap() {
+                Found::Row { .. } => last = parts.bad_row(None).map(|row| (row.text, row.line.unwrap())),
+                Found::Nothing { bytes } => skipped += bytes,
+                _ => return (last.unwrap(), skipped, follower.row_start.unwrap().at),
+            }
+        }
+    };
+    read(&bytes);
+    for line in [60_002, 60_004] {
+        bytes.extend(b"2,\"\n\"\n");
+        assert_eq!(read(&bytes), (("2,\"\n\"".to_owned(), line), 0, bytes.len() as u64));
     }
 }
 

@@ -42,6 +42,10 @@ impl Reader {
         Ok(Self { bucket, object, piece: (0, head), at: 0, coming: VecDeque::new(), asked, ahead: 1 })
     }
 
+    pub(in crate::file) fn object(&self) -> &Object {
+        &self.object
+    }
+
     /// Asks for as many pieces as may be on their way.
     fn ask(&mut self) {
         while self.coming.len() < self.ahead && self.asked < self.object.bytes {
