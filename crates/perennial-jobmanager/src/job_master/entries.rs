@@ -30,8 +30,19 @@ impl JobMaster {
         }
         let first = self.first_commands(&mut intent);
         let stop_savepoint = self.stopped_with(&intent);
-        let last = self.command_of(intent);
-        let (last, exceptions_revision) = (self.with_exceptions(last), self.job.exceptions_revision());
+        // A failure first aborts the pending checkpoint. A leader that found the failure in the log without the restart
+        // would count that attempt a second time.
+        let precedes_failure = match intent {
+            Intent::AbortCheckpoint { .. } => true,
+            Intent::Restarting { .. } | Intent::Failing { .. } => false,
+            _ => self.log.has_queued_failure(),
+        };
+        let (last, exceptions_revision) = match self.command_of(intent) {
+            last if precedes_failure && !matches!(last, Command::RecordExceptions { .. }) => {
+                (last, self.log.exceptions_revision())
+            }
+            last => (self.with_exceptions(last), self.job.exceptions_revision()),
+        };
         self.log.write(Entries { kind, stop_savepoint, first, last, exceptions_revision });
         match kind {
             IntentKind::CompleteCheckpoint(checkpoint) => {

@@ -64,6 +64,11 @@ impl LogWriter {
         self.queue.push_back(intent);
     }
 
+    /// Whether a queued intent records that the job restarts or fails.
+    pub(super) fn has_queued_failure(&self) -> bool {
+        self.queue.iter().any(|intent| matches!(intent, Intent::Restarting { .. } | Intent::Failing { .. }))
+    }
+
     /// The intent to [`write`](Self::write) now; `None` while a write is in progress.
     pub(super) fn pop(&mut self) -> Option<Intent> {
         if self.writing.is_empty() { self.queue.pop_front() } else { None }
