@@ -23,7 +23,7 @@ const OURS: [&str; 9] = [
 ];
 
 /// The keys that only SQL sessions read. A test of the planner compares them with its own.
-const SQL_KEYS: [&str; 18] = [
+const SQL_KEYS: [&str; 21] = [
     "execution.runtime-mode",
     "sql-client.execution.result-mode",
     "table.dml-sync",
@@ -31,6 +31,9 @@ const SQL_KEYS: [&str; 18] = [
     "table.exec.deduplicate.insert-update-after-sensitive-enabled",
     "table.exec.emit.early-fire.enabled",
     "table.exec.emit.late-fire.enabled",
+    "table.exec.errors.max-rate",
+    "table.exec.errors.table",
+    "table.exec.integer-overflow",
     "table.exec.legacy-cast-behaviour",
     "table.exec.mini-batch.enabled",
     "table.exec.resource.default-parallelism",

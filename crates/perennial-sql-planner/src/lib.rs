@@ -10,6 +10,7 @@ mod parse;
 pub mod pattern;
 pub mod physical;
 mod plan;
+pub mod rejects;
 pub mod script;
 pub mod secrets;
 pub mod session;

@@ -6,14 +6,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial_sql_expr::{Expr, ExprKind, Field, SortField, Value, Zone};
+use perennial_sql_expr::{EvalContext, Expr, ExprKind, Field, SortField, Value, Zone};
 
+use crate::SqlError;
 use crate::calls::{AggregateCall, Frame, JoinKind, Window};
 use crate::pattern::MatchRecognize;
+use crate::rejects::RejectsTable;
 use crate::table::{Changes, Table};
 
 /// The operators of one job.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Plan {
     /// Each comes after its inputs.
     pub steps: Vec<Step>,
@@ -21,15 +23,19 @@ pub struct Plan {
     pub version: u32,
     /// The steps that version 1 of the planner gives, if they are other ones. Its savepoints need them.
     pub first_version: Option<Vec<Step>>,
+    /// Whether version 2 of the planner gives other steps or results. Its savepoints need a session of that version.
+    pub differs_from_second_version: bool,
+    /// Why the planner refuses the query. The steps are then those of version 2, and only serve to find a savepoint of that version.
+    pub refusal: Option<SqlError>,
     /// What they were planned with.
     pub settings: Settings,
 }
 
 impl Plan {
-    /// The plan of version 1 of the planner.
+    /// The plan of version 1 of the planner, given that of version 2.
     pub fn of_first_version(&self) -> Self {
         let steps = self.first_version.as_ref().unwrap_or(&self.steps).clone();
-        Self { steps, version: 1, first_version: None, settings: self.settings.clone() }
+        Self { steps, version: 1, settings: self.settings.clone(), ..Self::default() }
     }
 
     /// Whether it only filters and converts inserted rows, which gives the same result in both runtime modes.
@@ -116,6 +122,14 @@ pub struct Settings {
     pub is_batch: bool,
     /// `table.local-time-zone`.
     pub zone: Zone,
+    /// That option is not set, so restored state may choose the zone.
+    pub has_default_zone: bool,
+    /// `table.exec.integer-overflow` is `wrap`.
+    pub wraps_integers: bool,
+    /// See [`EvalContext::query_time_ms`]. It is set when the job is built.
+    pub query_time_ms: Option<i64>,
+    /// See [`EvalContext::has_legacy_functions`].
+    pub has_legacy_functions: bool,
     /// `table.exec.state.ttl`.
     pub state_ttl: Option<Duration>,
     /// `table.exec.source.idle-timeout`.
@@ -128,10 +142,28 @@ pub struct Settings {
     pub skips_shown_changes: bool,
     /// Whether `TO_TIMESTAMP_LTZ` parses only milliseconds; `None` if no pattern has more digits.
     pub truncates_parsed_times: Option<bool>,
+    /// `table.exec.errors.table`. A `SELECT` has none.
+    pub rejects: Option<RejectsTable>,
     /// The materialized table that the plan fills.
     pub materialized_table: Option<String>,
     /// The generation of that table, once it has been rebuilt.
     pub generation: Option<u64>,
+}
+
+impl Settings {
+    /// Replaces the default time zone. No step of a plan depends on it.
+    pub fn take_zone_of_state(&mut self, zone: Zone) {
+        if std::mem::take(&mut self.has_default_zone) {
+            self.zone = zone;
+        }
+    }
+}
+
+impl From<&Settings> for EvalContext {
+    fn from(settings: &Settings) -> Self {
+        let &Settings { ref zone, wraps_integers, query_time_ms, has_legacy_functions, .. } = settings;
+        Self { zone: zone.clone(), wraps_integers, query_time_ms, has_legacy_functions }
+    }
 }
 
 /// An operator and its place in the graph.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use perennial::{DataStream, Key, StreamExecutionEnvironment};
 use perennial_sql_expr::{Row, RowKey, RowKind};
-use perennial_sql_planner::physical::{Calc, Operator, Plan, Step};
+use perennial_sql_planner::physical::{Calc, Join, JoinStrategy, Operator, Plan, Step};
 use perennial_sql_planner::table::Changes;
 use perennial_sql_planner::{Span, SqlError};
 use perennial_types::layout::Definition;
@@ -15,8 +15,9 @@ use perennial_types::layout::Definition;
 use crate::operators::batch::{self, Demands, Identity, consolidate};
 use crate::operators::sorted::{materialize, temporal_sort, top_n};
 use crate::operators::{Context, aggregate, at_end, calc, consumers, deduplicate, join, over, unnest, values, window};
+use crate::rejects::Rejects;
 use crate::verify::ChaosTest;
-use crate::{connect, definition};
+use crate::{connect, definition, query_time};
 
 /// Adds the plan's operators to `env`. Returns the result of a `SELECT`.
 pub(crate) fn build(
@@ -24,18 +25,24 @@ pub(crate) fn build(
     plan: &Plan,
     test: Option<&ChaosTest>,
 ) -> Result<Option<DataStream<Row>>, SqlError> {
+    let plan = &query_time::fix(env, plan);
     let mut definitions = definition::of(plan);
     // The last step is a sink. Whoever deploys the job sees only its graph.
-    definitions.last_mut().into_iter().flatten().for_each(|last| last.warnings = connect::warnings(plan));
+    if let Some(Some(last)) = definitions.last_mut() {
+        last.warnings = connect::warnings(plan).iter().map(|warning| warning.text().to_owned()).collect();
+    }
     let (definitions, demands) = (&definitions, Demands::of(plan, test.is_some()));
     let readers = connect::Readers::add(env, plan)?;
-    let mut graph = Graph { env, plan, test, definitions, demands, readers, streams: BTreeMap::new(), result: None };
+    let rejects = &Rejects::new(plan);
+    let mut graph =
+        Graph { env, plan, test, definitions, demands, readers, rejects, streams: BTreeMap::new(), result: None };
     for (index, step) in plan.steps.iter().enumerate() {
         // A `Calc` may have been built with an earlier one.
         if !graph.streams.contains_key(&index) {
             graph.add(index, step)?;
         }
     }
+    rejects.build(plan, test)?;
     Ok(graph.result)
 }
 
@@ -46,6 +53,7 @@ struct Graph<'a> {
     definitions: &'a [Option<Definition>],
     demands: Vec<Demands>,
     readers: connect::Readers,
+    rejects: &'a Rejects,
     /// The output of each step.
     streams: BTreeMap<usize, DataStream<Row>>,
     result: Option<DataStream<Row>>,
@@ -56,18 +64,25 @@ impl Graph<'_> {
         let plan = self.plan;
         let demands = self.demands.get(index).copied().unwrap_or_default();
         let context = Context {
-            step,
-            inputs: step.inputs.iter().filter_map(|input| plan.steps.get(*input)).collect(),
-            steps: &plan.steps,
-            settings: &plan.settings,
-            name: plan.describe(index),
             definition: self.definitions.get(index).and_then(Option::as_ref),
             may_group_input: demands.may_group_input(step),
             may_delay_results: demands.may_delay_results(step),
             omits_old_rows: demands.omits_old_rows(step, &plan.steps),
             is_versioned: demands.is_versioned,
+            has_lone_retractions: step
+                .inputs
+                .last()
+                .and_then(|input| self.demands.get(*input))
+                .is_some_and(|it| it.has_lone_retractions),
+            ..Context::new(step, &plan.steps, &plan.settings, plan.describe(index), self.rejects)
         };
         let mut inputs: Vec<_> = step.inputs.iter().filter_map(|input| self.streams.get(input)).cloned().collect();
+        if let (Operator::Join(Join { strategy: JoinStrategy::Temporal(..), .. }), [_, right], [_, input]) =
+            (&step.operator, inputs.as_mut_slice(), step.inputs.as_slice())
+            && let Some(versions) = context.has_lone_retractions.then(|| self.versions(*input)).flatten()
+        {
+            *right = versions;
+        }
         let is_combined =
             matches!(&step.operator, Operator::Aggregate(spec) if aggregate::combine::applies(spec, &context));
         for ((rows, input), number) in inputs.iter_mut().zip(&context.inputs).zip(1..) {
@@ -81,7 +96,7 @@ impl Graph<'_> {
                 let has_watermarks = !plan.settings.is_batch || plan.only_converts_rows();
                 let mut rows = connect::source(self.env, source, &self.readers, has_watermarks, self.test, &context)?;
                 if step.changes == Changes::Retract {
-                    rows = consumers::guard(&keep_order(rows, step), &source.table.name, &context);
+                    rows = consumers::guard(&keep_order(rows, step), source, &context);
                 }
                 self.set_output(index, rows);
             }
@@ -97,6 +112,10 @@ impl Graph<'_> {
             (Operator::Calc(calc), [rows]) if calc::is_identity(calc, context.input_columns(0).len()) => {
                 self.streams.insert(index, rows.clone());
             }
+            // The sink's buffer pairs the halves of updates instead.
+            (Operator::DropUpdateBefore, [rows]) if context.has_lone_retractions => {
+                _ = self.streams.insert(index, rows.clone())
+            }
             (Operator::Calc(calc), [rows]) => self.add_calcs(index, calc, rows, &context),
             _ => {
                 let mut rows = operator(self.env, &inputs, &context)?;
@@ -110,6 +129,9 @@ impl Graph<'_> {
                     };
                     rows = consolidate::build(&keep_order(rows, step), identity, &format!("{}/output", step.uid));
                 }
+                if let Some(check) = aggregate::overflow::check(step) {
+                    rows = self.add_overflow_check(index, &check, &keep_order(rows, step), context);
+                }
                 self.set_output(index, rows);
             }
         }
@@ -118,7 +140,8 @@ impl Graph<'_> {
 
     /// Builds a `Calc` together with the later ones that have the same input.
     fn add_calcs(&mut self, index: usize, calc: &Calc, rows: &DataStream<Row>, context: &Context<'_>) {
-        let spec = |index: usize, calc| calc::Spec {
+        let spec = |index: usize, step, calc| calc::Spec {
+            step,
             calc,
             defers_errors: self.demands.get(index).is_some_and(|demands| demands.defers_errors),
         };
@@ -130,13 +153,42 @@ impl Graph<'_> {
                 && !calc::is_identity(sibling, context.input_columns(0).len())
             {
                 indexes.push(index);
-                siblings.push(spec(index, sibling));
+                siblings.push(spec(index, step, sibling));
             }
         }
-        let outputs = calc::build(rows, spec(index, calc), &siblings, context);
+        let outputs = calc::build(rows, spec(index, context.step, calc), &siblings, context);
         for (index, output) in indexes.into_iter().zip(outputs) {
             self.set_output(index, output);
         }
+    }
+
+    /// Builds the `Calc` that checks the results of an aggregating step. It is no step of the plan, so no signature has it.
+    fn add_overflow_check(
+        &self,
+        index: usize,
+        calc: &Calc,
+        rows: &DataStream<Row>,
+        context: Context<'_>,
+    ) -> DataStream<Row> {
+        let (aggregating, demands) = (context.step, self.demands.get(index).copied().unwrap_or_default());
+        let step = &Step {
+            operator: Operator::Calc(calc.clone()),
+            inputs: vec![index],
+            uid: format!("{}/check", aggregating.uid),
+            ..aggregating.clone()
+        };
+        let spec = calc::Spec { step, calc, defers_errors: demands.defers_overflows(aggregating, context.steps) };
+        let name = "CheckOverflow".to_owned();
+        calc::build(rows, spec, &[], &Context { step, inputs: vec![aggregating], name, definition: None, ..context })
+            .remove(0)
+    }
+
+    /// The output of a step as a versioned table, in which a version that a `Calc` rejects still ends the previous one.
+    fn versions(&self, index: usize) -> Option<DataStream<Row>> {
+        let step = self.plan.steps.get(index)?;
+        let Operator::Calc(calc) = &step.operator else { return self.streams.get(&index).cloned() };
+        let input = self.versions(*step.inputs.first()?)?;
+        Some(keep_order(calc::versions(&input, calc, &self.plan.settings), step))
     }
 
     fn set_output(&mut self, index: usize, rows: DataStream<Row>) {

@@ -6,7 +6,9 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
 use perennial::{Args, JobError, StreamExecutionEnvironment};
-use perennial_sql_planner::physical::{Operator, Plan, Source, Step};
+use perennial_sql_expr::Zone;
+use perennial_sql_planner::physical::{Operator, Plan, Source};
+use perennial_sql_planner::table::Table;
 use perennial_sql_planner::{Action, Job, Session, Span, SqlError, secrets};
 use perennial_types::config::options::{
     AUTOSCALER_ENABLED, CHECKPOINTING_DIR, CHECKPOINTING_INTERVAL, PIPELINE_SQL_BOUNDED, PIPELINE_SQL_SCRIPT,
@@ -18,21 +20,15 @@ use crate::connect::{Offline, is_bounded};
 use crate::verify::ChaosTest;
 use crate::{Error, gateway, graph, read_script};
 
-/// Builds the one `INSERT` or statement set of `--file NAME`, a file that came with the job, or of `--script TEXT`. `--planner 1`
-/// and `--parsed-time-digits 3` give the plans that older savepoints need.
+/// Builds the one `INSERT` or statement set of `--file NAME`, a file that came with the job, or of `--script TEXT`. `--planner 1`,
+/// `--planner 2` and `--parsed-time-digits 3` give the plans that older savepoints need.
+/// `--time-zone NAME` gives a script that sets no zone the one of its state.
 ///
 /// `--table NAME` names the materialized table that the job fills, and `--generation N` its last rebuild.
 ///
 /// With `--result gateway`, the script ends with a `SELECT` of the SQL gateway instead.
 pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error> {
     let ((name, text), values) = (script(env, args)?, secret_values(env)?);
-    let needs_first_version = match args.get("planner") {
-        None => false,
-        Some("1") => true,
-        Some(_) => {
-            return Err(usage("`--planner` takes only the value 1", "remove the flag to get the current planner"));
-        }
-    };
     let mut session = match args.get("parsed-time-digits") {
         None => Session::new(),
         Some("3") => Session::truncating_parsed_times(),
@@ -40,19 +36,34 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error>
             return Err(usage("`--parsed-time-digits` takes only the value 3", "remove the flag to parse all digits"));
         }
     };
+    match args.get("planner") {
+        None => session.defer_refusals(),
+        Some("1" | "2") => session.use_second_version(),
+        Some(_) => {
+            return Err(usage(
+                "`--planner` takes only the values 1 and 2",
+                "remove the flag to get the current planner",
+            ));
+        }
+    }
     // `perennial sql` has checked the statements of this text, except for the definitions that the cluster stores.
     if args.get("script").is_some() {
         session.accept_misspellings();
     }
+    let unknown_zone = || usage("`--time-zone` takes a name such as Europe/Berlin", "remove the flag");
+    let zone = args.get("time-zone").map(|name| Zone::parse(name).ok_or_else(unknown_zone)).transpose()?;
     let generation = args.get("generation").map(str::parse).transpose();
     let generation = generation.map_err(|_| usage("`--generation` takes a number", "remove the flag"))?;
     let built = secrets::insert(&text, &values).and_then(|text| {
         let mut job = only_job(&mut session, name, &text, args.get("result") == Some("gateway"))?;
-        if needs_first_version {
+        if args.get("planner") == Some("1") {
             job.plan = job.plan.of_first_version();
         }
         job.plan.settings.materialized_table = args.get("table").map(str::to_owned);
         job.plan.settings.generation = generation;
+        if let Some(zone) = zone {
+            job.plan.settings.take_zone_of_state(zone);
+        }
         let test = ChaosTest::of(args);
         for (key, value) in &job.options {
             // A test leaves no checkpoints beside the real ones.
@@ -75,7 +86,13 @@ pub fn build(env: &StreamExecutionEnvironment, args: &Args) -> Result<(), Error>
 
 /// What submits a planned statement as the job `entry`. Passwords go into an option, because arguments are shown to everyone.
 pub fn request(entry: &str, job: &Job, mut config: BTreeMap<String, String>) -> Result<PlanRequest, SqlError> {
-    job.plan.steps.iter().try_for_each(check_path)?;
+    let tables = job.plan.steps.iter().filter_map(|step| match &step.operator {
+        Operator::Source(Source { table, .. }) | Operator::Sink(table) => Some(table),
+        _ => None,
+    });
+    tables
+        .chain(job.plan.settings.rejects.iter().map(|rejects| &rejects.table))
+        .try_for_each(|table| check_path(table))?;
     config.extend(job.options.clone());
     // An operator that refuses its plan must point into the user's script, not into the generated one.
     graph::build(&crate::local::environment(&config), &job.plan, None)?;
@@ -102,8 +119,7 @@ pub fn request(entry: &str, job: &Job, mut config: BTreeMap<String, String>) -> 
 }
 
 /// The file connectors refuse this too, but without a position.
-fn check_path(step: &Step) -> Result<(), SqlError> {
-    let (Operator::Source(Source { table, .. }) | Operator::Sink(table)) = &step.operator else { return Ok(()) };
+fn check_path(table: &Table) -> Result<(), SqlError> {
     let relative = table.option("path").filter(|path| local_path(&path.value).is_ok_and(|path| !path.starts_with('/')));
     relative.map_or(Ok(()), |path| {
         Err(SqlError::new(path.value_span, "a job on a cluster cannot use a relative path")
@@ -124,6 +140,7 @@ pub(crate) fn plan_of(request: &PlanRequest, artifact: &Path) -> Result<Plan, Er
     };
     let (values, mut session) = (secret_values(&env)?, Session::new());
     session.accept_misspellings();
+    session.defer_refusals();
     let job = secrets::insert(&text, &values).and_then(|text| only_insert(&mut session, name, &text));
     job.map(|job| job.plan).map_err(|error| Error::rendered(&session, &error))
 }
@@ -186,7 +203,7 @@ fn only_job(session: &mut Session, name: &str, text: &str, accepts_query: bool) 
             Action::Query(_) | Action::StopJob { .. } => {
                 return refusal("this statement cannot be part of a job", "run the statement with `perennial sql`");
             }
-            Action::Warn(warning) => tracing::warn!("{warning}"),
+            Action::Warn(warning) => tracing::warn!(kind = ?warning.kind(), "{}", warning.text()),
             Action::Quit => break,
             _ => {}
         }

@@ -19,6 +19,8 @@ mod operators;
 pub mod options;
 pub mod print;
 mod program;
+mod query_time;
+mod rejects;
 mod script;
 pub mod verify;
 

@@ -11,7 +11,7 @@ use perennial::testing::Verifier;
 use perennial::{Args, DataStream};
 use perennial_sql_expr::Row;
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::physical::{Operator, Plan, Step};
+use perennial_sql_planner::physical::{Operator, Plan, Settings, Step};
 use perennial_sql_planner::table::{Changes, Table};
 
 use self::lines::Encoder;
@@ -62,7 +62,7 @@ impl ChaosTest {
 
     /// Reports each change to the command, and writes it to the table's copy if there is one.
     pub(crate) fn sink(&self, rows: &DataStream<Row>, table: &Table, context: &Context<'_>) -> Result<(), SqlError> {
-        let sinks = sinks(context.steps);
+        let sinks = sinks(context.steps, context.settings);
         let changes = context.inputs.first().map_or(Changes::InsertOnly, |input| input.changes);
         // The script of `--committed` prints no table names.
         let has_name = sinks.len() > 1 && !self.writes_real_sinks;
@@ -88,7 +88,7 @@ impl ChaosTest {
 }
 
 /// The tables that a plan writes, each once.
-fn sinks(steps: &[Step]) -> Vec<&Table> {
+fn sinks<'a>(steps: &'a [Step], settings: &'a Settings) -> Vec<&'a Table> {
     let mut tables = Vec::new();
     for step in steps {
         if let Operator::Sink(table) = &step.operator
@@ -97,6 +97,7 @@ fn sinks(steps: &[Step]) -> Vec<&Table> {
             tables.push(&**table);
         }
     }
+    tables.extend(settings.rejects.iter().map(|rejects| &*rejects.table));
     tables
 }
 

@@ -6,6 +6,7 @@
 mod conversion;
 mod definition;
 mod describe;
+mod guards;
 mod older_plan;
 mod state;
 #[cfg(test)]
@@ -19,11 +20,11 @@ use std::marker::PhantomData;
 use serde::{Deserialize, Serialize};
 
 pub use conversion::{Conversion, Mismatch};
-pub use definition::{Definition, DefinitionPart, TableDeclaration};
+pub use definition::{Definition, DefinitionPart, TableDeclaration, WatermarkDeclaration};
 pub use older_plan::OlderPlan;
 pub use state::{
-    MigrateValue, Migration, REQUESTS, SPLITS, SQL_SIGNATURE, StateLayout, TRANSACTIONS, Unreadable, WrittenState,
-    kept, type_name,
+    MigrateValue, Migration, REQUESTS, SPLITS, SQL_REJECTS_UID, SQL_SIGNATURE, StateLayout, TRANSACTIONS, Unreadable,
+    WrittenState, kept, type_name,
 };
 
 use crate::{DecodeError, Record};

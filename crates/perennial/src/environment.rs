@@ -185,6 +185,12 @@ impl StreamExecutionEnvironment {
         self.effective_options().remove(key)
     }
 
+    /// The job's name in listings. For `perennial-sql`.
+    #[doc(hidden)]
+    pub fn job_name(&self) -> String {
+        self.builder().graph.job_name.clone()
+    }
+
     /// Names the job in listings; `pipeline.name` given at submission wins. By default it is the name it is registered under.
     pub fn set_job_name(&self, name: &str) -> &Self {
         let mut builder = self.builder();
@@ -232,7 +238,12 @@ impl StreamExecutionEnvironment {
             ));
         }
         self.set_job_name(job_name);
-        crate::roles::local::run(&self.executable()?, self.effective_options())
+        let job = self.executable()?;
+        let result = crate::roles::local::run(&job, self.effective_options())?;
+        if !result.bad_records.is_empty() {
+            eprintln!("job `{}`: {}", job.graph.name, result.bad_records);
+        }
+        Ok(result)
     }
 
     /// Whether both are clones of one.
@@ -269,6 +280,15 @@ impl StreamExecutionEnvironment {
         let mut own_options = builder.own_options.clone();
         if builder.graph.is_bounded() {
             own_options.insert(options::PIPELINE_BOUNDED.key.to_owned(), true.to_string());
+        }
+        if builder.graph.nodes.iter().any(|node| node.assigns_watermarks) {
+            // A restore checks the stored watermarks by these. The graphs of older releases have no limit, like their jobs.
+            let (limit, accepts) =
+                (&options::WATERMARK_MAX_FUTURE_SKEW, &options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT);
+            let mut given = builder.options.overrides();
+            own_options
+                .insert(limit.key.to_owned(), given.remove(limit.key).unwrap_or_else(|| limit.default.to_owned()));
+            own_options.extend(given.remove_entry(accepts.key));
         }
         graph::plan(&builder.graph, own_options)
     }
@@ -346,6 +366,7 @@ impl StreamExecutionEnvironment {
             uid: None,
             enumerates: None,
             is_bounded: false,
+            assigns_watermarks: false,
             alignment: None,
             state_version: 0,
             states: Vec::new(),

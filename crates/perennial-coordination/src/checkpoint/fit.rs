@@ -6,16 +6,18 @@
 
 use std::collections::BTreeMap;
 
-use perennial_types::config::options::{STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT, STATE_RECOVERY_IGNORE_UNCLAIMED};
-use perennial_types::layout::{OlderPlan, REQUESTS, TRANSACTIONS, Unreadable, WrittenState};
+use perennial_types::config::options::{
+    STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT, STATE_RECOVERY_IGNORE_UNCLAIMED, WATERMARK_MAX_FUTURE_SKEW,
+};
+use perennial_types::layout::{OlderPlan, REQUESTS, SQL_REJECTS_UID, TRANSACTIONS, Unreadable, WrittenState};
 use perennial_types::{
     CheckpointId, CheckpointMetadata, ExecutionAttemptId, JobGraph, JobVertex, MaxParallelism, OperatorId,
-    OperatorInfo, PreparedOutput, VertexSnapshot,
+    OperatorInfo, PreparedOutput, VertexSnapshot, utc,
 };
 
 use super::assign::{is_watermarks, taken_with};
 use super::changes::{Moves, Severity, compute_the_same, differences};
-use super::migrate::{has_same_numbered_uids, older_plan, own_id};
+use super::migrate::{check_query, has_same_numbered_uids, older_plan, own_id};
 
 /// Why a checkpoint cannot be restored into a job.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -154,11 +156,43 @@ pub enum CannotRestore {
         /// Uids of the sinks.
         sinks: Vec<String>,
     },
+    /// A stored watermark is further ahead of the clock than the job allows, and windows may have fired up to it.
+    #[error(
+        "the stored watermark of `{uid}` is {} UTC, so the job would drop all earlier rows as late, and lowering it could \
+         emit windows twice. If such times are right, raise {}. To discard the watermark and accept repeated windows, set \
+         {}=true. Otherwise restore an earlier savepoint, or start without state and with empty sinks",
+        utc(*watermark), WATERMARK_MAX_FUTURE_SKEW.key, STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key
+    )]
+    FutureWatermark {
+        /// The operator.
+        uid: String,
+        /// In ms since 1970.
+        watermark: i64,
+    },
+    /// A table computes its watermark in another way, and the old one has closed windows that lie in the future.
+    #[error(
+        "a table's watermark has changed, but the stored watermark of `{uid}` is {} UTC and has closed windows that lie in the \
+         future, so their rows would be dropped as late. To discard the watermark and accept repeated windows, set {}=true. \
+         Otherwise restore an earlier savepoint, or start without state and with empty sinks",
+        utc(*watermark), STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key
+    )]
+    ChangedWatermark {
+        /// The operator.
+        uid: String,
+        /// In ms since 1970.
+        watermark: i64,
+    },
     /// The job has to be planned again, which clients do themselves.
-    #[error("the snapshot holds the state of {}; add the job argument {plan} to keep that plan", described(*plan))]
+    #[error("the snapshot holds the state of {}; add the job argument {plan} to keep that plan", described(plan))]
     OlderPlan {
         /// The plan that the state needs.
         plan: OlderPlan,
+    },
+    /// The planner refuses the query, and the job has no state of an older planner that would accept it.
+    #[error("{reason}")]
+    RefusedQuery {
+        /// The planner's error, with its hint.
+        reason: String,
     },
     /// The metadata makes no sense.
     #[error("the snapshot's metadata has the invalid max parallelism {0}")]
@@ -172,6 +206,7 @@ impl CannotRestore {
         let again = "add REBUILD before AS, or REBUILD CASCADE if other tables read it";
         let (problem, remedy) = match self {
             Self::FixedUids(cause) => return cause.for_table(),
+            Self::RefusedQuery { reason } => return reason.clone(),
             Self::Changed { differences } => (
                 format!("its rows would differ from those of the new query: {}", listed(differences)),
                 format!("to accept this, {accept}. To compute everything again, {again}"),
@@ -192,6 +227,13 @@ impl CannotRestore {
                 format!("the sink `{uid}` may have uncommitted rows, which the changed query would drop"),
                 "RESUME the table first".to_owned(),
             ),
+            Self::FutureWatermark { uid, watermark } | Self::ChangedWatermark { uid, watermark } => (
+                format!(
+                    "the stored watermark of `{uid}` is {} UTC, so earlier rows would be dropped as late",
+                    utc(*watermark)
+                ),
+                format!("to compute everything again, {again}"),
+            ),
             other => (other.to_string(), format!("to compute everything again, {again}")),
         };
         format!("{problem}\nhint: nothing was changed; {remedy}")
@@ -207,9 +249,10 @@ impl CannotRestore {
     }
 }
 
-fn described(plan: OlderPlan) -> &'static str {
+fn described(plan: &OlderPlan) -> &'static str {
     match plan {
         OlderPlan::TruncatedTimes => "a plan in which TO_TIMESTAMP_LTZ parses only milliseconds",
+        OlderPlan::TimeZone(_) => "a plan in another time zone",
         _ => "an older plan of this query",
     }
 }
@@ -362,10 +405,12 @@ pub fn adapt(taken: &Taken<'_>, graph: &mut JobGraph, allow_non_restored: bool) 
     if let Some(plan) = older_plan(taken.metadata, graph) {
         return Err(CannotRestore::OlderPlan { plan });
     }
+    check_query(graph)?;
     check_uids(taken, graph, allow_non_restored)?;
-    let left_out: Vec<OperatorFit> = compare(taken, graph).into_iter().filter(|fit| fit.wanted.is_none()).collect();
+    let mut left_out = compare(taken, graph);
+    left_out.retain(|fit| fit.wanted.is_none() && !(is_query(graph) && is_dispensable(taken, fit)));
     let mut changed = differences(taken, graph);
-    changed.retain(|difference| difference.severity != Severity::Warning);
+    changed.retain(|difference| difference.severity != Severity::Note);
     if changed.iter().any(|difference| difference.severity == Severity::Unsound) {
         let differences = changed.into_iter().filter(|it| it.severity == Severity::Unsound).map(|it| it.text).collect();
         return Err(CannotRestore::Unsound { differences });
@@ -384,6 +429,7 @@ pub fn adapt(taken: &Taken<'_>, graph: &mut JobGraph, allow_non_restored: bool) 
         }
         adapt_vertex(taken.metadata, &moves, vertex)?;
     }
+    super::watermarks::check(taken.metadata, &moves, graph)?;
     // After the errors that no flag overcomes, because this one recommends a flag.
     if !changed.is_empty() && !allow_non_restored {
         let dropped = left_out.iter().map(|fit| format!("the state of `{}` is dropped", fit.uid));
@@ -391,7 +437,21 @@ pub fn adapt(taken: &Taken<'_>, graph: &mut JobGraph, allow_non_restored: bool) 
             differences: changed.into_iter().map(|it| it.text).chain(dropped).collect(),
         });
     }
+    super::skipped_rows::inherit(taken.metadata, &moves, graph);
     check_pending_records(taken, graph)
+}
+
+/// Whether a query loses nothing with an operator: it took bad rows, or it has neither a definition nor any stored value.
+/// [`check_output`] protects the transactions of a rejects table.
+fn is_dispensable(taken: &Taken<'_>, fit: &OperatorFit) -> bool {
+    let Some(&(vertex, Some(info))) = taken.operators().get(&fit.operator) else { return false };
+    let mut snapshots =
+        vertex.subtasks.iter().flat_map(|subtask| &subtask.operators).filter(|it| it.operator == info.id);
+    let has_only_lists = info.definition_text().is_none() && info.states.iter().all(|state| state.key.is_none());
+    let is_empty = snapshots.all(|it| it.list.is_empty() && it.union_list.is_empty() && it.broadcast.is_none());
+    let is_from_query =
+        taken.metadata.vertices.iter().flat_map(|it| &it.operators).any(|it| it.definition_text().is_some());
+    info.uid.starts_with(SQL_REJECTS_UID) || (is_from_query && has_only_lists && is_empty)
 }
 
 fn is_query(graph: &JobGraph) -> bool {

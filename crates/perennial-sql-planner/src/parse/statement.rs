@@ -141,6 +141,15 @@ pub(crate) fn parse(statement: &Statement) -> Result<Command, SqlError> {
     Ok(command)
 }
 
+/// The name of a table, from the value of an option.
+pub(crate) fn table_name(text: &str) -> Result<ObjectName, SqlError> {
+    let statement = Statement { text: text.to_owned(), span: Span { line: 1, column: 1, length: 0 } };
+    let mut cursor = Cursor::new(&statement)?;
+    let name = cursor.name()?;
+    cursor.end(&Token::EOF)?;
+    Ok(name)
+}
+
 /// The options in the `OPTIONS` hints of a statement.
 pub(crate) fn hinted_options(statement: &Statement) -> Result<Vec<TableOption>, SqlError> {
     if !statement.text.contains("/*+") {

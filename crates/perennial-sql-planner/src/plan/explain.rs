@@ -24,8 +24,12 @@ impl Plan {
                 self.explain_step(index, "", &mut shown, &mut text);
             }
         }
-        if self.first_version.is_some() && self.steps.iter().any(|step| matches!(step.operator, Operator::Sink(_))) {
-            text += "\nA job that is restored from state written by the older SQL planner (version 1) keeps its old \
+        if let Some(rejects) = &self.settings.rejects {
+            text += &format!("\nBad and late rows go to the table `{}`.\n", rejects.table.name);
+        }
+        let has_older_plan = self.first_version.is_some() || self.differs_from_second_version;
+        if has_older_plan && self.steps.iter().any(|step| matches!(step.operator, Operator::Sink(_))) {
+            text += "\nA job that is restored from state written by an older SQL planner may keep its old \
                 plan. To use the plan shown here, start the job without state.\n";
         }
         text

@@ -2,6 +2,7 @@
 
 mod iceberg;
 pub mod options;
+mod rejects;
 mod show;
 mod spelling;
 mod stored;
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 use options::Options;
 use perennial_sql_expr::{DataType, Field};
 use perennial_types::config::options::PIPELINE_SQL_CONNECTIONS;
-use perennial_types::sql_catalog;
+use perennial_types::{Warning, sql_catalog};
 pub use show::Rows;
 use sqlparser::ast::{Ident, Query};
 
@@ -79,7 +80,7 @@ pub enum Action {
     /// Nothing: the session has changed.
     Done,
     /// Print this warning.
-    Warn(String),
+    Warn(Warning),
     /// Print this text.
     Text(String),
     /// Print these rows.
@@ -149,8 +150,10 @@ pub struct Session {
     is_dry_run: bool,
     /// Whether statements come from what an earlier release may have stored.
     accepts_misspellings: bool,
+    /// Whether an `INSERT` may continue the state of an older planner, although the session names no savepoint.
+    may_have_state: bool,
     /// About the last statement.
-    warnings: Vec<String>,
+    warnings: Vec<Warning>,
 }
 
 impl Session {
@@ -164,6 +167,16 @@ impl Session {
         let mut session = Self::new();
         session.catalog.truncates_parsed_times = true;
         session
+    }
+
+    /// From now on, statements are planned as by version 2 of the planner, which the state of releases up to 0.1.5 may require.
+    pub fn use_second_version(&mut self) {
+        self.catalog.is_second_version.set(true);
+    }
+
+    /// From now on, an `INSERT` that only version 2 of the planner accepts gets a plan with a [refusal](Plan::refusal).
+    pub fn defer_refusals(&mut self) {
+        self.may_have_state = true;
     }
 
     /// From now on, `CREATE TABLE` in an Iceberg catalog only declares the table.
@@ -181,7 +194,7 @@ impl Session {
         &mut self,
         initial: &BTreeMap<String, String>,
         current: &BTreeMap<String, String>,
-    ) -> Result<Vec<String>, SqlError> {
+    ) -> Result<Vec<Warning>, SqlError> {
         for (key, value) in initial {
             let set = self.options.set(&TableOption::implied(key, value), &self.initial);
             set.map_err(|error| error.hint("open a session without this property"))?;
@@ -195,14 +208,14 @@ impl Session {
     }
 
     /// Sets an option and the value that `RESET` gives it, before the first statement. Returns a warning, if any.
-    pub fn configure(&mut self, key: &str, value: &str) -> Result<Option<String>, SqlError> {
+    pub fn configure(&mut self, key: &str, value: &str) -> Result<Option<Warning>, SqlError> {
         let warning = self.set(key, value)?;
         self.initial = self.options.clone();
         Ok(warning)
     }
 
     /// Sets an option, as `SET` does.
-    pub fn set(&mut self, key: &str, value: &str) -> Result<Option<String>, SqlError> {
+    pub fn set(&mut self, key: &str, value: &str) -> Result<Option<Warning>, SqlError> {
         spelling::check_key(key, Span::default())?;
         self.options.set(&TableOption::implied(key, value), &self.initial)
     }
@@ -224,7 +237,7 @@ impl Session {
     }
 
     /// What the last statement does to the tables of the cluster's catalog, if its action succeeds.
-    pub fn warnings(&self) -> &[String] {
+    pub fn warnings(&self) -> &[Warning] {
         &self.warnings
     }
 
@@ -372,20 +385,54 @@ impl Session {
             .inspect_err(|_| self.catalog.drop_since(created))
     }
 
-    fn job(&self, pipeline: &Pipeline, text: &str, span: Span, connectors: &dyn Connectors) -> Result<Job, SqlError> {
+    fn plan(&self, pipeline: &Pipeline, span: Span, connectors: &dyn Connectors) -> Result<Plan, SqlError> {
         let outputs = match pipeline {
             Pipeline::Query(query) => {
                 vec![Output { query: bind::query(query, &self.catalog)?, table: None, deduplicate: false, span }]
             }
             Pipeline::Inserts(inserts) => inserts.iter().map(|insert| self.output(insert)).collect::<Result<_, _>>()?,
         };
-        let sinks: Vec<&str> = outputs.iter().filter_map(|output| Some(output.table.as_ref()?.name.as_str())).collect();
-        let name = if sinks.is_empty() { "select".to_owned() } else { format!("insert-into_{}", sinks.join(",")) };
         let mut settings = self.options.settings();
         settings.truncates_parsed_times =
             self.catalog.parses_submilliseconds.get().then_some(self.catalog.truncates_parsed_times);
-        let plan = plan::plan(outputs, &settings, connectors)?;
+        if self.catalog.is_second_version.get() {
+            settings.has_legacy_functions = true;
+            return plan::plan_as_second_version(outputs, &settings, connectors);
+        }
+        let mut plan = plan::plan(outputs, &settings, connectors)?;
+        plan.differs_from_second_version |= self.catalog.differs_from_second_version.get();
+        Ok(plan)
+    }
+
+    /// Whether a refused `INSERT` may run depends on its state, which only the leader reads.
+    fn plan_for_older_state(
+        &self,
+        pipeline: &Pipeline,
+        span: Span,
+        connectors: &dyn Connectors,
+        refusal: SqlError,
+    ) -> Result<Plan, SqlError> {
+        let may_have_state =
+            matches!(pipeline, Pipeline::Inserts(_)) && (self.may_have_state || self.options.has_savepoint());
+        if !may_have_state || self.catalog.is_second_version.replace(true) {
+            return Err(refusal);
+        }
+        let older = self.plan(pipeline, span, connectors);
+        self.catalog.is_second_version.set(false);
+        let Ok(older) = older else { return Err(refusal) };
+        Ok(Plan { version: 3, differs_from_second_version: true, refusal: Some(refusal), ..older })
+    }
+
+    fn job(&self, pipeline: &Pipeline, text: &str, span: Span, connectors: &dyn Connectors) -> Result<Job, SqlError> {
+        let plan = self.plan(pipeline, span, connectors);
+        let mut plan = plan.or_else(|refusal| self.plan_for_older_state(pipeline, span, connectors, refusal))?;
+        let sinks = Vec::from_iter(plan.steps.iter().filter_map(|step| match &step.operator {
+            Operator::Sink(table) => Some(table.name.as_str()),
+            _ => None,
+        }));
+        let name = if sinks.is_empty() { "select".to_owned() } else { format!("insert-into_{}", sinks.join(",")) };
         if let Pipeline::Inserts(_) = pipeline {
+            plan.settings.rejects = self.rejects_table(&plan, span, connectors)?;
             self.check_slots(&plan, span)?;
             self.check_single_writer(&plan, span)?;
         }

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use perennial_config::{LoadError, Loader};
-use perennial_sql_expr::Zone;
+use perennial_sql_expr::{INTEGER_OVERFLOW, Zone};
 use perennial_types::config::{SetError, options};
-use perennial_types::parse_duration;
+use perennial_types::{Warning, WarningKind, parse_duration};
 
 use crate::physical::Settings;
+use crate::rejects::parse_rate;
 use crate::script::quote_string;
 use crate::table::TableOption;
 use crate::{Span, SqlError};
@@ -21,6 +22,11 @@ pub const DML_SYNC: &str = "table.dml-sync";
 pub const RESULT_MODE: &str = "sql-client.execution.result-mode";
 /// The key that makes changelogs count by their primary keys.
 pub const REPEATED_CHANGES: &str = "table.exec.source.cdc-events-duplicate";
+/// The key that names the rejects table.
+pub(super) const ERRORS_TABLE: &str = "table.exec.errors.table";
+/// The key of the share of rows that a job may reject.
+pub const ERRORS_MAX_RATE: &str = "table.exec.errors.max-rate";
+pub(super) const ERRORS_MAX_RATE_DEFAULT: &str = "10%";
 const MINI_BATCH: &str = "table.exec.mini-batch.enabled";
 const MATERIALIZE: &str = "table.exec.sink.upsert-materialize";
 const STATE_TTL: &str = "table.exec.state.ttl";
@@ -29,12 +35,17 @@ const NOT_NULL_ENFORCER: &str = "table.exec.sink.not-null-enforcer";
 pub(super) const RUNTIME_MODE: &str = "execution.runtime-mode";
 
 /// Key, default and description of each option of SQL, for the reference.
-pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
+pub const SESSION_OPTIONS: [(&str, &str, &str); 12] = [
     (
         TIME_ZONE,
-        "",
-        "The time zone of `TIMESTAMP_LTZ` values. The default is the machine's time zone in `perennial sql`, and UTC \
-         in a job's script file",
+        "UTC",
+        "The [time zone](sql-queries.md#time-zones) of `TIMESTAMP_LTZ` values, such as `Europe/Berlin` or `+08:00`",
+    ),
+    (
+        INTEGER_OVERFLOW,
+        "error",
+        "With `wrap`, integer arithmetic, sums and casts [wrap around](sql-queries.md#overflow-and-invalid-values) as in Java, which \
+         hashes need",
     ),
     (STATE_TTL, "0", "How long state is kept after its last update; 0 keeps it forever"),
     (
@@ -43,12 +54,22 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
         "A source that receives no rows for this long is marked idle and no longer holds back the \
         watermark; 0 disables the timeout",
     ),
+    (
+        ERRORS_TABLE,
+        "",
+        "The table to which an `INSERT` writes its [bad and late rows](sql-bad-rows.md), instead of failing on a bad one",
+    ),
+    (
+        ERRORS_MAX_RATE,
+        ERRORS_MAX_RATE_DEFAULT,
+        "A job that rejects a larger share of its input fails; `100%` sets no limit",
+    ),
     (NOT_NULL_ENFORCER, "error", "A null for a `NOT NULL` column fails the job (`error`) or drops the row (`drop`)"),
     (
         REPEATED_CHANGES,
-        "false",
-        "Keeps the last row for each primary key of a CDC source in state, so that duplicate change events and \
-         incomplete before images do not cause wrong results",
+        "",
+        "`true` stores the last row for each primary key of a [changelog](sql-queries.md#changelogs), against repeated changes \
+         and incomplete before images. `false` declares that there are none. By default, the job stores those rows where its query needs them",
     ),
     (
         MINI_BATCH,
@@ -70,11 +91,12 @@ pub const SESSION_OPTIONS: [(&str, &str, &str); 9] = [
 ];
 
 /// Options with their supported values, the default first. Flink's other values would change results.
-const CHOICES: [(&str, &str); 14] = [
+const CHOICES: [(&str, &str); 15] = [
     (DML_SYNC, "false true"),
     (RESULT_MODE, "tableau changelog table"),
     (NOT_NULL_ENFORCER, "error drop"),
     (RUNTIME_MODE, "streaming batch"),
+    (INTEGER_OVERFLOW, "error wrap"),
     ("table.sql-dialect", "default"),
     ("table.dynamic-table-options.enabled", "true"),
     ("table.exec.legacy-cast-behaviour", "disabled"),
@@ -125,7 +147,7 @@ impl Options {
     }
 
     /// Returns a warning if the option has no effect.
-    pub(super) fn set(&mut self, option: &TableOption, initial: &Self) -> Result<Option<String>, SqlError> {
+    pub(super) fn set(&mut self, option: &TableOption, initial: &Self) -> Result<Option<Warning>, SqlError> {
         let key = current_key(&option.key);
         let value = option.value.trim();
         let invalid = |expected: &str| {
@@ -143,15 +165,19 @@ impl Options {
             (STATE_TTL | IDLE_TIMEOUT, _) => {
                 _ = parse_duration(value).map_err(|_| invalid("a duration such as '30 min'"))?
             }
+            (ERRORS_TABLE, _) => {}
+            (ERRORS_MAX_RATE, _) => _ = parse_rate(value).ok_or_else(|| invalid("a percentage such as '1%'"))?,
             (MATERIALIZE, _) => {
                 let effect = "the sink always behaves as with 'AUTO', and writes the latest row of each key that has not been \
                      retracted";
-                return Ok(Some(format!("{}: {effect}", no_effect(key))));
+                return Ok(Some(WarningKind::NoEffect.warning(format!("{}: {effect}", no_effect(key).text()))));
             }
             // Flink's SQL client reads its own options back from the gateway's session.
             _ if key.starts_with("sql-client.") => {
                 self.0.insert(key.to_owned(), value.to_owned());
-                return Ok(Some(format!("`{key}` has an effect only in Flink's SQL client")));
+                return Ok(Some(
+                    WarningKind::NoEffect.warning(format!("`{key}` has an effect only in Flink's SQL client")),
+                ));
             }
             _ if is_ignored(key) => return Ok(Some(no_effect(key))),
             _ if Self::is_sql_key(key) => return Ok(Some(unknown(key))),
@@ -161,7 +187,7 @@ impl Options {
         Ok(None)
     }
 
-    fn set_job_option(&mut self, key: &str, option: &TableOption) -> Result<Option<String>, SqlError> {
+    fn set_job_option(&mut self, key: &str, option: &TableOption) -> Result<Option<Warning>, SqlError> {
         if key.starts_with("pipeline.sql.") {
             return Err(SqlError::new(option.key_span, format!("`{key}` cannot be set in a script")));
         }
@@ -183,7 +209,7 @@ impl Options {
     }
 
     /// Returns a warning if there is no such option.
-    pub(super) fn reset(&mut self, key: &str, initial: &Self) -> Option<String> {
+    pub(super) fn reset(&mut self, key: &str, initial: &Self) -> Option<Warning> {
         let key = current_key(key);
         let mut loader = Loader::new();
         loader.flag(&format!("{key}="));
@@ -204,9 +230,14 @@ impl Options {
         Settings {
             is_batch,
             truncates_parsed_times: None,
+            rejects: None,
             materialized_table: None,
             generation: None,
             zone: self.0.get(TIME_ZONE).and_then(|name| Zone::parse(name)).unwrap_or_default(),
+            has_default_zone: !self.0.contains_key(TIME_ZONE),
+            wraps_integers: self.is(INTEGER_OVERFLOW, "wrap"),
+            query_time_ms: None,
+            has_legacy_functions: false,
             state_ttl: self.duration(STATE_TTL).filter(|_| !is_batch),
             idle_timeout: self.duration(IDLE_TIMEOUT),
             drop_nulls: self.is(NOT_NULL_ENFORCER, "drop"),
@@ -217,10 +248,10 @@ impl Options {
 
     /// The options that give the same plan on any machine.
     pub(super) fn of_plan(&self) -> impl Iterator<Item = (&str, &str)> {
-        let zone = (TIME_ZONE, self.0.get(TIME_ZONE).map_or("UTC", String::as_str));
+        let zone = self.0.get(TIME_ZONE).map(|zone| (TIME_ZONE, zone.as_str()));
         let execution = self.iter().filter(|(key, _)| key.starts_with("table.exec."));
         let mode = self.is(RUNTIME_MODE, "batch").then_some((RUNTIME_MODE, "batch"));
-        [zone].into_iter().chain(mode).chain(execution.map(|(key, value)| (key.as_str(), value.as_str())))
+        zone.into_iter().chain(mode).chain(execution.map(|(key, value)| (key.as_str(), value.as_str())))
     }
 
     /// The same as `SET` statements.
@@ -240,16 +271,17 @@ fn is_ignored(key: &str) -> bool {
     IGNORED.split(' ').any(|prefix| key.starts_with(prefix))
 }
 
-fn no_effect(key: &str) -> String {
-    format!("`{key}` is an option of Flink that has no effect here")
+fn no_effect(key: &str) -> Warning {
+    WarningKind::NoEffect.warning(format!("`{key}` is an option of Flink that has no effect here"))
 }
 
 /// Flink accepts any key, and scripts have many that belong to other tools.
-pub(super) fn unknown(key: &str) -> String {
-    let known = CHOICES.iter().map(|(key, _)| *key).chain([TIME_ZONE, STATE_TTL, IDLE_TIMEOUT]);
+pub(super) fn unknown(key: &str) -> Warning {
+    let known =
+        CHOICES.iter().map(|(key, _)| *key).chain([TIME_ZONE, STATE_TTL, IDLE_TIMEOUT, ERRORS_TABLE, ERRORS_MAX_RATE]);
     let warning = SqlError::new(Span::default(), format!("the option `{key}` is unknown, and has no effect"))
         .suggest(key, known.chain(options::all().map(|option| option.key)));
-    [warning.message].into_iter().chain(warning.hint).collect::<Vec<_>>().join("; ")
+    WarningKind::NoEffect.warning([warning.message].into_iter().chain(warning.hint).collect::<Vec<_>>().join("; "))
 }
 
 #[cfg(test)]

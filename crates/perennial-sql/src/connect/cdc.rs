@@ -4,7 +4,7 @@ pub(super) mod debezium;
 mod exact;
 mod readers;
 
-use perennial::UserError;
+use perennial::{SuppressRestarts, UserError};
 use perennial_connectors::{CapturedRow, ChangeKind, OutputOptions, StartupMode};
 use perennial_sql_expr::{DataType, Evaluator, Expr, Row, RowKind, Timestamp, Value, Zone};
 use perennial_sql_planner::SqlError;
@@ -19,6 +19,7 @@ use super::{Input, Scan, TableSource};
 use crate::declaration::describe_column;
 use crate::operators::table_copy::{self, TableCopy};
 use crate::options::{OptionSpec, Options};
+use crate::rejects::{HINT, mark};
 
 const ONE_QUERY: &str = "No effect: the snapshot is read with a single resumable query";
 
@@ -52,6 +53,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "fail",
         "In upsert mode, `repair` accepts another server than the one that the job's state is from, such as after `pg_upgrade`. Not in Flink",
     ),
+    super::REPEATS_CHANGES,
     OptionSpec::new("scan.incremental.*", "", ONE_QUERY),
     OptionSpec::new("scan.snapshot.fetch.size", "", ONE_QUERY),
     OptionSpec::new("chunk-*", "", ONE_QUERY),
@@ -155,6 +157,7 @@ pub(super) struct Decoder {
     pub(super) options: OutputOptions,
     dialect: Dialect,
     zone: Zone,
+    marks_bad_rows: bool,
 }
 
 impl Decoder {
@@ -213,7 +216,7 @@ impl Decoder {
         options.accepts_other_server = table.is_upsert && on_change == Some(true);
         options.key_lacks_schema = key_lacks(|value| matches!(value, Metadata::Schema));
         options.key_lacks_table = key_lacks(|value| matches!(value, Metadata::Table));
-        Ok(Self { width, columns, metadata: filled, copy, options, dialect, zone })
+        Ok(Self { width, columns, metadata: filled, copy, options, dialect, zone, marks_bad_rows: scan.marks_bad_rows })
     }
 
     /// The columns that the source has to read.
@@ -222,13 +225,41 @@ impl Decoder {
     }
 
     pub(super) fn decode(&self, row: CapturedRow<'_>) -> Result<Row, UserError> {
+        self.convert::<false>(row)
+    }
+
+    /// The mark for a row that [`decode`](Self::decode) has refused, or else the job's error.
+    #[cold]
+    pub(super) fn recover(&self, row: CapturedRow<'_>, error: &UserError) -> Result<Row, UserError> {
+        let text = |position| row.bytes(position).map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+        let fields =
+            self.columns.iter().enumerate().map(|(position, column)| (column.name.clone(), text(position).into()));
+        let raw = serde_json::Value::Object(fields.collect()).to_string();
+        let table = format!("{}.{}", row.schema_name(), row.table_name());
+        if !self.marks_bad_rows {
+            return Err(SuppressRestarts::new(format!("{error}; the row of {table} is {raw:.300}; {HINT}")).into());
+        }
+        let position =
+            format!("{table}:{}", row.commit_ms().map_or_else(|| "snapshot".to_owned(), |ms| ms.to_string()));
+        let mut marked = mark::bad_row(kind_of(row), self.width, raw.as_bytes(), Some(position), &error.to_string());
+        // The job's copy of the table has to delete the previous version, and needs the key and the generation for that.
+        if let Some(mut key) = self.copy.as_ref().and_then(|_| self.convert::<true>(row).ok()) {
+            let annotations = key.values.split_off(self.width);
+            marked.values.splice(..self.width, key.values);
+            marked.values.extend(annotations);
+        }
+        Ok(marked)
+    }
+
+    #[inline]
+    fn convert<const ONLY_KEY: bool>(&self, row: CapturedRow<'_>) -> Result<Row, UserError> {
         if row.ends_generation() {
             return Ok(table_copy::marker(self.width, row.generation()));
         }
         let mut values = Vec::with_capacity(self.width + usize::from(self.copy.is_some()));
         values.extend((0..self.width).map(|_| Value::Null));
         for (position, column @ DecodedColumn { index, name, ty, .. }) in self.columns.iter().enumerate() {
-            let Some(bytes) = row.bytes(position) else { continue };
+            let Some(bytes) = row.bytes(position).filter(|_| !ONLY_KEY || column.is_key) else { continue };
             let value = (self.dialect.parse)(bytes, ty, &self.zone).ok_or_else(|| {
                 let text = String::from_utf8_lossy(bytes);
                 format!(
@@ -254,13 +285,7 @@ impl Decoder {
             let unchanged = self.columns.iter().enumerate().filter(|(position, _)| row.is_unchanged(*position));
             table_copy::annotate(&mut values, row.generation(), unchanged.map(|(_, column)| column.index));
         }
-        let kind = match row.kind() {
-            ChangeKind::UpdateBefore => RowKind::UpdateBefore,
-            ChangeKind::UpdateAfter => RowKind::UpdateAfter,
-            ChangeKind::Delete => RowKind::Delete,
-            _ => RowKind::Insert,
-        };
-        Ok(Row::new(kind, values))
+        Ok(Row::new(kind_of(row), values))
     }
 
     /// A rounded key would merge rows. Any other column is converted as by `CAST`.
@@ -279,5 +304,14 @@ impl Decoder {
              on a computed column"
         )
         .into())
+    }
+}
+
+fn kind_of(row: CapturedRow<'_>) -> RowKind {
+    match row.kind() {
+        ChangeKind::UpdateBefore => RowKind::UpdateBefore,
+        ChangeKind::UpdateAfter => RowKind::UpdateAfter,
+        ChangeKind::Delete => RowKind::Delete,
+        _ => RowKind::Insert,
     }
 }

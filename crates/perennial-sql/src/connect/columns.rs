@@ -4,12 +4,14 @@ use std::mem;
 
 use perennial::{SuppressRestarts, UserError};
 use perennial_formats::FormatError;
-use perennial_sql_expr::{DataType, Evaluator, Expr, Row, Value, Zone, functions};
+use perennial_sql_expr::{DataType, Evaluator, Expr, Row, RowKind, Value, Zone, functions};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Column, ColumnKind, Table};
+use perennial_types::error_chain;
 
 use super::Scan;
-use crate::formats::{Format, Reader};
+use crate::formats::{Format, Reader, Salvage};
+use crate::rejects::{HINT, mark};
 
 /// The columns that are neither computed nor metadata, with their indexes.
 pub(super) fn physical(table: &Table) -> impl Iterator<Item = (usize, &Column)> {
@@ -75,6 +77,10 @@ pub(super) struct Layout<M> {
     pub(super) metadata: Vec<(usize, M)>,
     /// For metadata columns that are declared with another type.
     casts: Vec<(usize, Evaluator)>,
+    /// See [`Scan::marks_bad_rows`].
+    pub(super) marks_bad_rows: bool,
+    /// Set for a changelog whose bad rows are marked.
+    salvage: Option<Box<Salvage>>,
 }
 
 impl<M: Copy> Layout<M> {
@@ -110,8 +116,19 @@ impl<M: Copy> Layout<M> {
             }
         }
         let is_in_place = positions.iter().copied().eq(0..positions.len());
-        let layout = Self { width: scan.table.columns.len(), positions, is_in_place, metadata: filled, casts };
-        Ok((layout, format.reader(scan.usage, &requested)?.counting(&scan.nulled).by_key(scan.is_by_key)))
+        let marks_bad_rows = scan.marks_bad_rows;
+        let salvage =
+            if marks_bad_rows { format.salvage(scan.usage, &requested, scan.old_rows)?.map(Box::new) } else { None };
+        let layout = Self {
+            width: scan.table.columns.len(),
+            marks_bad_rows,
+            salvage,
+            positions,
+            is_in_place,
+            metadata: filled,
+            casts,
+        };
+        Ok((layout, format.source_reader(scan.usage, &requested, scan.old_rows)?.counting(&scan.nulled)))
     }
 
     /// Moves the values of a row to their columns, and adds metadata. Other columns are null.
@@ -125,10 +142,30 @@ impl<M: Copy> Layout<M> {
         }
         self.metadata.iter().for_each(|(column, kind)| set(&mut row.values, *column, metadata(*kind)));
         for (column, cast) in &self.casts {
-            let value = cast.eval(&row.values).map_err(fatal)?;
+            let value = cast.eval(&row.values).map_err(|error| self.unskippable(error))?;
             set(&mut row.values, *column, value);
         }
         Ok(())
+    }
+
+    /// An error of one row that `ignore-parse-errors` does not cover, but a rejects table does.
+    pub(super) fn unskippable(&self, error: impl Into<UserError>) -> FormatError {
+        let error: UserError = error.into();
+        if self.marks_bad_rows {
+            FormatError::BadRecord(error)
+        } else {
+            fatal(format!("{}; {HINT}", error_chain(&*error)))
+        }
+    }
+
+    /// Appends the changes that remain of a bad message, as the format would give them. Returns the kind for its [mark](Self::mark).
+    pub(super) fn salvage(&mut self, message: &[u8], error: &str, out: &mut Vec<Row>) -> Result<RowKind, FormatError> {
+        self.salvage.as_mut().map_or(Ok(RowKind::Insert), |salvage| salvage.read(message, error, out))
+    }
+
+    /// The stand-in for a bad message.
+    pub(super) fn mark(&self, kind: RowKind, message: &[u8], position: String, error: &str) -> Row {
+        mark::bad_row(kind, self.width, message, Some(position), error)
     }
 }
 

@@ -4,22 +4,24 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use perennial::{DataStream, SuppressRestarts};
-use perennial_connectors::{BucketAssigner, FileSink, FileSinks, FileSource, FileSources, RollingPolicy};
-use perennial_formats::FormatError;
-use perennial_sql_expr::{DataType, Row, Value};
+use perennial::DataStream;
+use perennial_connectors::{BadRow, BucketAssigner, FileSink, FileSinks, FileSource, FileSources, RollingPolicy};
+use perennial_formats::{FormatError, SerializationSchema};
+use perennial_sql_expr::{DataType, Row, RowKind, Value};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, Table};
 use perennial_types::ByteSize;
 
 use super::columns::{Layout, fatal, physical, set, written_metadata};
 use super::partition::{DEFAULT_NAME, Partitioning};
+use super::sink_check::{Checks, ExplainedWriter, opened_by};
 use super::watermark::{self, Emit};
 use super::{
     ConnectorSpec, Input, SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, Target, partition_by,
 };
 use crate::formats::{Format, Transport};
 use crate::options::{OptionSpec, Options};
+use crate::rejects::{HINT, mark};
 
 /// Files up to this size keep the order of their rows, on which `FIRST_VALUE` and deduplication depend.
 const BLOCK_BYTES: u64 = 64 << 20;
@@ -62,7 +64,7 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::new(
         "partition.default-name",
         DEFAULT_NAME,
-        "The partition name used when the partition column is null or blank",
+        "The partition name used when the partition column is null",
     ),
     OptionSpec::new("source.charset", "UTF-8", "The encoding of text files, such as `windows-1252`. Not in Flink"),
     OptionSpec::new(
@@ -98,6 +100,7 @@ const OPTIONS: &[OptionSpec] = &[
     ),
     SINK_PARALLELISM,
     SCAN_PARALLELISM,
+    super::REPEATS_CHANGES,
 ];
 
 #[derive(Clone, Copy)]
@@ -140,10 +143,22 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let reader = reader.pruning(&scan.predicate);
     let mut columns =
         FileColumns { layout, partitioning: Partitioning::of(scan.table, scan.zone)?, file: File::default() };
-    let mut source = FileSource::new(path, reader).with_file_path(move |row, path| columns.complete(row, path));
-    if format.skips_bad_rows() {
-        source = source.skip_bad_rows();
-    }
+    let mut recovering = columns.clone();
+    let has_positions = scan.marks_bad_rows && format.changes() == Changes::InsertOnly;
+    let source = FileSource::new(path, reader).with_file_path(move |row, path| {
+        columns.complete(row, path)?;
+        if has_positions {
+            mark::append_position(row, Value::String(path.to_string_lossy().into()), None);
+        }
+        Ok(())
+    });
+    let mut source = if scan.marks_bad_rows {
+        source.with_recovery(move |bad, bytes, out| recovering.recover(bad, bytes, out))
+    } else if format.skips_bad_rows() {
+        source.skip_bad_rows()
+    } else {
+        source.with_recovery(|bad, _, _| Err(fatal(format!("{bad}; {HINT}"))))
+    };
     if let Some(charset) = options.text("source.charset") {
         source = source.with_charset(charset);
     }
@@ -196,6 +211,19 @@ impl FileColumns {
         Ok(())
     }
 
+    /// Appends what remains of a bad row, and its mark.
+    fn recover(&mut self, bad: &BadRow, bytes: Option<&[u8]>, out: &mut Vec<Row>) -> Result<(), FormatError> {
+        let BadRow { path, line, offset, text, problem } = bad;
+        let mut remaining = Vec::new();
+        let kind = self.layout.salvage(bytes.unwrap_or_default(), &bad.to_string(), &mut remaining)?;
+        remaining.retain_mut(|row| self.complete(row, Path::new(path)).is_ok());
+        out.append(&mut remaining);
+        let position = line.map_or_else(|| format!("{path}:byte {offset}"), |line| format!("{path}:{line}"));
+        let kind = if bytes.is_some() { kind } else { RowKind::Insert };
+        out.push(self.layout.mark(kind, bytes.unwrap_or(text.as_bytes()), position, &format!("the line {problem}")));
+        Ok(())
+    }
+
     fn describe(&self, path: &Path) -> Result<File, FormatError> {
         let partition = self.partitioning.values(path).map_err(fatal)?;
         let mut file = File { path: path.to_owned(), partition, ..File::default() };
@@ -209,12 +237,18 @@ impl FileColumns {
     }
 }
 
-fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
+fn sink(&Target { table, zone, ref explainer, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
     let options = Options::new(table, "");
     let (format, columns) = format(table)?;
     written_metadata::<Metadata>(table, &[], zone)?;
     let writer = format.writer(None)?.with_positions(columns);
-    let sink = FileSink::new(path(&options)?, writer).with_rolling_policy(rolling_policy(table)?);
+    let explained = ExplainedWriter(writer.clone(), explainer.clone());
+    let with_rejects = opened_by(move |_| {
+        let mut writer = writer.clone();
+        writer.open()?;
+        Ok(writer.into_check())
+    });
+    let sink = FileSink::new(path(&options)?, explained).with_rolling_policy(rolling_policy(table)?);
     let shuffles = options.flag("sink.shuffle-by-partition.enable")?;
     let changes = format.changes();
     if table.partitioned_by.is_empty() {
@@ -224,7 +258,10 @@ fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError>
             // The files of two jobs would have no order, so this sink refuses the second.
             _ => rows.global().sink_to_files(sink.with_rolling_policy(RollingPolicy::on_checkpoint())),
         };
-        return Ok(TableSink::new(changes, Box::new(add)));
+        return Ok(TableSink {
+            checks: Checks { always: None, with_rejects },
+            ..TableSink::new(changes, Box::new(add))
+        });
     }
     if changes != Changes::InsertOnly {
         let error = SqlError::unsupported(table.span, "writing a changelog to a partitioned table");
@@ -236,12 +273,13 @@ fn sink(&Target { table, zone, .. }: &Target<'_>) -> Result<TableSink, SqlError>
     let limits = partitioning.clone();
     let sink = sink.with_bucket_assigner(BucketAssigner::by(move |row| partitioning.directory(row)));
     let columns = table.partitioned_by.clone();
-    let add = move |rows: &DataStream<Row>| {
-        let check = move |row: &Row| limits.check_length(row).map(|()| true).map_err(SuppressRestarts::new);
-        let rows = rows.try_filter(check).name("PartitionCheck");
-        sink.append(&if shuffles { partition_by(&rows, columns) } else { rows })
-    };
-    Ok(TableSink::new(changes, Box::new(add)))
+    let always = opened_by(move |_| {
+        let limits = limits.clone();
+        Ok(move |row: &Row| limits.check(row).map_err(FormatError::from))
+    });
+    let add =
+        move |rows: &DataStream<Row>| sink.append(&if shuffles { partition_by(rows, columns) } else { rows.clone() });
+    Ok(TableSink { checks: Checks { always, with_rejects }, ..TableSink::new(changes, Box::new(add)) })
 }
 
 fn rolling_policy(table: &Table) -> Result<RollingPolicy, SqlError> {

@@ -2,6 +2,7 @@
 //!
 //! A connector first checks a table without I/O, and returns a function that adds its operators. The planner needs only the first half.
 
+mod bad_rows;
 mod bounded;
 mod cdc;
 mod columns;
@@ -20,16 +21,17 @@ mod postgres_cdc;
 mod print;
 mod probe;
 mod registry;
+mod sink_check;
 mod warnings;
 mod watermark;
 
 use std::num::NonZeroU32;
 
-use perennial::{DataStream, DataStreamSink, Key, StreamExecutionEnvironment, SuppressRestarts};
+use perennial::{DataStream, DataStreamSink, Key, StreamExecutionEnvironment};
 use perennial_sql_expr::{Row, RowKey, Zone};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::physical::{Lookup, Operator, Plan, Source, Step, Usage};
-use perennial_sql_planner::table::{Changes, ColumnKind, Table};
+use perennial_sql_planner::table::{Changes, TABLE_REPEATS_CHANGES, Table};
 use perennial_sql_planner::updates::{needs_transactions, splits_updates};
 use perennial_types::config::options::{CHECKPOINTING_INTERVAL, PIPELINE_SQL_BACKFILL};
 
@@ -39,16 +41,19 @@ pub(crate) use elasticsearch::is_index;
 pub(crate) use iceberg::is_iceberg_table;
 pub use registry::{CONNECTORS, ConnectorSpec, Offline, Registry};
 pub(crate) use registry::{option_spec, shows_every_change};
+pub(crate) use sink_check::required_columns;
 pub use warnings::{interval_warnings, warnings};
 
-use crate::formats::NulledFields;
 use crate::formats::pruning::Predicate;
+use crate::formats::{NulledFields, OldRows};
 use crate::operators::Context;
 use crate::operators::sorted::results;
-use crate::operators::table_copy;
 use crate::operators::upserts::{self, Buffering};
+use crate::operators::{old_rows, table_copy};
 use crate::options::{OptionSpec, Options};
+use crate::rejects::Stage;
 use crate::verify::ChaosTest;
+use sink_check::{Checks, Explainer};
 use watermark::Emit;
 
 const SCAN_PARALLELISM: OptionSpec = OptionSpec::new(
@@ -56,6 +61,8 @@ const SCAN_PARALLELISM: OptionSpec = OptionSpec::new(
     "",
     "The parallelism of the source; by default the job's. Not supported for changelog sources",
 );
+const REPEATS_CHANGES: OptionSpec =
+    OptionSpec::new(TABLE_REPEATS_CHANGES, "", "Overrides `table.exec.source.cdc-events-duplicate` for this changelog");
 const SINK_PARALLELISM: OptionSpec =
     OptionSpec::new("sink.parallelism", "", "The parallelism of the sink; by default the job's");
 
@@ -65,8 +72,9 @@ struct Scan<'a> {
     /// By column. Columns beyond its end are read whole.
     usage: &'a [Usage],
     zone: &'a Zone,
-    /// Whether the plan takes upserts, also of a format that has retractions.
-    is_by_key: bool,
+    old_rows: OldRows,
+    /// Whether bad rows are [marked](crate::rejects::mark) for a rejects table.
+    marks_bad_rows: bool,
     nulled: NulledFields,
     predicate: Predicate,
 }
@@ -78,7 +86,8 @@ impl<'a> Scan<'a> {
             table,
             usage: &[],
             zone,
-            is_by_key: false,
+            old_rows: OldRows::Whole,
+            marks_bad_rows: false,
             nulled: NulledFields::new(&table.name),
             predicate: Predicate::Unknown,
         }
@@ -123,6 +132,7 @@ struct Target<'a> {
     materialized_table: Option<&'a str>,
     /// Whether the job rebuilds it. The job graph must not depend on this.
     is_backfill: bool,
+    explainer: Explainer,
 }
 
 /// A sink whose options are valid.
@@ -135,6 +145,7 @@ struct TableSink {
     has_committer: bool,
     /// Whether a backfill replaces all rows in one transaction, which subtask 0 writes.
     swaps: bool,
+    checks: Checks,
     add: AddSink,
 }
 
@@ -146,6 +157,7 @@ impl TableSink {
             buffering: Buffering::default(),
             has_committer: false,
             swaps: false,
+            checks: Checks::default(),
             add,
         }
     }
@@ -177,8 +189,15 @@ fn are_bounded(steps: &[Step], zone: &Zone) -> bool {
 /// Whether a sink waits for checkpoints although its table could declare otherwise, and has not chosen this.
 fn is_transactional_by_default(table: &Table, needs_transactions: bool) -> bool {
     let zone = &Zone::default();
-    let target =
-        Target { table, zone, is_updating: true, needs_transactions, materialized_table: None, is_backfill: false };
+    let target = Target {
+        table,
+        zone,
+        is_updating: true,
+        needs_transactions,
+        materialized_table: None,
+        is_backfill: false,
+        explainer: Explainer::default(),
+    };
     matches!(registry::delivery_guarantee(&Options::new(table, "")), Ok(None))
         && registry::sink(&target).is_ok_and(|sink| sink.buffering.is_transactional && !sink.has_committer)
 }
@@ -209,9 +228,11 @@ pub(crate) fn source(
     context: &Context<'_>,
 ) -> Result<DataStream<Row>, SqlError> {
     let table = &*source.table;
-    let is_by_key = context.step.changes == Changes::Upsert;
+    let old_rows = old_rows::needed(context);
     let predicate = Predicate::of(source, context);
-    let scan = Scan { usage: &source.usage, is_by_key, predicate, ..Scan::new(table, &context.settings.zone) };
+    let marks_bad_rows = context.rejects.is_enabled();
+    let scan =
+        Scan { usage: &source.usage, old_rows, marks_bad_rows, predicate, ..Scan::new(table, &context.settings.zone) };
     let TableSource { emit, is_serial, input, .. } = registry::source(&scan)?;
     let parallelism = parallelism(table, SCAN_PARALLELISM)?;
     let scale = |stream: DataStream<Row>| match parallelism {
@@ -223,10 +244,15 @@ pub(crate) fn source(
         Input::Own(add) => (add(env, context), None),
         Input::Captured(capture) => (readers.output(context.step)?, capture.copy),
     };
-    let rows = scale(context.identify(&rows).name(&context.name));
+    let mut rows = scale(context.identify(&rows).name(&context.name));
+    if marks_bad_rows {
+        let watermark = table.watermark.as_ref().filter(|_| has_watermarks);
+        let time = watermark.and_then(|watermark| watermark::EventTime::new(table, watermark, context.settings));
+        rows = scale(bad_rows::of_source(&rows, &scan, time, copy.is_some(), context));
+    }
     // Each watermark ends a batch.
     let emit = if context.steps.iter().all(watermark::is_ignored_by) { Emit::Periodic } else { emit };
-    let mut rows = if has_watermarks { watermark::assign(&rows, table, emit, context.settings, &scale)? } else { rows };
+    let mut rows = if has_watermarks { watermark::assign(&rows, table, emit, context, &scale)? } else { rows };
     if scan.nulled.is_in_use() {
         rows = scale(nulled::report(&rows, scan.nulled));
     }
@@ -244,13 +270,16 @@ pub(crate) fn source(
 pub(crate) fn sink(rows: &DataStream<Row>, table: &Table, context: &Context<'_>) -> Result<(), SqlError> {
     let needs_transactions = needs_transactions(context.steps, context.step);
     let materialized_table = context.settings.materialized_table.as_deref();
-    let is_backfill = rows.environment().option(PIPELINE_SQL_BACKFILL.key).is_some_and(|value| value == "true");
+    let is_backfill = materialized_table.is_some()
+        && rows.environment().option(PIPELINE_SQL_BACKFILL.key).is_some_and(|value| value == "true");
     let (zone, is_updating) = (&context.settings.zone, context.is_updating(0));
-    let target = Target { table, zone, is_updating, needs_transactions, materialized_table, is_backfill };
-    let TableSink { changes, order_key, buffering, has_committer, swaps, add } = registry::sink(&target)?;
+    let rejector = context.rejector(Stage::Sink, &table.fields());
+    let explainer = Explainer::new(&rejector);
+    let target = Target { table, zone, is_updating, needs_transactions, materialized_table, is_backfill, explainer };
+    let TableSink { changes, order_key, buffering, has_committer, swaps, checks, add } = registry::sink(&target)?;
     check_commits(rows.environment(), &target, context.steps)?;
     let parallelism = parallelism(table, SINK_PARALLELISM)?;
-    let rows = enforce_not_null(rows, table, changes, context.settings.drop_nulls);
+    let rows = sink_check::add(rows, table, changes, checks, rejector, context);
     let key = &table.primary_key;
     let is_materialized =
         context.inputs.iter().any(|input| matches!(&input.operator, Operator::Materialize(by) if by == key));
@@ -267,7 +296,11 @@ pub(crate) fn sink(rows: &DataStream<Row>, table: &Table, context: &Context<'_>)
         Some(_) => partition_by(&rows, (0..table.columns.len()).collect()),
         None => rows.forward(),
     };
-    if changes == Changes::Upsert && (buffering.compaction.is_some() || splits_updates(context.steps, context.step)) {
+    if changes == Changes::Upsert
+        && (buffering.compaction.is_some()
+            || context.has_lone_retractions
+            || splits_updates(context.steps, context.step))
+    {
         let buffered = upserts::build(&rows, key, buffering);
         rows = parallelism.map_or_else(|| buffered.clone(), |count| buffered.set_parallelism(count)).forward();
     }
@@ -286,12 +319,14 @@ pub(crate) fn lookup(
     context: &Context<'_>,
 ) -> Result<DataStream<Row>, SqlError> {
     let is_updating = context.is_updating(0);
-    let input_key = context.inputs.first().and_then(|input| lookup_key::of(input, context.steps));
-    let joined = registry::lookup(&lookup.table, &context.settings.zone)?.join(rows, lookup, is_updating, input_key)?;
+    let input_order =
+        context.inputs.first().map(|input| lookup_key::InputOrder::of(input, context.steps)).unwrap_or_default();
+    let joined = registry::lookup(&lookup.table, &context.settings.zone)?.join(rows, lookup, context, input_order)?;
     // Rows that wait for an answer are in savepoints. A query with other input columns must not restore them.
     let columns = context.describe_rows(0).key_hash();
     let joined = joined.uid(&format!("{}-{columns:08x}", context.step.uid)).name(&context.name);
     context.definition.into_iter().for_each(|definition| _ = joined.defined_as(definition));
+    let joined = if context.rejects.is_enabled() { bad_rows::of_lookup(&joined, context) } else { joined };
     Ok(if is_updating { results::build(&joined, lookup.outer, context) } else { joined })
 }
 
@@ -301,39 +336,4 @@ fn parallelism(table: &Table, option: OptionSpec) -> Result<Option<u32>, SqlErro
 
 fn partition_by(rows: &DataStream<Row>, columns: Vec<usize>) -> DataStream<Row> {
     rows.partition_custom(move |row, subtasks| RowKey::new(&row.values, &columns).key_hash() % subtasks)
-}
-
-#[derive(Clone, Debug, thiserror::Error)]
-#[error(
-    "the column `{column}` of `{table}` is NOT NULL, but a row has null there; to drop such rows, \
-     SET 'table.exec.sink.not-null-enforcer' = 'DROP'"
-)]
-struct NullViolation {
-    table: String,
-    column: String,
-}
-
-fn enforce_not_null(rows: &DataStream<Row>, table: &Table, changes: Changes, drops: bool) -> DataStream<Row> {
-    let mut required = Vec::new();
-    for (index, column) in table.columns.iter().enumerate() {
-        if column.not_null
-            && matches!(column.kind, ColumnKind::Physical | ColumnKind::Metadata { is_virtual: false, .. })
-        {
-            required.push((index, NullViolation { table: table.name.clone(), column: column.name.clone() }));
-        }
-    }
-    if required.is_empty() {
-        return rows.clone();
-    }
-    let key = table.primary_key.clone();
-    let check = move |row: &Row| {
-        let needs_only_key = changes == Changes::Upsert && row.kind.is_retraction();
-        let is_violated = |column: &usize| row.get(*column).is_null() && (!needs_only_key || key.contains(column));
-        match required.iter().find(|(column, _)| is_violated(column)) {
-            None => Ok(true),
-            Some(_) if drops => Ok(false),
-            Some((_, violation)) => Err(SuppressRestarts::new(violation.clone())),
-        }
-    };
-    rows.try_filter(check).name("NotNullEnforcer")
 }

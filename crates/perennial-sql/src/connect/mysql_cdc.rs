@@ -102,7 +102,11 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     address.user = Some(table.username.to_owned());
     address.password = table.password.map(str::to_owned).or(address.password);
     let zone = options.parse("server-time-zone", "a time zone such as UTC or Asia/Shanghai", Zone::parse)?;
-    let scan = Scan { usage: scan.usage, ..Scan::new(scan.table, zone.as_ref().unwrap_or(scan.zone)) };
+    let scan = Scan {
+        usage: scan.usage,
+        marks_bad_rows: scan.marks_bad_rows,
+        ..Scan::new(scan.table, zone.as_ref().unwrap_or(scan.zone))
+    };
     let decoder =
         Decoder::new(&scan, &table, DIALECT, &[("database_name", Metadata::Schema), ("table_name", Metadata::Table)])?;
     let connection = (address.to_string(), table.username, table.password, properties, options.text("server-id"));
@@ -125,7 +129,7 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let decode = move |row: CapturedRow<'_>| {
         let values = (0..width).filter_map(|column| row.bytes(column));
         let remedy = "'jdbc.properties.zeroDateTimeBehavior' = 'CONVERT_TO_NULL'";
-        decoder.decode(row).map_err(|error| mysql::explain_zero_dates(error, values, remedy))
+        decoder.decode(row).or_else(|error| decoder.recover(row, &mysql::explain_zero_dates(error, values, remedy)))
     };
     Ok(table.source(format!("{connection:?}"), Database::MySql(source, Arc::new(decode)), copy))
 }

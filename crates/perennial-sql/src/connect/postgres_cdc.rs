@@ -79,11 +79,12 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let decoder = Decoder::new(scan, &table, values::DIALECT, &names)?;
     let (copy, output_options) = (decoder.copy.clone(), decoder.options.clone());
     let address = address(&table, &options)?;
-    let mut source =
-        PostgresCdcSource::new(&address, schema, table.name, decoder.columns(), move |row| decoder.decode(row))
-            .with_output_options(output_options)
-            .with_startup_mode(table.mode)
-            .with_expected_key(table.key.iter().copied());
+    let mut source = PostgresCdcSource::new(&address, schema, table.name, decoder.columns(), move |row| {
+        decoder.decode(row).or_else(|error| decoder.recover(row, &error))
+    })
+    .with_output_options(output_options)
+    .with_startup_mode(table.mode)
+    .with_expected_key(table.key.iter().copied());
     if let Some(name) = options.text("debezium.publication.name") {
         source = source.with_publication(name);
     }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use perennial::{DataStream, SuppressRestarts, WatermarkGenerator, WatermarkStrategy};
-use perennial_sql_expr::{DataType, Evaluator, Expr, ExprKind, Row, Value, Zone, functions};
+use perennial::{DataStream, WatermarkGenerator, WatermarkStrategy};
+use perennial_sql_expr::{DataType, Evaluator, Expr, ExprKind, Row, Value, functions};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::physical::{JoinStrategy, Operator, Settings, Step};
 use perennial_sql_planner::table::{ColumnKind, Table, Watermark};
@@ -11,7 +11,9 @@ use perennial_types::config::ConfigValue;
 use perennial_types::config::options::{AUTO_WATERMARK_INTERVAL, PIPELINE_SQL_BACKFILL_DELAY};
 
 use super::columns::set;
+use crate::operators::Context;
 use crate::options::{OptionSpec, Options};
+use crate::rejects::{Stage, shown_columns};
 
 /// The default of `pipeline.auto-watermark-interval`.
 const DEFAULT_INTERVAL: Duration = Duration::from_millis(200);
@@ -88,11 +90,11 @@ pub(super) fn assign(
     rows: &DataStream<Row>,
     table: &Table,
     emit: Emit,
-    settings: &Settings,
+    context: &Context<'_>,
     scale: &dyn Fn(DataStream<Row>) -> DataStream<Row>,
 ) -> Result<DataStream<Row>, SqlError> {
-    let Some(time) = table.watermark.as_ref().and_then(|watermark| EventTime::new(table, watermark, &settings.zone))
-    else {
+    let settings = context.settings;
+    let Some(time) = table.watermark.as_ref().and_then(|watermark| EventTime::new(table, watermark, settings)) else {
         return Ok(rows.clone());
     };
     let options = WatermarkOptions::of(table)?;
@@ -106,9 +108,9 @@ pub(super) fn assign(
     };
     let is_periodic = emit != Emit::OnProgress;
     let generator = Generator { formula: time.formula.clone(), step, is_periodic, highest: None, emitted: 0 };
-    let column = time.column;
+    let (column, formula) = (time.column, time.formula.clone());
     let mut strategy = WatermarkStrategy::for_generator(move || generator.clone())
-        .with_timestamp_assigner(move |row: &Row| row.get(column).as_millis().unwrap_or(i64::MIN));
+        .with_timestamp_assigner(move |row: &Row| formula.checked_time(row, column));
     if let Some(timeout) = options.idle_timeout.or(settings.idle_timeout).filter(|timeout| !timeout.is_zero()) {
         strategy = strategy.with_idleness(timeout);
         if settings.generation.is_some() {
@@ -122,8 +124,14 @@ pub(super) fn assign(
     if let Some((group, drift)) = options.alignment {
         strategy = strategy.with_watermark_alignment_every(group, drift, options.update_interval);
     }
+    let rejector = context.rejector(Stage::EventTime, &shown_columns(context.step));
+    let prepare = move |mut row: Row| match time.compute(&mut row) {
+        // A rejects table has got its row already, so this is a deletion.
+        Err(error) => rejector.rejected(&row, error).map(|_| row),
+        Ok(()) => Ok(row),
+    };
     // Outside the source's task, the rows of all splits would share one watermark.
-    let timed = scale(rows.try_map(move |row| time.prepare(row)).name("EventTime").require_chaining());
+    let timed = scale(rows.try_map(prepare).name("EventTime").require_chaining());
     Ok(scale(timed.assign_timestamps_and_watermarks(strategy).name("Watermarks").require_chaining()))
 }
 
@@ -152,28 +160,40 @@ enum Formula {
 }
 
 impl Formula {
-    fn new(expr: &Expr, time_column: usize, zone: &Zone) -> Self {
+    fn new(expr: &Expr, time_column: usize, settings: &Settings) -> Self {
         match (&expr.kind, expr.operands()) {
             (ExprKind::Column(column), _) if *column == time_column => Self::Delay(0),
             (
                 ExprKind::Call("-", _),
                 [time, Expr { kind: ExprKind::Literal(Value::Int(delay)), ty: DataType::IntervalMillis }],
             ) if time.as_column() == Some(time_column) => Self::Delay(*delay),
-            _ => Self::Other(Evaluator::new(expr, zone)),
+            _ => Self::Other(Evaluator::new(expr, settings)),
         }
+    }
+
+    /// The time that must not lie in the future if the row is to advance the watermark. A formula may read any column.
+    #[inline]
+    fn checked_time(&self, row: &Row, time_column: usize) -> i64 {
+        let time = row.get(time_column).as_millis();
+        let watermark = match self {
+            Self::Delay(_) => None,
+            Self::Other(formula) => formula.eval(&row.values).ok().and_then(|watermark| watermark.as_millis()),
+        };
+        time.max(watermark).unwrap_or(i64::MIN)
     }
 }
 
 /// Does what can fail, because a [`WatermarkGenerator`] cannot.
 #[derive(Clone)]
-struct EventTime {
+pub(super) struct EventTime {
     column: usize,
+    name: String,
     computed: Option<Evaluator>,
     formula: Formula,
 }
 
 impl EventTime {
-    fn new(table: &Table, watermark: &Watermark, zone: &Zone) -> Option<Self> {
+    pub(super) fn new(table: &Table, watermark: &Watermark, settings: &Settings) -> Option<Self> {
         let column = watermark.column;
         let declared = table.columns.get(column)?;
         let stored = Expr::column(column, declared.ty.clone());
@@ -181,21 +201,21 @@ impl EventTime {
         let expr = watermark.expr.replace(&mut |part| (Some(part) == computed).then(|| stored.clone()));
         let mut is_read = false;
         expr.visit(&mut |part| is_read |= part.as_column() == Some(column));
-        let computed = computed.filter(|_| is_read).map(|expr| Evaluator::new(expr, zone));
-        Some(Self { column, computed, formula: Formula::new(&expr, column, zone) })
+        let computed = computed.filter(|_| is_read).map(|expr| Evaluator::new(expr, settings));
+        Some(Self { column, name: declared.name.clone(), computed, formula: Formula::new(&expr, column, settings) })
     }
 
     /// Stores a computed event time in its column, which is free until the next projection.
     #[inline]
-    fn prepare(&self, mut row: Row) -> Result<Row, SuppressRestarts> {
+    pub(super) fn compute(&self, row: &mut Row) -> Result<(), String> {
         if let Some(computed) = &self.computed {
-            let time = computed.eval(&row.values).map_err(SuppressRestarts::new)?;
+            let time = computed.eval(&row.values).map_err(|error| format!("column `{}`: {error}", self.name))?;
             set(&mut row.values, self.column, time);
         }
         if let Formula::Other(formula) = &self.formula {
-            formula.eval(&row.values).map_err(SuppressRestarts::new)?;
+            formula.eval(&row.values).map_err(|error| format!("the watermark for `{}`: {error}", self.name))?;
         }
-        Ok(row)
+        Ok(())
     }
 }
 

@@ -80,13 +80,32 @@ pub(super) fn metadata() -> Vec<Field> {
     METADATA.iter().map(|(key, metadata)| Field::new(*key, metadata.ty())).collect()
 }
 
+/// What a plan needs of the before images of a changelog.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OldRows {
+    /// Whole rows. A later operator [checks that](crate::operators::old_rows), so unread columns have values too.
+    Whole,
+    /// Only the keys, although an update has its `-U` if it has a before image.
+    Optional,
+    /// Only the keys: the source gives upserts.
+    Omitted,
+}
+
+/// One of the two rows in a change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Image {
+    Before,
+    After,
+}
+
 /// Turns the fields of an envelope into changes.
 #[derive(Clone)]
 pub(super) struct Envelope {
-    /// The positions of the primary key in a row.
+    /// The positions of the primary key's columns in a row, if the query reads them.
     key: Vec<usize>,
-    /// Gives upserts, which need no old row.
-    pub(super) is_by_key: bool,
+    pub(super) old_rows: OldRows,
+    /// The only one that is read, as a deletion or an insertion.
+    image: Option<Image>,
     metadata: Vec<Metadata>,
 }
 
@@ -102,13 +121,19 @@ impl Envelope {
             None => Err(SqlError::unsupported(format.table.span, format!("the metadata `{key}`"))),
         };
         let metadata: Vec<Metadata> = keys.iter().map(find).collect::<Result<_, _>>()?;
+        let is_key =
+            |((index, _), member): (&(usize, _), &Member)| format.table.primary_key.contains(index) && member.is_used();
+        let key = format.columns.iter().zip(&columns).map(is_key).enumerate();
+        let key = key.filter_map(|(position, is_key)| is_key.then_some(position)).collect();
         let mut members = required_members(columns);
+        if let Some(other) = format.image.and_then(|image| members.get_mut(usize::from(image == Image::Before))) {
+            other.node = Node::Unused;
+        }
         members.extend([
             optional("source", &Metadata::SourceProperties.ty(), keys.iter().any(|key| key.starts_with("source."))),
             optional("ts_ms", &DataType::BigInt, metadata.contains(&Metadata::IngestionTime)),
         ]);
-        let key = format.columns.iter().enumerate().filter(|(_, (index, _))| format.table.primary_key.contains(index));
-        Ok((Self { key: key.map(|(position, _)| position).collect(), is_by_key: false, metadata }, members))
+        Ok((Self { key, old_rows: OldRows::Whole, image: format.image, metadata }, members))
     }
 
     pub(super) fn read(&self, fields: &mut [Value], schema: &Value, out: &mut Vec<Row>) -> Result<(), RowError> {
@@ -118,9 +143,12 @@ impl Envelope {
         if op.as_str() == "u" && has_placeholder(after) {
             return Err(Problem::Unavailable(UnavailableValue).into());
         }
-        let changes_key = match (&*before, &*after) {
-            (Value::List(old), Value::List(new)) => self.key.iter().any(|at| old.get(*at) != new.get(*at)),
-            _ => false,
+        let is_by_key = self.old_rows != OldRows::Whole;
+        let lacks_key = |old: &[Value]| self.key.iter().any(|at| Value::at(old, *at).is_null());
+        let (has_old_key, changes_key) = match (&*before, &*after) {
+            (Value::List(old), _) if lacks_key(old) => (false, false),
+            (Value::List(old), Value::List(new)) => (true, self.key.iter().any(|at| old.get(*at) != new.get(*at))),
+            (before, _) => (!before.is_null(), false),
         };
         let mut emit = |kind: RowKind, row: &mut Value| {
             let Value::List(mut values) = std::mem::take(row) else { return Err(missing_row(kind)) };
@@ -129,10 +157,19 @@ impl Envelope {
             Ok(())
         };
         match op.as_str() {
+            "c" | "r" if self.image == Some(Image::Before) => Ok(()),
+            "d" if self.image == Some(Image::After) => Ok(()),
+            "u" if self.image == Some(Image::Before) => emit(RowKind::Delete, before),
+            "u" if self.image == Some(Image::After) => emit(RowKind::UpdateAfter, after),
             "c" | "r" => emit(RowKind::Insert, after),
-            "u" if self.is_by_key && !changes_key => emit(RowKind::UpdateAfter, after),
-            "u" if self.is_by_key => emit(RowKind::Delete, before).and_then(|()| emit(RowKind::Insert, after)),
+            "u" if is_by_key && changes_key => {
+                emit(RowKind::Delete, before).and_then(|()| emit(RowKind::Insert, after))
+            }
+            "u" if self.old_rows == OldRows::Omitted || (is_by_key && !has_old_key) => {
+                emit(RowKind::UpdateAfter, after)
+            }
             "u" => emit(RowKind::UpdateBefore, before).and_then(|()| emit(RowKind::UpdateAfter, after)),
+            "d" if is_by_key && !has_old_key => Err(missing_key()),
             "d" => emit(RowKind::Delete, before),
             other => Err(RowError::invalid(other, "`op`").hint("expected c, r, u or d")),
         }
@@ -178,9 +215,15 @@ fn missing_row(kind: RowKind) -> RowError {
     }
     let hint = format!(
         "a PostgreSQL table needs REPLICA IDENTITY FULL to send it; alternatively, declare a PRIMARY KEY on the SQL \
-         table and set '{REPEATED_CHANGES}' = 'true'"
+         table, and start the job without state and without '{REPEATED_CHANGES}' = 'false'"
     );
     RowError::from(Problem::Incomplete("before")).hint(hint)
+}
+
+#[cold]
+fn missing_key() -> RowError {
+    RowError::from(Problem::KeylessDeletion)
+        .hint("declare the database's own key as the PRIMARY KEY, or give a PostgreSQL table REPLICA IDENTITY FULL")
 }
 
 #[derive(Clone)]

@@ -11,6 +11,8 @@ mod parquet;
 pub(crate) mod pruning;
 mod raw;
 mod reader;
+mod registry;
+mod salvage;
 mod scalar;
 mod serialize;
 mod typed;
@@ -24,9 +26,11 @@ use perennial_sql_planner::table::{Changes, Column, Table};
 use self::node::Member;
 use crate::options::{OptionSpec, Options};
 
+pub(crate) use debezium::OldRows;
 pub(crate) use json::Documents;
 pub(crate) use nulled::NulledFields;
 pub(crate) use reader::Reader;
+pub(crate) use salvage::Salvage;
 pub(crate) use serialize::NamedColumns;
 pub(crate) use writer::Writer;
 
@@ -74,6 +78,7 @@ pub(crate) enum Transport {
 }
 
 /// The format of a table, or of its keys or values. Creating readers and writers validates it, and does no I/O.
+#[derive(Clone)]
 pub(crate) struct Format<'a> {
     spec: &'static FormatSpec,
     table: &'a Table,
@@ -83,6 +88,8 @@ pub(crate) struct Format<'a> {
     columns: Vec<(usize, &'a Column)>,
     transport: Transport,
     skips_bad_rows: bool,
+    /// The only image of a change that it reads, for a [`Salvage`].
+    image: Option<debezium::Image>,
 }
 
 impl<'a> Format<'a> {
@@ -109,7 +116,7 @@ impl<'a> Format<'a> {
         let options = Options::new(table, &prefix);
         let skips_bad_rows = options.flag(IGNORE_PARSE_ERRORS.key)?;
         let columns = columns.iter().filter_map(|&index| Some((index, table.columns.get(index)?))).collect();
-        Ok(Self { spec, table, prefix, options, columns, transport, skips_bad_rows })
+        Ok(Self { spec, table, prefix, options, columns, transport, image: None, skips_bad_rows })
     }
 
     /// The keys of its options, with their prefix.

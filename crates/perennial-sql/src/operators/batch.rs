@@ -4,7 +4,7 @@ pub(crate) mod consolidate;
 
 use perennial::DataStream;
 use perennial_sql_expr::Row;
-use perennial_sql_expr::functions::{can_fail, is_deterministic};
+use perennial_sql_expr::functions::{can_fail_or_overflow, is_deterministic};
 use perennial_sql_planner::calls::AggregateFunction;
 use perennial_sql_planner::physical::{Deduplicate, Join, JoinStrategy, Operator, Plan, Step, TopN, WindowAggregate};
 use perennial_sql_planner::table::Changes;
@@ -39,6 +39,8 @@ pub(crate) struct Demands {
     is_bounded: bool,
     /// The step is a `Calc` whose errors wait for the end of the input, because their rows may be retracted.
     pub(crate) defers_errors: bool,
+    /// A `-U` may lack the `+U` that the planner expects, because that row is rejected or held back.
+    pub(crate) has_lone_retractions: bool,
 }
 
 impl Demands {
@@ -61,6 +63,7 @@ impl Demands {
                 stored.defers_errors = defers_errors;
             }
             let needs_old_rows = match &step.operator {
+                _ if plan.settings.rejects.is_some() => true,
                 Operator::DropUpdateBefore => false,
                 Operator::Sink(table) => is_chaos_test || !is_blackhole(table),
                 Operator::Calc(calc) => own.needs_old_rows || calc.filter.is_some() || defers_errors,
@@ -81,6 +84,15 @@ impl Demands {
                 input.is_versioned |=
                     own.is_versioned || (side == 1 && matches!(strategy, Some(JoinStrategy::Temporal(..))));
             }
+        }
+        for (index, step) in plan.steps.iter().enumerate().filter(|(_, step)| step.changes != Changes::InsertOnly) {
+            let inherits = !matches!(step.operator, Operator::Aggregate(_))
+                && step.inputs.iter().any(|input| all.get(*input).is_some_and(|it| it.has_lone_retractions));
+            let Some(own) = all.get_mut(index) else { continue };
+            let defers_overflows =
+                super::aggregate::overflow::check(step).is_some() && own.defers_overflows(step, &plan.steps);
+            own.has_lone_retractions =
+                plan.settings.rejects.is_some() || own.defers_errors || defers_overflows || inherits;
         }
         all
     }
@@ -109,6 +121,14 @@ impl Demands {
             && step.inputs.iter().all(takes_inserts)
     }
 
+    /// Whether an aggregate's result that overflows is an error only if it remains at the end of the input.
+    pub(crate) fn defers_overflows(self, step: &Step, steps: &[Step]) -> bool {
+        self.is_bounded
+            && !self.reaches_final_results
+            && step.changes == Changes::Retract
+            && !self.omits_old_rows(step, steps)
+    }
+
     /// Whether rows that are retracted within their batch need not reach the step.
     pub(crate) fn may_skip_input(self, step: &Step, input: &Step, steps: &[Step]) -> bool {
         let is_worthwhile = matches!(
@@ -133,7 +153,7 @@ pub(super) fn origin<'a>(step: &'a Step, steps: &'a [Step]) -> &'a Step {
 /// Whether the step is a `Calc` that can fail, and then fails alike on a row and on its retraction.
 fn can_fail_on_retracted_rows(step: &Step) -> bool {
     let Operator::Calc(calc) = &step.operator else { return false };
-    let failing = Vec::from_iter(calc.filter.iter().chain(&calc.projection).filter(|expr| can_fail(expr)));
+    let failing = Vec::from_iter(calc.filter.iter().chain(&calc.projection).filter(|expr| can_fail_or_overflow(expr)));
     step.changes == Changes::Retract && !failing.is_empty() && failing.into_iter().all(is_deterministic)
 }
 

@@ -1,20 +1,27 @@
 //! Filters and projections.
 
 mod deferred;
+mod migrate;
 
 use std::mem::take;
 
 use perennial::operator::{Operator, OperatorSetup};
 use perennial::{
-    Collector, DataStream, FunctionInitializationContext, FunctionSnapshotContext, OutputTag, ProcessFunction,
-    UserError,
+    CheckpointId, Collector, DataStream, FunctionInitializationContext, FunctionSnapshotContext, OutputTag,
+    ProcessFunction, RuntimeContext, UserError,
 };
-use perennial_sql_expr::{EvalError, Evaluator, Expr, Row, RowKind, Scope, Value, Zone};
-use perennial_sql_planner::physical::Calc;
+use perennial_sql_expr::{EvalError, Evaluator, Expr, ExprKind, Field, Row, RowKind, Scope, Value};
+use perennial_sql_planner::physical::{Calc, Settings, Step};
+use perennial_sql_planner::secrets;
 
-use self::deferred::DeferredErrors;
+use self::deferred::{HeldRows, ProgramId};
+use self::migrate::NulledErrors;
 use super::Context;
-use super::paths::{Path, Reads, move_to, path};
+use super::paths::{Path, Reads, move_back, move_to, path};
+use crate::rejects::{Rejector, Stage};
+
+/// The most characters of an expression that an error quotes.
+const EXPRESSION_CHARS_MAX: usize = 100;
 
 /// Whether it only renames the columns of its input.
 pub(crate) fn is_identity(calc: &Calc, input_width: usize) -> bool {
@@ -24,8 +31,9 @@ pub(crate) fn is_identity(calc: &Calc, input_width: usize) -> bool {
 /// A `Calc` step.
 #[derive(Clone, Copy)]
 pub(crate) struct Spec<'a> {
+    pub(crate) step: &'a Step,
     pub(crate) calc: &'a Calc,
-    /// An error fails the job only if its row remains at the end. Until then, a value is null and a condition false.
+    /// An error counts only if its row remains at the end. Until then, the row is [held back](deferred).
     pub(crate) defers_errors: bool,
 }
 
@@ -37,23 +45,70 @@ pub(crate) fn build(
     siblings: &[Spec<'_>],
     context: &Context<'_>,
 ) -> Vec<DataStream<Row>> {
-    let zone = &context.settings.zone;
+    let (settings, input) = (context.settings, context.input_columns(0));
+    let specs = || [&calc].into_iter().chain(siblings);
     let tags: Vec<OutputTag<Row>> = (0..siblings.len()).map(|index| OutputTag::new(&index.to_string())).collect();
     let operator = Calcs {
-        main: Program::new(calc, zone),
-        siblings: siblings.iter().map(|sibling| Program::new(*sibling, zone)).zip(tags.iter().cloned()).collect(),
+        main: Program::new(calc.calc, settings),
+        siblings: siblings
+            .iter()
+            .map(|sibling| Program::new(sibling.calc, settings))
+            .zip(tags.iter().cloned())
+            .collect(),
         watermark: i64::MIN,
-        errors: DeferredErrors::default(),
+        failures: Failures {
+            programs: specs().map(|spec| ProgramErrors::new(spec, input)).collect(),
+            rejector: context.input_rejector(Stage::Expression, 0),
+            held: HeldRows::new(specs().map(|spec| ProgramId::new(spec, input)).collect(), context.describe_rows(0)),
+            nulled: NulledErrors::default(),
+        },
     };
     let name = if siblings.is_empty() {
         context.name.clone()
     } else {
         format!("{} and {} more", context.name, siblings.len())
     };
-    let has_state = siblings.iter().chain([&calc]).any(|spec| spec.defers_errors);
+    // Also one that cannot fail may be the fix for one that has held back rows.
+    let computes =
+        |spec: &Spec<'_>| spec.calc.filter.iter().chain(&spec.calc.projection).any(|expr| path(expr).is_none());
+    let may_defer = context.rejects.is_bounded() && context.is_updating(0) && specs().any(computes);
+    let has_state = may_defer || specs().any(|spec| spec.defers_errors);
     let setup = if has_state { OperatorSetup::new(&name) } else { OperatorSetup::new(&name).stateless() };
-    let main = rows.transform(setup, operator).uid(&context.step.uid);
+    let main = context.rejecting(rows.transform(setup, operator).uid(&context.step.uid));
+    if has_state {
+        context.rejects.add_deferring(&main);
+    }
     [main.clone()].into_iter().chain(tags.iter().map(|tag| main.get_side_output(tag))).collect()
+}
+
+/// The same projection for the versioned table of a temporal join, which ignores `-U`. A version that fails becomes a deletion at its
+/// time, so that the previous version ends. The step's ordinary operator reports the error.
+pub(crate) fn versions(rows: &DataStream<Row>, calc: &Calc, settings: &Settings) -> DataStream<Row> {
+    let mut program = Program::new(calc, settings);
+    let project = move |row: Row| {
+        if row.kind == RowKind::UpdateBefore {
+            return None;
+        }
+        let (values, errors) = program.evaluate_with_nulls(&row, i64::MIN);
+        Some(Row::new(if errors.is_empty() { row.kind } else { RowKind::Delete }, values?))
+    };
+    rows.filter_map(project).name("Versions")
+}
+
+/// The error of an expression, with the unchanged input row.
+struct Failure {
+    row: Row,
+    /// The index of the output; `None` for the filter.
+    output: Option<usize>,
+    error: EvalError,
+}
+
+/// Boxed, so that results on the hot path stay small.
+type Evaluated<T> = Result<T, Box<Failure>>;
+
+#[cold]
+fn failure(row: Row, output: Option<usize>, error: EvalError) -> Box<Failure> {
+    Box::new(Failure { row, output, error })
 }
 
 #[derive(Clone)]
@@ -61,39 +116,185 @@ struct Calcs {
     main: Program,
     siblings: Vec<(Program, OutputTag<Row>)>,
     watermark: i64,
-    /// Those of all programs, so that their state does not depend on the order of the siblings.
-    errors: DeferredErrors,
+    failures: Failures,
+}
+
+/// Where a program emits its rows. Programs are numbered from the main one on.
+#[derive(Clone, Copy)]
+struct Port<'a> {
+    number: usize,
+    tag: Option<&'a OutputTag<Row>>,
+}
+
+const MAIN: Port<'static> = Port { number: 0, tag: None };
+
+impl Port<'_> {
+    #[inline(always)]
+    fn emit(self, row: Row, out: &mut Collector<'_, Row>) {
+        match self.tag {
+            None => out.collect(row),
+            Some(tag) => out.output(tag, row),
+        }
+    }
+}
+
+/// What becomes of the rows on which a program fails.
+#[derive(Clone)]
+struct Failures {
+    programs: Vec<ProgramErrors>,
+    rejector: Rejector,
+    held: HeldRows,
+    nulled: NulledErrors,
+}
+
+#[derive(Clone)]
+struct ProgramErrors {
+    /// How errors name the filter and each output.
+    filter: String,
+    outputs: Vec<String>,
+    defers: bool,
+}
+
+impl ProgramErrors {
+    fn new(&Spec { step, calc, defers_errors }: &Spec<'_>, input: &[Field]) -> Self {
+        let shown = |expr: &Expr| {
+            let text = secrets::extract(&expr.display(input)).0;
+            let (start, rest) = text.split_at(text.floor_char_boundary(EXPRESSION_CHARS_MAX));
+            format!("{start}{}", if rest.is_empty() { "" } else { "…" })
+        };
+        let output = |(expr, column): (&Expr, &Field)| match &expr.kind {
+            ExprKind::Call(perennial_sql_expr::overflow::CHECK_FUNCTION, _) => format!("column `{}`", column.name),
+            _ => format!("column `{}` ({})", column.name, shown(expr)),
+        };
+        Self {
+            filter: calc.filter.as_ref().map(|filter| format!("condition ({})", shown(filter))).unwrap_or_default(),
+            outputs: calc.projection.iter().zip(&step.columns).map(output).collect(),
+            defers: defers_errors,
+        }
+    }
+}
+
+impl Failures {
+    /// Emits the result of a program, or handles its failure.
+    #[inline(always)]
+    fn emit(
+        &mut self,
+        result: Evaluated<Row>,
+        program: &mut Program,
+        port: Port<'_>,
+        out: &mut Collector<'_, Row>,
+    ) -> Result<(), UserError> {
+        match result {
+            Ok(row) => port.emit(row, out),
+            Err(failure) => self.handle(*failure, program, port, out)?,
+        }
+        Ok(())
+    }
+
+    /// Whether a row passes the filter of a program. It precedes each projection.
+    #[inline(always)]
+    fn accepts(
+        &mut self,
+        row: &Row,
+        watermark: i64,
+        program: &mut Program,
+        port: Port<'_>,
+        out: &mut Collector<'_, Row>,
+    ) -> Result<bool, UserError> {
+        match program.accepts(row, watermark) {
+            Ok(passes) => Ok(passes),
+            Err(error) => self.handle(*failure(row.clone(), None, error), program, port, out).map(|()| false),
+        }
+    }
+
+    #[cold]
+    fn handle(
+        &mut self,
+        Failure { row, output, error }: Failure,
+        program: &mut Program,
+        port: Port<'_>,
+        out: &mut Collector<'_, Row>,
+    ) -> Result<(), UserError> {
+        if row.kind.is_retraction() && !self.nulled.is_empty() {
+            let (values, errors) = program.evaluate_with_nulls(&row, i64::MIN);
+            if self.nulled.cancel(&errors) {
+                values.filter(|_| output.is_some()).into_iter().for_each(|it| port.emit(Row::new(row.kind, it), out));
+                return Ok(());
+            }
+        }
+        let Some(errors) = self.programs.get(port.number) else { return Err(error.into()) };
+        let subject = output.and_then(|output| errors.outputs.get(output)).unwrap_or(&errors.filter);
+        let cause = format!("{subject}: {error}");
+        if !errors.defers {
+            return self.rejector.reject(&row, cause, out);
+        }
+        let rejected = self.rejector.describe(&row, cause);
+        self.held.apply(port.number, row, &rejected);
+        rejected.defer(out);
+        Ok(())
+    }
+}
+
+impl Calcs {
+    /// Evaluates the restored rows that were held back again, because their expressions may have been fixed.
+    #[cold]
+    fn retry_restored(&mut self, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+        let Self { main, siblings, watermark, failures } = self;
+        for (number, row, rejected) in failures.held.take_restored() {
+            let (program, tag) = match number.checked_sub(1).and_then(|index| siblings.get_mut(index)) {
+                Some((sibling, tag)) => (sibling, Some(&*tag)),
+                None => (&mut *main, None),
+            };
+            let port = Port { number, tag };
+            rejected.with_kind(RowKind::Delete).defer(out);
+            if failures.accepts(&row, *watermark, program, port, out)? {
+                failures.emit(program.project(row), program, port, out)?;
+            }
+        }
+        Ok(())
+    }
 }
 
 impl ProcessFunction<Row, Row> for Calcs {
+    fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
+        self.failures.held.open(context);
+        Ok(())
+    }
+
     fn initialize_state(&mut self, state: &FunctionInitializationContext) -> Result<(), UserError> {
-        self.errors.restore(state)
+        self.failures.nulled.restore(state)?;
+        self.failures.held.restore(state)
     }
 
     fn snapshot_state(&mut self, state: &mut FunctionSnapshotContext) -> Result<(), UserError> {
-        self.errors.snapshot(state);
+        self.failures.nulled.snapshot(state);
+        self.failures.held.snapshot(state);
         Ok(())
     }
 
     #[inline]
     fn process_element(&mut self, mut row: Row, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
-        let (watermark, errors) = (self.watermark, &mut self.errors);
+        if self.failures.held.has_restored() {
+            self.retry_restored(out)?;
+        }
+        let Self { main, siblings, watermark, failures } = self;
         // The last program that accepts the row may consume it.
         let mut last = None;
-        for (program, tag) in &mut self.siblings {
-            if program.accepts(&row, watermark, errors)?
-                && let Some((earlier, tag)) = last.replace((program, &*tag))
+        for ((program, tag), number) in siblings.iter_mut().zip(1..) {
+            let port = Port { number, tag: Some(&*tag) };
+            if failures.accepts(&row, *watermark, program, port, out)?
+                && let Some((earlier, port)) = last.replace((program, port))
             {
-                out.output(tag, earlier.project_copy(&row, errors)?);
+                failures.emit(earlier.project_copy(&row), earlier, port, out)?;
             }
         }
-        if self.main.accepts(&row, watermark, errors)? {
-            if let Some((earlier, tag)) = last {
-                out.output(tag, earlier.project_copy(&row, errors)?);
+        if failures.accepts(&row, *watermark, main, MAIN, out)? {
+            if let Some((earlier, port)) = last {
+                failures.emit(earlier.project_copy(&row), earlier, port, out)?;
             }
-            out.collect(self.main.project(row, errors)?);
-        } else if let Some((program, tag)) = last {
-            out.output(tag, program.project(row, errors)?);
+            failures.emit(main.project(row), main, MAIN, out)?;
+        } else if let Some((program, port)) = last {
+            failures.emit(program.project(row), program, port, out)?;
         } else {
             Value::clear_all(&mut row.values);
         }
@@ -102,13 +303,23 @@ impl ProcessFunction<Row, Row> for Calcs {
 }
 
 impl Operator<Row> for Calcs {
-    fn on_watermark(&mut self, watermark: i64, _: &mut Collector<'_, Row>) -> Result<i64, UserError> {
+    fn on_watermark(&mut self, watermark: i64, out: &mut Collector<'_, Row>) -> Result<i64, UserError> {
+        if self.failures.held.has_restored() {
+            self.retry_restored(out)?;
+        }
         self.watermark = watermark;
         Ok(watermark)
     }
 
+    fn prepare_snapshot(&mut self, _: CheckpointId, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+        self.retry_restored(out)
+    }
+
     fn finish(&mut self, _: &mut Collector<'_, Row>) -> Result<(), UserError> {
-        Ok(self.errors.check()?)
+        self.failures.nulled.check()?;
+        // Without checkpoints, a sink commits when its own input ends, which can precede the job's verdict.
+        let remaining = self.failures.held.first_error().filter(|_| !self.failures.rejector.is_enabled());
+        remaining.map_or(Ok(()), |rejected| Err(rejected.clone().into_error()))
     }
 }
 
@@ -121,12 +332,6 @@ struct Program {
     is_prefix: bool,
     /// The allocation of the previous input row, for the next output row.
     spare: Vec<Value>,
-    defers_errors: bool,
-}
-
-/// Returns the error of a change, unless it is deferred.
-fn defer(defers_errors: bool, errors: &mut DeferredErrors, error: EvalError, kind: RowKind) -> Result<(), EvalError> {
-    if defers_errors { errors.record(error, kind) } else { Err(error) }
 }
 
 #[derive(Clone)]
@@ -137,47 +342,46 @@ struct Output {
 }
 
 impl Program {
-    fn new(Spec { calc, defers_errors }: Spec<'_>, zone: &Zone) -> Self {
+    fn new(calc: &Calc, settings: &Settings) -> Self {
         let scope = Scope::new(calc.filter.iter().chain(&calc.projection));
         let mut read_later = Reads::default();
         let mut outputs = Vec::new();
         for expr in calc.projection.iter().rev() {
             let moved_from = path(expr).filter(|path| !read_later.overlaps(path));
-            outputs.push(Output { evaluator: scope.compile(expr, zone), moved_from });
+            outputs.push(Output { evaluator: scope.compile(expr, settings), moved_from });
             read_later.add(expr);
         }
         outputs.reverse();
         Self {
-            filter: calc.filter.as_ref().map(|filter| scope.compile(filter, zone)),
+            filter: calc.filter.as_ref().map(|filter| scope.compile(filter, settings)),
             scope,
             outputs,
             is_prefix: calc.projection.iter().enumerate().all(|(index, expr)| expr.as_column() == Some(index)),
             spare: Vec::new(),
-            defers_errors,
         }
     }
 
     /// Begins a row, so it precedes each projection.
     #[inline(always)]
-    fn accepts(&mut self, row: &Row, watermark: i64, errors: &mut DeferredErrors) -> Result<bool, EvalError> {
+    fn accepts(&mut self, row: &Row, watermark: i64) -> Result<bool, EvalError> {
         self.scope.next_row(watermark);
         let Some(filter) = &self.filter else { return Ok(true) };
-        let passes = self.scope.is_true(filter, &row.values);
-        passes.or_else(|error| defer(self.defers_errors, errors, error, row.kind).map(|()| false))
+        self.scope.is_true(filter, &row.values)
     }
 
-    fn project_copy(&mut self, row: &Row, errors: &mut DeferredErrors) -> Result<Row, EvalError> {
+    fn project_copy(&mut self, row: &Row) -> Evaluated<Row> {
         let mut values = Vec::with_capacity(self.outputs.len());
         for output in &self.outputs {
-            let value = self.scope.eval(&output.evaluator, &row.values);
-            values
-                .push(value.or_else(|error| defer(self.defers_errors, errors, error, row.kind).map(|()| Value::Null))?);
+            match self.scope.eval(&output.evaluator, &row.values) {
+                Ok(value) => values.push(value),
+                Err(error) => return Err(failure(row.clone(), Some(values.len()), error)),
+            }
         }
         Ok(Row::new(row.kind, values))
     }
 
     #[inline(always)]
-    fn project(&mut self, mut row: Row, errors: &mut DeferredErrors) -> Result<Row, EvalError> {
+    fn project(&mut self, mut row: Row) -> Evaluated<Row> {
         let width = self.outputs.len();
         // Rows wait in exchanges, and sparse ones would push each other out of the caches.
         let fits = |values: &Vec<Value>| (width..=width + 2).contains(&values.capacity());
@@ -187,12 +391,12 @@ impl Program {
         }
         let mut values = if fits(&self.spare) { take(&mut self.spare) } else { Vec::with_capacity(width) };
         values.extend((0..width).map(|_| Value::Null));
-        for (output, slot) in self.outputs.iter().zip(&mut values) {
+        for (index, (output, slot)) in self.outputs.iter().zip(&mut values).enumerate() {
             match &output.moved_from {
                 Some(path) => move_to(&mut row.values, path, slot),
                 None => match self.scope.eval(&output.evaluator, &row.values) {
                     Ok(value) => slot.fill(value),
-                    Err(error) => defer(self.defers_errors, errors, error, row.kind)?,
+                    Err(error) => return Err(self.undo(row, values, index, error)),
                 },
             }
         }
@@ -200,31 +404,58 @@ impl Program {
         self.spare = row.values;
         Ok(Row::new(row.kind, values))
     }
+
+    /// Returns the moved values to a row on which an output has failed.
+    #[cold]
+    fn undo(&self, mut row: Row, values: Vec<Value>, failed: usize, error: EvalError) -> Box<Failure> {
+        for (output, value) in self.outputs.iter().zip(values).take(failed) {
+            if let Some(path) = &output.moved_from {
+                move_back(&mut row.values, path, value);
+            }
+        }
+        failure(row, Some(failed), error)
+    }
+
+    /// The outputs with null for each that fails, unless the filter drops the row; and the errors.
+    fn evaluate_with_nulls(&mut self, row: &Row, watermark: i64) -> (Option<Vec<Value>>, Vec<EvalError>) {
+        let filter_error = match self.accepts(row, watermark) {
+            Ok(false) => return (None, Vec::new()),
+            passes => passes.err(),
+        };
+        let mut errors = Vec::new();
+        let value = |output: &Output| {
+            self.scope.eval(&output.evaluator, &row.values).map_err(|error| errors.push(error)).unwrap_or_default()
+        };
+        let values = self.outputs.iter().map(value).collect();
+        (Some(values), filter_error.map_or(errors, |error| vec![error]))
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use perennial_sql_expr::{DataType, ExprKind, Field, functions};
+    use perennial_sql_expr::{DataType, functions};
     use perennial_test_seeds::seed_or;
 
     use super::*;
 
     #[test]
-    fn moving_values_gives_the_same_row_as_copying_them() {
+    fn moving_values_gives_the_same_row_or_failure_as_copying_them() {
         let nested = Expr::column(1, DataType::Row(["a", "b"].map(|name| Field::new(name, DataType::Int)).into()));
         let field = |index| Expr { kind: ExprKind::Field(Box::new(nested.clone()), index), ty: DataType::Int };
         let plain = Expr::column(0, DataType::Int);
         let sum = functions::call("+", vec![plain.clone(), field(0)]).unwrap();
-        let choices = [plain, field(0), field(1), sum, nested];
+        let quotient = functions::call("/", vec![plain.clone(), Expr::column(2, DataType::Int)]).unwrap();
+        let choices = [plain, field(0), field(1), sum, quotient, nested];
         let mut rng = fastrand::Rng::with_seed(seed_or(1));
         for _ in 0..300 {
             let projection = (0..rng.u8(..5)).map(|_| rng.choice(&choices).unwrap().clone()).collect();
-            let spec = Spec { calc: &Calc { filter: None, projection }, defers_errors: false };
-            let mut program = Program::new(spec, &Zone::default());
+            let mut program = Program::new(&Calc { filter: None, projection }, &Settings::default());
             for nested in [Value::Null, Value::List(vec![Value::Int(2), Value::Int(4)])] {
-                let row = Row::insert(vec![Value::Int(1), nested]);
-                let errors = &mut DeferredErrors::default();
-                assert_eq!(program.project_copy(&row, errors).unwrap(), program.project(row, errors).unwrap());
+                let row = Row::insert(vec![Value::Int(1), nested, Value::Int(rng.i64(0..2))]);
+                program.accepts(&row, 0).unwrap();
+                let results = [program.project_copy(&row), program.project(row)];
+                let [copied, moved] = results.map(|result| result.map_err(|it| (it.row, it.output, it.error)));
+                assert_eq!(copied, moved);
             }
         }
     }

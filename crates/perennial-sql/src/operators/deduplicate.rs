@@ -20,8 +20,11 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &Deduplicate, context: &Contex
             (Keyed::new(KeepEarliest { column, ttl_ms: context.ttl_ms() }), None, format!("first row {order}"))
         }
     };
-    let operator = operator.requiring_time(Side::Left, context.required_time(0, spec.time));
-    context.identify(&key_by(rows, &spec.keys, ttl).transform(context.keyed_setup(&spec.keys, &signature), operator))
+    let operator = operator.requiring_time(Side::Left, context.required_time(0, spec.time)).rejecting(context);
+    context.identify(
+        &context
+            .rejecting(key_by(rows, &spec.keys, ttl).transform(context.keyed_setup(&spec.keys, &signature), operator)),
+    )
 }
 
 /// Turns upserts by `keys` into retractions.
@@ -114,11 +117,10 @@ struct KeepEarliest {
 }
 
 impl RowFunction<Kept> for KeepEarliest {
-    fn on_row(&self, row: Row, state: &mut KeyState<'_, Kept>, call: Call<'_, '_>) -> Result<(), UserError> {
+    fn on_row(&self, row: Row, state: &mut KeyState<'_, Kept>, mut call: Call<'_, '_>) -> Result<(), UserError> {
         let time = event_time(&row.values, self.column);
         if time < call.key.current_watermark() {
-            call.key.count_late_record();
-            return Ok(());
+            return call.reject_late(&row);
         }
         match &**state {
             Kept::Nothing => {}

@@ -1,5 +1,6 @@
 //! Joins of two streams: the state and the matching rules that all strategies share.
 
+mod deletions;
 mod interval;
 mod regular;
 mod temporal;
@@ -8,7 +9,7 @@ mod tests;
 mod threshold;
 mod window;
 
-use perennial::{DataStream, KeyState, MapState, Record, StateTtlConfig};
+use perennial::{DataStream, KeyState, MapState, Record, StateTtlConfig, UserError};
 use perennial_sql_expr::{EvalError, Evaluator, Row, RowKind, Value};
 use perennial_sql_planner::calls::JoinKind;
 use perennial_sql_planner::physical::{Join, JoinKey, JoinStrategy, Time};
@@ -24,6 +25,7 @@ use super::rows::{RowMap, Slot, StoredRow};
 use super::sorted::results;
 use super::window::upstream_windows;
 use super::{Context, describe_window, key_by};
+use crate::rejects::{Rejected, Rejector, Stage};
 
 pub(crate) fn build(
     left: &DataStream<Row>,
@@ -50,7 +52,9 @@ pub(crate) fn build(
             Keyed::new(WindowJoin { matcher, left, right, zone: context.settings.zone.clone() })
         }
         JoinStrategy::Temporal(left, right) => {
-            let function = TemporalJoin { matcher, left, right, ttl_ms, stores_results, accepts_inexact_output };
+            let right_width = context.input_columns(1).len();
+            let function =
+                TemporalJoin { matcher, left, right, right_width, ttl_ms, stores_results, accepts_inexact_output };
             requiring_times(Keyed::new(function), Time::Event(left), Time::Event(right))
         }
     };
@@ -62,8 +66,12 @@ pub(crate) fn build(
         _ => None,
     };
     let (left_keys, right_keys): (Vec<_>, Vec<_>) = join.keys.iter().map(|key| (key.left, key.right)).unzip();
+    let is_temporal = matches!(join.strategy, JoinStrategy::Temporal(..));
+    let right = &if is_temporal { deletions::stamp(right, context) } else { right.clone() };
     let both = key_by(left, &left_keys, ttl).connect(&key_by(right, &right_keys, None));
-    let rows = context.identify(&both.transform(context.keyed_setup(&left_keys, &signature(join, context)), operator));
+    let rows = context.identify(&context.rejecting(
+        both.transform(context.keyed_setup(&left_keys, &signature(join, context)), operator.rejecting(context)),
+    ));
     if stores_results { results::build(&rows, join.kind == JoinKind::Left, context) } else { rows }
 }
 
@@ -210,6 +218,15 @@ fn clear_if_empty(state: &mut KeyState<'_, JoinState>) {
     }
 }
 
+/// What the condition says about two rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Mismatch,
+    Match,
+    /// It has failed, so the pair has no result. Neither row appears by itself for want of the other: that null would hide the error.
+    Rejected,
+}
+
 /// Decides which rows match, and builds the results.
 struct Matcher {
     kind: JoinKind,
@@ -217,12 +234,16 @@ struct Matcher {
     condition: Option<Evaluator>,
     /// The number of output columns.
     width: usize,
+    /// For pairs of rows.
+    rejector: Rejector,
 }
 
 impl Matcher {
     fn new(join: &Join, context: &Context<'_>) -> Self {
-        let condition = join.condition.as_ref().map(|condition| Evaluator::new(condition, &context.settings.zone));
-        Self { kind: join.kind, keys: join.keys.clone(), condition, width: context.step.columns.len() }
+        let condition = join.condition.as_ref().map(|condition| Evaluator::new(condition, context.settings));
+        let rejector =
+            context.rejector(Stage::Expression, &[context.input_columns(0), context.input_columns(1)].concat());
+        Self { kind: join.kind, keys: join.keys.clone(), condition, rejector, width: context.step.columns.len() }
     }
 
     /// False if a null in its key rules out any match.
@@ -230,10 +251,37 @@ impl Matcher {
         self.keys.iter().all(|key| key.nulls_match || !row.get(side.pick(key.left, key.right)).is_null())
     }
 
-    /// Whether `row`, which is of `side`, matches a row of the other side with the same key.
-    fn matches(&self, side: Side, row: &[Value], other: &[Value]) -> Result<bool, EvalError> {
-        let Some(condition) = &self.condition else { return Ok(true) };
-        condition.test_pair(side.pick(row, other), side.pick(other, row))
+    /// Tests `row`, which is of `side`, with a row of the other side that has the same key and so many copies.
+    #[inline]
+    fn test(
+        &self,
+        side: Side,
+        row: &Row,
+        other: &[Value],
+        copies: u64,
+        rejected: &mut Vec<Rejected>,
+    ) -> Result<Outcome, UserError> {
+        let Some(condition) = &self.condition else { return Ok(Outcome::Match) };
+        let (left, right) = side.pick((&*row.values, other), (other, &*row.values));
+        match condition.test_pair(left, right) {
+            Ok(true) => Ok(Outcome::Match),
+            Ok(false) => Ok(Outcome::Mismatch),
+            Err(error) => self.reject(&Row::new(row.kind, [left, right].concat()), &error, copies, rejected),
+        }
+    }
+
+    #[cold]
+    fn reject(
+        &self,
+        pair: &Row,
+        error: &EvalError,
+        copies: u64,
+        rejected: &mut Vec<Rejected>,
+    ) -> Result<Outcome, UserError> {
+        let pair = self.rejector.rejected(pair, format_args!("the condition of the join: {error}"))?;
+        rejected.extend((0..copies).map(|_| pair.clone()));
+        // A match would be a result of a semi join.
+        Ok(if self.kind == JoinKind::Semi { Outcome::Mismatch } else { Outcome::Rejected })
     }
 
     fn emits_pairs(&self) -> bool {

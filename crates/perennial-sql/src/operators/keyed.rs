@@ -1,16 +1,17 @@
 //! Runs keyed functions behind `dyn`, so that the engine's keyed operator is compiled once for each type of state.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use perennial::operator::Operator;
 use perennial::{
-    Collector, KeyContext, KeyState, KeyedCoProcessFunction, KeyedProcessFunction, Record, SuppressRestarts, Timer,
-    UserError,
+    Collector, KeyContext, KeyState, KeyedCoProcessFunction, KeyedProcessFunction, Record, Timer, UserError,
 };
 use perennial_sql_expr::Row;
 
-use super::StateKey;
 use super::window::TimeError;
+use super::{Context, StateKey};
+use crate::rejects::{LATE, Rejected, Rejector, Stage};
 
 /// The rows that one call emits or changes before it leaves the rest to a timer. Both stay in memory until the call returns, and
 /// the task observes backpressure only between calls.
@@ -39,6 +40,29 @@ pub(super) struct Call<'a, 'b> {
     pub(super) out: &'a mut Vec<Row>,
     /// The input that the row comes from. A single input is the left one.
     pub(super) side: Side,
+    /// For the rejects table.
+    pub(super) rejected: &'a mut Vec<Rejected>,
+    /// That of the input.
+    rejector: &'a Rejector,
+}
+
+impl Call<'_, '_> {
+    /// Reports a bad row of the input, which the caller drops. Fails without a rejects table.
+    #[cold]
+    pub(super) fn reject(&mut self, stage: Stage, row: &Row, cause: impl Display) -> Result<(), UserError> {
+        self.rejected.push(self.rejector.at(stage).rejected(row, cause)?);
+        Ok(())
+    }
+
+    /// Reports a late row, which the caller drops.
+    pub(super) fn reject_late(&mut self, row: &Row) -> Result<(), UserError> {
+        self.key.count_late_record();
+        if self.has_rejects_table() { self.reject(Stage::Late, row, LATE) } else { Ok(()) }
+    }
+
+    pub(super) fn has_rejects_table(&self) -> bool {
+        self.rejector.is_enabled()
+    }
 }
 
 /// A function over rows, with an `S` for each key.
@@ -71,14 +95,22 @@ pub(super) struct Keyed<S> {
     function: Arc<dyn RowFunction<S>>,
     /// For each input, the column of an event time that must not be null.
     times: [Option<usize>; 2],
+    rejectors: [Rejector; 2],
+    /// Those of the current call.
+    rejected: Vec<Rejected>,
 }
 
 impl<S> Keyed<S> {
     pub(super) fn new(function: impl RowFunction<S>) -> Self {
-        Self { function: Arc::new(function), times: [None; 2] }
+        Self { function: Arc::new(function), times: [None; 2], rejectors: Default::default(), rejected: Vec::new() }
     }
 
-    /// Fails at a row whose event time in this column is null, which would otherwise be dropped as late.
+    /// For a function that reports bad or late rows. The operator has to be [connected](Context::rejecting) too.
+    pub(super) fn rejecting(self, context: &Context<'_>) -> Self {
+        Self { rejectors: [0, 1].map(|input| context.input_rejector(Stage::EventTime, input)), ..self }
+    }
+
+    /// Rejects a row whose event time in this column is null, which would otherwise be dropped as late.
     pub(super) fn requiring_time(mut self, side: Side, column: Option<usize>) -> Self {
         let [left, right] = &mut self.times;
         *side.pick(left, right) = column;
@@ -86,16 +118,34 @@ impl<S> Keyed<S> {
     }
 
     #[inline]
-    fn on_row(&self, row: Row, state: &mut KeyState<'_, S>, call: Call<'_, '_>) -> Result<(), UserError>
+    fn on_row(
+        &mut self,
+        side: Side,
+        key: &mut KeyContext<'_, StateKey>,
+        row: Row,
+        state: &mut KeyState<'_, S>,
+        out: &mut Collector<'_, Row>,
+    ) -> Result<(), UserError>
     where
         S: 'static,
     {
-        let [left, right] = self.times;
+        let Self { function, times: [left, right], rejectors: [of_left, of_right], rejected } = self;
+        let mut call = Call { key, out: out.records(), side, rejected, rejector: side.pick(&*of_left, &*of_right) };
         // A deletion may have only its key.
-        if call.side.pick(left, right).is_some_and(|column| row.get(column).is_null()) && !row.kind.is_retraction() {
-            return Err(SuppressRestarts::new(TimeError::Null).into());
+        if side.pick(*left, *right).is_some_and(|column| row.get(column).is_null()) && !row.kind.is_retraction() {
+            call.reject(Stage::EventTime, &row, TimeError::Null)?;
+        } else {
+            function.on_row(row, state, call)?;
         }
-        self.function.on_row(row, state, call)
+        self.emit_rejected(out);
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn emit_rejected(&mut self, out: &mut Collector<'_, Row>) {
+        if !self.rejected.is_empty() {
+            self.rejected.drain(..).for_each(|rejected| rejected.emit(out));
+        }
     }
 }
 
@@ -117,7 +167,7 @@ impl<S: 'static> KeyedProcessFunction<StateKey, Row, S, Row> for Keyed<S> {
         state: &mut KeyState<'_, S>,
         out: &mut Collector<'_, Row>,
     ) -> Result<(), UserError> {
-        self.on_row(row, state, Call { key, out: out.records(), side: Side::Left })
+        self.on_row(Side::Left, key, row, state, out)
     }
 
     fn on_timer(
@@ -127,7 +177,10 @@ impl<S: 'static> KeyedProcessFunction<StateKey, Row, S, Row> for Keyed<S> {
         state: &mut KeyState<'_, S>,
         out: &mut Collector<'_, Row>,
     ) -> Result<(), UserError> {
-        self.function.on_timer(timer, state, Call { key, out: out.records(), side: Side::Left })
+        let Self { function, rejectors: [rejector, _], rejected, .. } = self;
+        function.on_timer(timer, state, Call { key, out: out.records(), side: Side::Left, rejected, rejector })?;
+        self.emit_rejected(out);
+        Ok(())
     }
 
     fn state_prefetcher(&self) -> Option<fn(&S)> {
@@ -153,7 +206,7 @@ impl<S: 'static> KeyedCoProcessFunction<StateKey, Row, Row, S, Row> for Keyed<S>
         state: &mut KeyState<'_, S>,
         out: &mut Collector<'_, Row>,
     ) -> Result<(), UserError> {
-        self.on_row(row, state, Call { key, out: out.records(), side: Side::Right })
+        self.on_row(Side::Right, key, row, state, out)
     }
 
     fn on_timer(

@@ -14,16 +14,17 @@ use self::matcher::{Matcher, Progress};
 use super::keyed::{Call, Keyed, ROWS_PER_CALL, RowFunction, Side};
 use super::rows::{RowMap, StoredRow};
 use super::{Context, StateKey, event_time, key_by, sorted};
+use crate::rejects::Stage;
 
 pub(crate) fn build(rows: &DataStream<Row>, spec: &MatchRecognize, context: &Context<'_>) -> DataStream<Row> {
     let time = spec.time();
-    let matcher = Matcher::new(spec, &context.settings.zone);
+    let matcher = Matcher::new(spec, context.settings);
     let function = Keyed::new(MatchFunction { matcher, time, order: spec.order.clone() });
-    let function = function.requiring_time(Side::Left, context.required_time(0, time));
+    let function = function.requiring_time(Side::Left, context.required_time(0, time)).rejecting(context);
     let signature = format!("{} over {}", describe_pattern(spec), sorted::describe_inserts(&spec.order, context));
     let setup = context.keyed_setup(&spec.partition, &signature);
     // As in Flink, no TTL applies: it would also remove rows that wait for the watermark.
-    context.identify(&key_by(rows, &spec.partition, None).transform(setup, function))
+    context.identify(&context.rejecting(key_by(rows, &spec.partition, None).transform(setup, function)))
 }
 
 /// For signatures and definitions, which do not depend on the names of variables.
@@ -56,7 +57,7 @@ struct MatchFunction {
 
 impl MatchFunction {
     /// Handles everything that is due at `now`, and sets the timer for the rest.
-    fn run(&self, now: i64, state: &mut KeyState<'_, Partition>, call: Call<'_, '_>) -> Result<(), UserError> {
+    fn run(&self, now: i64, state: &mut KeyState<'_, Partition>, mut call: Call<'_, '_>) -> Result<(), UserError> {
         // Processing-time timers do not fire at the end of the input, so no work may be left to them.
         let mut steps = 0..if self.time == Time::Processing { usize::MAX } else { ROWS_PER_CALL };
         let Partition { pending, progress, .. } = &mut **state;
@@ -67,8 +68,13 @@ impl MatchFunction {
             if let Some(found) = self.matcher.pop_match(progress).map_err(SuppressRestarts::new)? {
                 let mut values = Vec::new();
                 call.key.key().0.append_values(&mut values)?;
-                self.matcher.append_results(&found, progress, &mut values)?;
-                call.out.push(Row::insert(values));
+                match self.matcher.append_results(&found, progress, &mut values) {
+                    Ok(()) => call.out.push(Row::insert(values)),
+                    Err(error) => {
+                        let cause = format_args!("the measures of the match that ends with this row: {error}");
+                        call.reject(Stage::Expression, &found.last_row(progress), cause)?;
+                    }
+                }
                 continue;
             }
             let deadline = self.matcher.deadline(progress);
@@ -80,7 +86,9 @@ impl MatchFunction {
             if next == deadline {
                 self.matcher.expire(progress);
             } else if let Some((_, (time, row))) = pending.pop_first() {
-                self.matcher.push(progress, row.row()?, time)?;
+                if let Some(failure) = self.matcher.push(progress, row.row()?, time)? {
+                    call.reject(Stage::Expression, &row.row()?, failure)?;
+                }
             }
         };
         progress.trim();
@@ -112,16 +120,16 @@ impl MatchFunction {
 }
 
 impl RowFunction<Partition> for MatchFunction {
-    fn on_row(&self, row: Row, state: &mut KeyState<'_, Partition>, call: Call<'_, '_>) -> Result<(), UserError> {
+    fn on_row(&self, row: Row, state: &mut KeyState<'_, Partition>, mut call: Call<'_, '_>) -> Result<(), UserError> {
         let Time::Event(column) = self.time else {
             let now = call.key.current_processing_time().max(state.progress.time());
             self.buffer(&row, now, state);
             return self.run(now, state, call);
         };
         let time = event_time(&row.values, column);
-        if time <= call.key.current_watermark() {
-            call.key.count_late_record();
-            return Ok(());
+        // A corrected watermark can be behind the rows that the matcher has.
+        if time <= call.key.current_watermark() || !state.progress.is_empty() && time < state.progress.time() {
+            return call.reject_late(&row);
         }
         self.buffer(&row, time, state);
         if state.timer.is_none_or(|timer| time < timer) {

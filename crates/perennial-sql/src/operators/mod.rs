@@ -10,6 +10,7 @@ pub(crate) mod join;
 mod keyed;
 pub(crate) mod lineage;
 pub(crate) mod match_recognize;
+pub(crate) mod old_rows;
 pub(crate) mod over;
 mod paths;
 mod rows;
@@ -32,6 +33,8 @@ use perennial_sql_planner::physical::{JoinStrategy, Operator, Settings, Step, Ti
 use perennial_sql_planner::table::Changes;
 use perennial_types::layout::Definition;
 use perennial_types::layout::SQL_SIGNATURE;
+
+use crate::rejects::Rejects;
 
 /// Stored with all keyed state. Raise it when the encoding of rows or keys, or the meaning of an operator's state, changes.
 const STATE_FORMAT: u32 = 1;
@@ -58,6 +61,35 @@ pub(crate) struct Context<'a> {
     pub(crate) omits_old_rows: bool,
     /// See [`batch::Demands::is_versioned`].
     pub(crate) is_versioned: bool,
+    /// Whether its last input [has lone retractions](batch::Demands::has_lone_retractions).
+    pub(crate) has_lone_retractions: bool,
+    pub(crate) rejects: &'a Rejects,
+}
+
+impl<'a> Context<'a> {
+    /// For a step without a definition, which has to pass on each change.
+    pub(crate) fn new(
+        step: &'a Step,
+        steps: &'a [Step],
+        settings: &'a Settings,
+        name: String,
+        rejects: &'a Rejects,
+    ) -> Self {
+        Self {
+            step,
+            inputs: step.inputs.iter().filter_map(|input| steps.get(*input)).collect(),
+            steps,
+            settings,
+            name,
+            definition: None,
+            may_group_input: false,
+            may_delay_results: false,
+            omits_old_rows: false,
+            is_versioned: false,
+            has_lone_retractions: false,
+            rejects,
+        }
+    }
 }
 
 impl Context<'_> {
@@ -111,11 +143,15 @@ impl Context<'_> {
     /// `signature` names everything else that the stored bytes depend on. It becomes part of the key's layout, which a restore
     /// never converts, so a savepoint with another signature is refused. The text is stored: do not derive it from `Debug`.
     pub(crate) fn keyed_setup(&self, keys: &[usize], signature: &str) -> OperatorSetup {
-        let keys = self.describe(0, keys.iter().copied()) + &lineage::definitions(self, 0, keys.iter().copied());
+        let by = self.describe(0, keys.iter().copied()) + &lineage::definitions(self, 0, keys.iter().copied());
         let tables = lineage::tables(self);
         let consumers: String = consumers::of(self).into_iter().map(|uid| ", updating ".to_owned() + &uid).collect();
-        let name = format!("{SQL_SIGNATURE}{STATE_FORMAT} over {tables} by {keys}, {signature}{consumers}");
-        let layout = RecordLayout::new().with_field::<()>(&name);
+        let name = format!("{SQL_SIGNATURE}{STATE_FORMAT} over {tables} by {by}, {signature}{consumers}");
+        let mut layout = RecordLayout::new().with_field::<()>(&name);
+        // The alias also lets a later job widen the types of columns, which would change the values that have wrapped around.
+        if !self.settings.wraps_integers {
+            layout = layout.with_alias(&lineage::unguarded_signature(self, keys, name));
+        }
         OperatorSetup::new(&self.name).with_layout::<SIGNATURE>(layout)
     }
 

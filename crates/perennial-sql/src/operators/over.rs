@@ -15,6 +15,7 @@ use super::aggregate::{Aggregator, Needs, setup};
 use super::keyed::{Call, Keyed, RowFunction};
 use super::window::event_time;
 use super::{Context, StateKey, key_by, lineage};
+use crate::rejects::Stage;
 
 pub(crate) fn build(rows: &DataStream<Row>, spec: &Over, context: &Context) -> DataStream<Row> {
     let calls = lineage::calls(context, &spec.calls);
@@ -27,9 +28,9 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &Over, context: &Context) -> D
         _ => context.ttl_ms().map(|millis| (TimeDomain::ProcessingTime, millis)),
     };
     let aggregator = Aggregator::new(&calls, context.input_columns(0), needs);
-    let function = Keyed::new(OverFunction { aggregator, time, frame, retention });
+    let function = Keyed::new(OverFunction { aggregator, time, frame, retention }).rejecting(context);
     let setup = setup(context, &spec.partition, &calls, needs, &signature(spec, context));
-    context.identify(&key_by(rows, &spec.partition, None).transform(setup, function))
+    context.identify(&context.rejecting(key_by(rows, &spec.partition, None).transform(setup, function)))
 }
 
 /// For signatures and definitions.
@@ -80,7 +81,12 @@ impl OverFunction {
 }
 
 impl RowFunction<Partition> for OverFunction {
-    fn on_row(&self, mut row: Row, state: &mut KeyState<'_, Partition>, call: Call<'_, '_>) -> Result<(), UserError> {
+    fn on_row(
+        &self,
+        mut row: Row,
+        state: &mut KeyState<'_, Partition>,
+        mut call: Call<'_, '_>,
+    ) -> Result<(), UserError> {
         let Time::Event(column) = self.time else {
             let now = call.key.current_processing_time().max(state.emitted.unwrap_or(i64::MIN));
             state.advance(&self.aggregator, self.frame, now, std::slice::from_mut(&mut row));
@@ -88,10 +94,12 @@ impl RowFunction<Partition> for OverFunction {
             self.postpone_cleanup(now, state, call.key);
             return Ok(());
         };
-        let time = event_time(row.get(column))?;
+        let time = match event_time(row.get(column)) {
+            Ok(time) => time,
+            Err(error) => return call.reject(Stage::EventTime, &row, error),
+        };
         if self.is_late(time, state, call.key.current_watermark()) {
-            call.key.count_late_record();
-            return Ok(());
+            return call.reject_late(&row);
         }
         if state.first_pending().is_none_or(|first| time < first) {
             call.key.register_event_time_timer(time);

@@ -26,6 +26,17 @@ pub(super) fn move_to(mut values: &mut [Value], mut path: &[usize], slot: &mut V
     }
 }
 
+/// Undoes [`move_to`].
+pub(super) fn move_back(mut values: &mut [Value], mut path: &[usize], moved: Value) {
+    loop {
+        match path.split_off_first().and_then(|index| values.get_mut(*index)) {
+            Some(value) if path.is_empty() => return *value = moved,
+            Some(Value::List(fields)) => values = fields,
+            _ => return,
+        }
+    }
+}
+
 /// The parts of a row that some expressions read.
 #[derive(Default)]
 pub(super) struct Reads(pub(super) Vec<Path>);

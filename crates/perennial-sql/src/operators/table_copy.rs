@@ -15,6 +15,7 @@ use perennial_types::layout::SQL_SIGNATURE;
 use perennial_types::{MaxParallelism, key_group};
 
 use super::{Context, SIGNATURE, STATE_FORMAT, StateKey, key_by};
+use crate::rejects::{Rejector, Stage, shown_columns};
 
 /// Fixed, so that the source's task knows which keys reach all subtasks.
 const KEY_GROUPS: u32 = 720;
@@ -24,6 +25,9 @@ const MARKER: RowKind = RowKind::UpdateBefore;
 
 /// The time at which a key scan registers its timers.
 const REMOVAL_TIME: i64 = 0;
+
+const LACKS_VALUES: &str =
+    "the update leaves out unchanged large values, and the job has no earlier version of the row";
 
 #[derive(Clone)]
 pub(crate) struct TableCopy {
@@ -82,8 +86,12 @@ pub(crate) fn build(upserts: &DataStream<Row>, copy: TableCopy, context: &Contex
     let fields = copy.columns.iter().fold(RecordLayout::new(), |fields, (_, name)| fields.with_field::<Value>(name));
     let setup = OperatorSetup::new("TableCopy").with_layout::<0>(fields).with_layout::<SIGNATURE>(signature);
     let keyed = key_by(upserts, &copy.key, None);
-    let operator = Copier { copy, skips_unchanged: !context.refreshes_state(), ended: Vec::new(), last_ended: None };
-    keyed.transform(setup, operator).uid(&format!("{}/copy", context.step.uid)).set_max_parallelism(KEY_GROUPS)
+    let rejector = context.rejector(Stage::Decoding, &shown_columns(context.step));
+    let operator =
+        Copier { copy, rejector, skips_unchanged: !context.refreshes_state(), ended: Vec::new(), last_ended: None };
+    context.rejecting(
+        keyed.transform(setup, operator).uid(&format!("{}/copy", context.step.uid)).set_max_parallelism(KEY_GROUPS),
+    )
 }
 
 #[derive(Clone, Record)]
@@ -95,6 +103,7 @@ struct CopiedRow {
 #[derive(Clone)]
 struct Copier {
     copy: TableCopy,
+    rejector: Rejector,
     /// With a TTL, an unchanged row is emitted again to keep downstream state alive.
     skips_unchanged: bool,
     /// The generations that have ended in the current batch.
@@ -152,8 +161,10 @@ impl KeyedProcessFunction<StateKey, Row, Option<CopiedRow>, Row> for Copier {
         }
         let old = state.as_ref().map(|stored| self.decode(stored)).transpose()?;
         while row.values.len() > width + 1 {
-            // The job has missed this row, and a repair is about to read all of it.
-            let Some(old) = &old else { return Ok(()) };
+            // The job has rejected this row, or has missed it and a repair is about to read all of it.
+            let Some(old) = &old else {
+                return if self.rejector.is_enabled() { self.rejector.reject(&row, LACKS_VALUES, out) } else { Ok(()) };
+            };
             let column = row.values.pop().and_then(|column| column.as_int()).unwrap_or_default();
             copy_value(old, &mut row.values, column as usize);
         }

@@ -10,6 +10,7 @@ use perennial_sql_planner::physical::{Operator, Settings, Step};
 use perennial_sql_planner::table::Changes;
 
 use super::Context;
+use crate::rejects::Rejects;
 
 /// The columns of every input.
 pub(super) const KEY: usize = 0;
@@ -110,19 +111,8 @@ impl Setup {
         };
         let steps = &[input, step];
         let settings = &Settings::default();
-        let (inputs, name) = (vec![&steps[0]; count], "Tested".to_owned());
-        let context = Context {
-            step: &steps[1],
-            inputs,
-            steps,
-            settings,
-            name,
-            definition: None,
-            may_group_input: false,
-            may_delay_results: false,
-            omits_old_rows: false,
-            is_versioned: false,
-        };
+        let rejects = &Rejects::default();
+        let context = Context::new(&steps[1], steps, settings, "Tested".to_owned(), rejects);
         let input = |index| {
             batches
                 .flat_map(move |batch, out| out.extend(batch.into_iter().filter(|row| row.0 == index).map(|row| row.1)))

@@ -1,11 +1,12 @@
 //! `UNNEST`: a row for each element of a collection.
 
-use perennial::DataStream;
-use perennial_sql_expr::{DataType, EvalError, Evaluator, Row, Value};
+use perennial::{DataStream, UserError};
+use perennial_sql_expr::{DataType, Evaluator, Row, Value};
 use perennial_sql_planner::physical::{Operator, Step, Unnest};
 
 use super::Context;
 use super::paths::{Path, Reads, move_to};
+use crate::rejects::Stage;
 
 pub(crate) fn build(rows: &DataStream<Row>, spec: &Unnest, context: &Context<'_>) -> DataStream<Row> {
     let ty = &spec.collection.ty;
@@ -13,13 +14,21 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &Unnest, context: &Context<'_>
     operands.add(&spec.collection);
     let expansion = Expansion {
         unused: operands.0.into_iter().filter(|path| !is_read(context.steps, context.step, path)).collect(),
-        collection: Evaluator::new(&spec.collection, &context.settings.zone),
+        collection: Evaluator::new(&spec.collection, context.settings),
         is_multiset: matches!(ty, DataType::Multiset(_)),
         has_rows: matches!(ty, DataType::Array(element) | DataType::Multiset(element) if matches!(**element, DataType::Row(_))),
         outer: spec.outer,
         width: context.step.columns.len(),
     };
-    rows.try_flat_map(move |row, out| expansion.expand(row, out)).name(&context.name).uid(&context.step.uid)
+    let rejector = context.input_rejector(Stage::Expression, 0);
+    let expanded = rows.process(move |row: Row, out| {
+        match expansion.collection.eval(&row.values) {
+            Ok(collection) => expansion.expand(row, collection, out.records()),
+            Err(error) => rejector.reject(&row, format_args!("the collection of UNNEST: {error}"), out)?,
+        }
+        Ok::<_, UserError>(())
+    });
+    context.rejecting(expanded.name(&context.name).uid(&context.step.uid))
 }
 
 /// Whether a later step may read this part of the output of `step`.
@@ -47,9 +56,8 @@ struct Expansion {
 }
 
 impl Expansion {
-    fn expand(&self, mut row: Row, out: &mut Vec<Row>) -> Result<(), EvalError> {
+    fn expand(&self, mut row: Row, collection: Value, out: &mut Vec<Row>) {
         let emitted_before = out.len();
-        let collection = self.collection.eval(&row.values)?;
         for path in &self.unused {
             move_to(&mut row.values, path, &mut Value::Null);
         }
@@ -68,7 +76,6 @@ impl Expansion {
         if self.outer && out.len() == emitted_before {
             out.push(self.extended(&row, []));
         }
-        Ok(())
     }
 
     fn with_element(&self, row: &Row, element: Value) -> Row {

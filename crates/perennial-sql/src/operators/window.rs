@@ -11,12 +11,13 @@ use std::time::UNIX_EPOCH;
 
 use perennial::operator::{Operator, OperatorSetup};
 use perennial::{
-    Collector, DataStream, KeyContext, KeyState, KeyedProcessFunction, ProcessFunction, RuntimeContext, TimeDomain,
-    Timer, UserError,
+    Collector, Counter, DataStream, KeyContext, KeyState, KeyedProcessFunction, ProcessFunction, RuntimeContext,
+    TimeDomain, Timer, UserError,
 };
-use perennial_sql_expr::{DataType, Row, Zone};
+use perennial_sql_expr::{DataType, Row, RowKind, Zone};
 use perennial_sql_planner::calls::{AggregateFunction, Window, WindowKind};
 use perennial_sql_planner::physical::{self, Aggregate, AssignWindows, Time, WindowAggregate, Windowing};
+use perennial_types::metrics::LATE_UPDATES;
 
 use self::geometry::Bounds;
 pub(super) use self::geometry::{TimeError, event_time};
@@ -24,13 +25,18 @@ use self::panes::{Late, Panes, Windows};
 use super::aggregate::{Aggregator, Needs, combine, setup};
 use super::sorted::settle;
 use super::{Context, StateKey, key_by, lineage};
+use crate::rejects::{LATE, Rejector, Stage};
 
 /// The last watermark.
 const END_OF_INPUT: i64 = i64::MAX;
 
 pub(crate) fn assign(rows: &DataStream<Row>, spec: &AssignWindows, context: &Context) -> DataStream<Row> {
-    let assigner = Assigner { spec: spec.clone(), zone: zone_of(spec.time, context) };
-    rows.transform(OperatorSetup::new(&context.name).stateless(), assigner).uid(&context.step.uid)
+    let assigner = Assigner {
+        spec: spec.clone(),
+        zone: zone_of(spec.time, context),
+        rejector: context.input_rejector(Stage::EventTime, 0),
+    };
+    context.rejecting(rows.transform(OperatorSetup::new(&context.name).stateless(), assigner).uid(&context.step.uid))
 }
 
 pub(crate) fn aggregate(rows: &DataStream<Row>, spec: &WindowAggregate, context: &Context) -> DataStream<Row> {
@@ -56,14 +62,21 @@ pub(crate) fn aggregate(rows: &DataStream<Row>, spec: &WindowAggregate, context:
     let rows = settled.as_ref().unwrap_or(rows);
     let setup = setup(context, keys, calls, needs, &format!("{signature} in {}", zone.name()));
     let mut aggregator = Aggregator::new(calls, context.input_columns(0), needs);
-    let rows = &match pane_of(spec, &zone).filter(|_| !context.is_updating(0)) {
+    // A partial row would hide the late rows in it.
+    let rows = &match pane_of(spec, &zone).filter(|_| !context.is_updating(0) && !context.rejects.is_enabled()) {
         None => rows.clone(),
         pane_of => combine::build(rows, keys, pane_of, &mut aggregator, context),
     };
     let windows = Windows::new(aggregator, window, zone);
-    let operator =
-        WindowOperator { windows, windowing: spec.windowing.clone(), retracts: needs.retract, now: i64::MIN };
-    context.identify(&key_by(rows, keys, None).transform(setup, operator))
+    let operator = WindowOperator {
+        windows,
+        windowing: spec.windowing.clone(),
+        retracts: needs.retract,
+        now: i64::MIN,
+        late_updates: None,
+        rejector: context.input_rejector(Stage::EventTime, 0),
+    };
+    context.identify(&context.rejecting(key_by(rows, keys, None).transform(setup, operator)))
 }
 
 /// What rows must share to be combined before the shuffle, if they may be. That reorders the rows of different panes.
@@ -115,6 +128,7 @@ pub(super) fn upstream_windows(context: &Context) -> String {
 struct Assigner {
     spec: AssignWindows,
     zone: Zone,
+    rejector: Rejector,
 }
 
 impl Operator<Row> for Assigner {}
@@ -126,7 +140,10 @@ impl ProcessFunction<Row, Row> for Assigner {
 
     fn process_element(&mut self, mut row: Row, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
         let time = match self.spec.time {
-            Time::Event(column) => event_time(row.get(column))?,
+            Time::Event(column) => match event_time(row.get(column)) {
+                Ok(time) => time,
+                Err(error) => return self.rejector.reject(&row, error, out),
+            },
             Time::Processing => i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?,
         };
         let mut windows = geometry::windows(&self.spec.window, self.zone.to_local(time)).peekable();
@@ -147,6 +164,9 @@ struct WindowOperator {
     retracts: bool,
     /// The latest processing time. A clock that is set back must not reopen a window.
     now: i64,
+    /// With an updating input: late changes of earlier rows, for which no watermark delay is long enough.
+    late_updates: Option<Counter>,
+    rejector: Rejector,
 }
 
 impl WindowOperator {
@@ -173,7 +193,8 @@ impl Operator<Row> for WindowOperator {
 }
 
 impl KeyedProcessFunction<StateKey, Row, Panes, Row> for WindowOperator {
-    fn open(&mut self, _: &RuntimeContext) -> Result<(), UserError> {
+    fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
+        self.late_updates = self.retracts.then(|| context.metrics().counter(LATE_UPDATES));
         if let Windowing::Assign(window, _) = &self.windowing {
             geometry::check(window)?;
         }
@@ -185,24 +206,31 @@ impl KeyedProcessFunction<StateKey, Row, Panes, Row> for WindowOperator {
         ctx: &mut KeyContext<'_, StateKey>,
         row: Row,
         panes: &mut KeyState<'_, Panes>,
-        _: &mut Collector<'_, Row>,
+        out: &mut Collector<'_, Row>,
     ) -> Result<(), UserError> {
         let scheduled = panes.next_end;
         let added = match self.windowing {
             Windowing::Assign(_, Time::Event(column)) => {
-                self.windows.add_at(panes, &row, event_time(row.get(column))?, ctx.current_watermark())
+                event_time(row.get(column)).map(|time| self.windows.add_at(panes, &row, time, ctx.current_watermark()))
             }
             Windowing::Assign(_, Time::Processing) => {
                 self.now = self.now.max(ctx.current_processing_time());
                 let time = if self.retracts { panes.arrival(&row, self.now) } else { Some(self.now) };
-                time.ok_or(Late).and_then(|time| self.windows.add_at(panes, &row, time, self.now - 1))
+                Ok(time.ok_or(Late).and_then(|time| self.windows.add_at(panes, &row, time, self.now - 1)))
             }
             Windowing::Attached(start, end) => {
-                let window = Bounds { start: event_time(row.get(start))?, end: event_time(row.get(end.column))? };
-                self.windows.add_to(panes, &row, window, ctx.current_watermark())
+                let window = event_time(row.get(start))
+                    .and_then(|start| Ok(Bounds { start, end: event_time(row.get(end.column))? }));
+                window.map(|window| self.windows.add_to(panes, &row, window, ctx.current_watermark()))
             }
         };
-        if added.is_err() {
+        if let Err(error) = &added {
+            self.rejector.reject(&row, error, out)?;
+        } else if matches!(added, Ok(Err(Late))) {
+            if self.rejector.is_enabled() {
+                self.rejector.at(Stage::Late).reject(&row, LATE, out)?;
+            }
+            self.late_updates.iter().filter(|_| row.kind != RowKind::Insert).for_each(Counter::inc);
             (0..self.windows.aggregator.net_rows(&row).abs()).for_each(|_| ctx.count_late_record());
         }
         match panes.next_end {

@@ -27,7 +27,7 @@ fn fields(out: &mut Vec<u8>, values: &[Value], fields: &[Field], times: Times<'_
     close(out, b"}")
 }
 
-fn member(out: &mut Vec<u8>, name: &str, item: &Value, ty: &DataType, times: Times<'_>) -> io::Result<()> {
+pub(crate) fn member(out: &mut Vec<u8>, name: &str, item: &Value, ty: &DataType, times: Times<'_>) -> io::Result<()> {
     string(out, name)?;
     out.push(b':');
     value(out, item, ty, times)?;

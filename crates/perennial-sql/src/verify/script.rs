@@ -108,7 +108,9 @@ impl Script {
                 Operator::Aggregate(_) | Operator::WindowAggregate(_) | Operator::Over(_) | Operator::UpdatingOver(_)
             )
         });
-        let writes = |ty: &DataType| sinks(steps).iter().flat_map(|table| &table.columns).any(|it| it.ty == *ty);
+        let writes = |ty: &DataType| {
+            sinks(steps, &self.plan.settings).iter().flat_map(|table| &table.columns).any(|it| it.ty == *ty)
+        };
         let tolerances = [(DataType::Float, 1e-4), (DataType::Double, 1e-9)];
         tolerances.iter().find(|(ty, _)| aggregates && writes(ty)).map(|(_, tolerance)| *tolerance)
     }
@@ -116,7 +118,7 @@ impl Script {
     /// Each sink that stores rows, with the reason if it cannot have a copy.
     pub fn stored_tables(&self, has_directory: bool) -> Vec<(String, Option<&'static str>)> {
         let namespace = Namespace { id: String::new(), directory: has_directory.then(PathBuf::new) };
-        let stored = sinks(&self.plan.steps).into_iter().filter(|table| !stores_nothing(table));
+        let stored = sinks(&self.plan.steps, &self.plan.settings).into_iter().filter(|table| !stores_nothing(table));
         stored.map(|table| (table.name.clone(), TableCopy::of(table, &namespace, 0).err())).collect()
     }
 
@@ -124,17 +126,17 @@ impl Script {
     pub fn copies(&self, directory: Option<&Path>) -> Copies {
         let namespace =
             Namespace { id: format!("{:012x}", fastrand::u64(..1 << 48)), directory: directory.map(Into::into) };
-        let sinks = sinks(&self.plan.steps);
+        let sinks = sinks(&self.plan.steps, &self.plan.settings);
         let copies =
             sinks.iter().enumerate().filter_map(|(number, table)| TableCopy::of(table, &namespace, number).ok());
-        let (tables, settings) = (copies.collect(), self.plan.settings.clone());
+        let (tables, settings) = (copies.collect(), Settings { rejects: None, ..self.plan.settings.clone() });
         Copies { tables, created: 0, has_names: sinks.len() > 1, namespace, settings }
     }
 }
 
 fn require_bounded(step: &Step, settings: &Settings) -> Result<(), SqlError> {
     let Operator::Source(Source { table, .. }) = &step.operator else { return Ok(()) };
-    if is_bounded(&Plan { steps: vec![step.clone()], version: 1, first_version: None, settings: settings.clone() }) {
+    if is_bounded(&Plan { steps: vec![step.clone()], settings: settings.clone(), ..Plan::default() }) {
         return Ok(());
     }
     let hint = match table.option("connector").map(|option| option.value.as_str()) {
@@ -155,8 +157,7 @@ fn scan(
     receive: &mut dyn FnMut(&Row),
 ) -> Result<(), String> {
     let collect = Step { operator: Operator::Collect, inputs: vec![0], uid: "result".to_owned(), ..source.clone() };
-    let plan =
-        Plan { steps: vec![source.clone(), collect], version: 1, first_version: None, settings: settings.clone() };
+    let plan = Plan { steps: vec![source.clone(), collect], settings: settings.clone(), ..Plan::default() };
     let job = Job {
         plan,
         name: "chaos".to_owned(),

@@ -1,15 +1,13 @@
 //! In streaming mode, a query whose input ends fails only on the rows that remain.
 
-use std::path::Path;
-use std::time::{Duration, Instant};
-
+use perennial::StreamExecutionEnvironment;
 use perennial::testing::TestJob;
-use perennial::{Args, StreamExecutionEnvironment};
 use perennial_sql::run_script;
 use perennial_types::error_chain;
 
 use crate::batch_mode::{BATCH, TABLES};
 use crate::connectors::table;
+use crate::rejects::Tables;
 
 #[test]
 fn an_error_on_a_retracted_row_does_not_fail_the_query() {
@@ -67,69 +65,56 @@ fn a_sink_that_ignores_old_rows_still_cancels_their_errors() {
     assert_eq!(table(script), ["done"]);
 }
 
-/// Runs `statements` over a table `t` of 1,000 rows.
-fn job(directory: &Path, rows_per_second: u32, statements: &str) -> StreamExecutionEnvironment {
-    let script = format!(
-        "{} CREATE TABLE t (n INT) WITH ('connector' = 'datagen', 'number-of-rows' = '1000', 'rows-per-second' = '{rows_per_second}');
-        {statements}",
-        sink(directory)
+/// Writes `query` to `results`, over a table `t` of 1,000 rows. A first row in `results` shows that the job has counted some.
+fn job(tables: &Tables, rows_per_second: u32, parallelism: u32, query: &str) -> StreamExecutionEnvironment {
+    let ddl = format!(
+        "CREATE TABLE t (n INT) WITH ('connector' = 'datagen', 'fields.n.kind' = 'sequence', 'fields.n.start' = '1',
+            'fields.n.end' = '1000', 'rows-per-second' = '{rows_per_second}');
+        CREATE VIEW counts AS SELECT 'key' || CAST(n / 2000 AS STRING) AS k, COUNT(*) AS c FROM t GROUP BY 'key' || CAST(n / 2000 AS STRING);"
     );
-    let env = StreamExecutionEnvironment::local();
-    env.set_parallelism(2).enable_checkpointing(Duration::from_secs(3600));
-    perennial_sql::job::build(&env, &Args::new(vec![format!("--script={script}")])).unwrap();
-    env
-}
-
-fn sink(directory: &Path) -> String {
-    format!(
-        "CREATE TABLE quotients (q BIGINT) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'debezium-json',
-            'sink.rolling-policy.file-size' = '1 b');",
-        directory.display()
-    )
-}
-
-fn quotients(directory: &Path) -> Vec<String> {
-    table(&format!("{} SELECT * FROM quotients;", sink(directory)))
+    tables.job(&tables.script(&ddl, &format!("SELECT 'started', 0 FROM counts UNION ALL {query}")), parallelism)
 }
 
 /// Stops `before` while its quotient fails, and lets `after` read the rest.
-fn resume_with_an_error(directory: &Path, before: &str, after: &str) -> Result<(), String> {
-    let slow = TestJob::start(&job(directory, 5, before)).unwrap();
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while quotients(directory) != ["NULL"] {
-        assert!(Instant::now() < deadline, "{:?}", quotients(directory));
-        slow.checkpoint().unwrap();
-    }
+fn resume_with_an_error(before: &str, after: &str, parallelism: u32) -> Result<Vec<String>, String> {
+    let tables = Tables::new();
+    let slow = TestJob::start(&job(&tables, 5, 2, before)).unwrap();
+    tables.await_results(&slow, &["started|0"]);
     let savepoint = slow.stop().unwrap();
-    let ended = TestJob::start_from(&savepoint, &job(directory, 1_000_000, after)).and_then(TestJob::wait);
-    ended.map(drop).map_err(|error| error_chain(&error))
+    let ended = TestJob::start_from(&savepoint, &job(&tables, 1_000_000, parallelism, after)).and_then(TestJob::wait);
+    ended.map(|_| tables.results()).map_err(|error| error_chain(&error))
 }
 
 #[test]
-fn a_savepoint_keeps_an_error_until_its_row_is_retracted() {
-    for needed_rows in [1000, 1001] {
-        let directory = tempfile::tempdir().unwrap();
-        let insert = format!("INSERT INTO quotients SELECT 5 / (COUNT(*) / {needed_rows}) FROM t;");
-        let ended = resume_with_an_error(directory.path(), &insert, &insert);
-        if needed_rows == 1000 {
-            ended.unwrap();
-            assert_eq!(quotients(directory.path()), ["5"]);
-        } else {
-            assert!(ended.unwrap_err().contains("division by zero"));
-        }
+fn a_savepoint_keeps_an_error_until_its_row_is_retracted_at_any_parallelism() {
+    for parallelism in [1, 2, 5] {
+        let query = |needed_rows: u32| format!("SELECT k, 5 / (c / {needed_rows}) FROM counts");
+        assert_eq!(resume_with_an_error(&query(1000), &query(1000), parallelism).unwrap(), ["key0|5", "started|0"]);
+        assert!(
+            resume_with_an_error(&query(1001), &query(1001), parallelism).unwrap_err().contains("division by zero")
+        );
     }
 }
 
 #[test]
 fn a_savepoint_keeps_an_error_when_the_branches_of_a_union_change_places() {
-    let insert = |second: &str, third: &str| {
-        format!(
-            "CREATE VIEW counts AS SELECT COUNT(*) AS c FROM t;
-            INSERT INTO quotients SELECT c FROM counts WHERE c < 0 UNION ALL {second} UNION ALL {third};"
-        )
-    };
-    let (failing, other) = ("SELECT 5 / (c / 1000) FROM counts", "SELECT c FROM counts WHERE c > 1000");
-    let directory = tempfile::tempdir().unwrap();
-    resume_with_an_error(directory.path(), &insert(failing, other), &insert(other, failing)).unwrap();
-    assert_eq!(quotients(directory.path()), ["5"]);
+    let (failing, other) = ("SELECT k, 5 / (c / 1000) FROM counts", "SELECT k, c FROM counts WHERE c > 1000");
+    let [before, after] = [[failing, other], [other, failing]].map(|branches| branches.join(" UNION ALL "));
+    assert_eq!(resume_with_an_error(&before, &after, 2).unwrap(), ["key0|5", "started|0"]);
+}
+
+#[test]
+fn a_fixed_expression_emits_the_row_that_was_held_back() {
+    let before = "SELECT k, 5 / (c / 1001) FROM counts";
+    let after = "SELECT k, 5 / NULLIF(c / 1001, 0) FROM counts";
+    assert_eq!(resume_with_an_error(before, after, 2).unwrap(), ["key0|NULL", "started|0"]);
+}
+
+#[test]
+fn a_job_without_checkpoints_publishes_nothing_if_an_error_remains() {
+    let tables = Tables::new();
+    let script = tables.script(TABLES, "SELECT MOD(n, 3), 1 / (COUNT(*) - 4) FROM t GROUP BY MOD(n, 3)");
+    let error = run_script(&format!("SET 'execution.checkpointing.interval' = '0'; {script}")).unwrap_err();
+    assert!(error.to_string().contains("division by zero"), "{error}");
+    assert!(tables.results().is_empty());
 }

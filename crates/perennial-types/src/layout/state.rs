@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::guards::renamed;
 use super::time_zone::normalized_key;
 use super::{Code, Conversion, Layout, Mismatch, Shape, TypeLayout, Types};
 use crate::{DecodeError, Key, OperatorId, OperatorInfo, Record};
@@ -14,6 +15,9 @@ pub const TRANSACTIONS: &str = "transactions";
 
 /// Starts the stored name of the key field in which a SQL operator describes its part of the query. A format version follows.
 pub const SQL_SIGNATURE: &str = "SQL state v";
+
+/// Starts the uids of the operators that take the bad rows of a SQL job. No result depends on their state.
+pub const SQL_REJECTS_UID: &str = "rejects:/";
 
 /// Name of the state of an async operator: the records that wait for their results.
 pub const REQUESTS: &str = "requests";
@@ -85,6 +89,7 @@ enum Why {
     Value { written: String, now: String, mismatch: Mismatch, version: u32 },
     Version { written: u32, now: u32 },
     NotKept { written: String },
+    Aggregates { name: Option<String> },
 }
 
 impl Why {
@@ -133,6 +138,12 @@ impl fmt::Display for Why {
                 "the SQL query has changed. The state was saved for `{written}`, but the query now needs `{now}`. Undo \
                  the change, or empty the sink tables and start the job without state"
             ),
+            Self::Aggregates { name } => write!(
+                f,
+                "the SQL query has changed, and {} cannot continue from the stored state. Undo the change, or empty the \
+                 sink tables and start the job without state",
+                name.as_ref().map_or("its aggregates".to_owned(), |name| format!("the aggregate `{name}`"))
+            ),
             Self::Value { written, now, mismatch, version } => write!(
                 f,
                 "its type has changed ({mismatch}). Define a migration with `state_version({})` and \
@@ -163,7 +174,7 @@ impl Unreadable {
 
     /// Whether the state is that of another SQL query.
     pub fn is_changed_query(&self) -> bool {
-        matches!(*self.why, Why::Query { .. })
+        matches!(*self.why, Why::Query { .. } | Why::Aggregates { .. })
     }
 }
 
@@ -279,7 +290,13 @@ impl OperatorInfo {
             let (written, now) = (described(of_written, written.types.0), described(now.key.as_ref(), &now.types.0));
             unreadable(changed_query.unwrap_or(Why::Key { written, now }))
         };
-        let wrong_value = |of_written, mismatch| {
+        let is_query = now.key.as_ref().and_then(sql_signature).is_some();
+        let wrong_value = |of_written, mismatch: Mismatch| {
+            if is_query {
+                // An accumulator is named by its call, unlike the fields around it.
+                let name = mismatch.field().filter(|name| name.contains('(')).map(str::to_owned);
+                return unreadable(Why::Aggregates { name });
+            }
             let (value, now) = (described(of_written, written.types.1), described(Some(&now.value), &now.types.1));
             unreadable(Why::Value { written: value, now, mismatch, version: written.version })
         };
@@ -305,14 +322,18 @@ impl OperatorInfo {
         let same_key = match (key, &now.key) {
             // Keys lie where their hash says, which follows from their fields in order.
             (Some(written), Some(now)) => {
-                matches!(Conversion::new(&normalized_key(written), &normalized_key(now), None), Ok(None))
+                let (written, now) = (normalized_key(written), normalized_key(now));
+                let written = if is_query { renamed(&written, &now) } else { written };
+                matches!(Conversion::new(&written, &now, None), Ok(None))
             }
             (written, now) => written.is_none() && now.is_none(),
         };
         if !same_key {
             return Err(wrong_key());
         }
-        Conversion::new(value, &now.value, migration).map_err(|error| wrong_value(Some(value), error))
+        let continued = is_query.then(|| renamed(value, &now.value));
+        Conversion::new(continued.as_ref().unwrap_or(value), &now.value, migration)
+            .map_err(|error| wrong_value(Some(value), error))
     }
 }
 

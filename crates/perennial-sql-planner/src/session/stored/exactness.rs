@@ -16,10 +16,11 @@ const FORMAT_KEYS: [&str; 3] = ["format", "key.format", "value.format"];
 impl Session {
     /// Refuses a job that writes the output of a materialized table. While a table's own job is planned, it is not in the catalog.
     pub(in crate::session) fn check_single_writer(&self, plan: &Plan, at: Span) -> Result<(), SqlError> {
-        let written = Vec::from_iter(plan.steps.iter().filter_map(|step| match &step.operator {
+        let mut written = Vec::from_iter(plan.steps.iter().filter_map(|step| match &step.operator {
             Operator::Sink(table) => table.output(),
             _ => None,
         }));
+        written.extend(plan.settings.rejects.as_ref().and_then(|rejects| rejects.table.output()));
         let entries = self.catalog.stored.iter().flat_map(|stored| &stored.entries);
         for entry in entries.filter(|entry| entry.kind == Kind::MaterializedTable) {
             let output = path_of(&entry.name).and_then(|path| self.catalog.table(&path)?.output());

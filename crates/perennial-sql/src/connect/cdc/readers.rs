@@ -92,7 +92,8 @@ fn groups(plan: &Plan, is_query: bool) -> Result<Vec<Group<'_>>, SqlError> {
         if !table.is_captured() {
             continue;
         }
-        let scan = Scan { usage, ..Scan::new(table, &plan.settings.zone) };
+        let scan =
+            Scan { usage, marks_bad_rows: plan.settings.rejects.is_some(), ..Scan::new(table, &plan.settings.zone) };
         let Input::Captured(capture) = registry::source(&scan)?.input else { continue };
         let Capture { connection, database, .. } = *capture;
         if let Some(group) = groups.iter_mut().find(|group| connection.is_some() && group.connection == connection) {

@@ -9,6 +9,7 @@ use perennial_sql_planner::SqlError;
 use super::query::{Key, Matcher, ROWS_MAX, look_up};
 use super::{Batching, Database, values};
 use crate::connect::AddSink;
+use crate::connect::sink_check::{Checks, opened_by};
 use crate::options::Options;
 
 /// The URL without its scheme, if it names MySQL or MariaDB.
@@ -81,20 +82,26 @@ impl Database {
         key: &[usize],
         batching: Batching,
         guarantee: DeliveryGuarantee,
-    ) -> AddSink {
+    ) -> (AddSink, Checks) {
+        let key = self.positions(key);
         let (columns, zone) = (self.columns, zone_of(&table, &self.zone));
-        let key = key.iter().filter_map(|index| columns.iter().position(|column| column.index == *index)).collect();
         let sink =
             mysql::TableSink { table, key, batch_size: batching.rows, batch_interval: batching.interval, guarantee };
-        let encode = move |row: Row| Change {
+        let encode = move |row: &Row| Change {
             is_delete: row.kind.is_retraction(),
             values: columns.iter().map(|column| write(row.get(column.index), &column.ty, &zone)).collect(),
         };
-        Box::new(move |rows| {
+        let (checked, encode_checked) = (sink.clone(), encode.clone());
+        let always = opened_by(move |task| {
+            let (mut check, encode) = (mysql::RowCheck::open(checked.clone(), task)?, encode_checked.clone());
+            Ok(move |row: &Row| check.check(&encode(row)))
+        });
+        let add: AddSink = Box::new(move |rows| {
             let checked = sink.clone();
             rows.environment().check_at_submission(move || checked.check().map_err(refusal));
-            sink.add_to(rows, encode)
-        })
+            sink.add_to(rows, move |row: Row| encode(&row))
+        });
+        (add, Checks { always, with_rejects: None })
     }
 
     pub(super) fn query_mysql(
@@ -115,7 +122,7 @@ impl Database {
             cache_time: self.cache.ttl,
         };
         matcher.rechecked = keys.iter().map(|key| (key.left, key.column.index)).collect();
-        let (key_zone, input_key) = (zone.clone(), matcher.input_key.clone());
+        let (key_zone, input_order) = (zone.clone(), matcher.input_order.clone());
         let function = lookup.join(
             move |row: &Row| keys.iter().map(|key| write(row.get(key.left), &key.column.ty, &key_zone)).collect(),
             move |texts| {
@@ -127,12 +134,13 @@ impl Database {
                         .map_or(Some(Value::Null), |text| values::read_text(text, &column.ty, &zone))
                 });
                 let values = texts.iter().flatten().map(String::as_bytes);
-                row.map_err(|error| {
-                    explain_zero_dates(error, values, "zeroDateTimeBehavior=CONVERT_TO_NULL in the URL")
-                })
+                Ok(row.unwrap_or_else(|error| {
+                    let error = explain_zero_dates(error, values, "zeroDateTimeBehavior=CONVERT_TO_NULL in the URL");
+                    self.bad_row(texts.iter().map(|text| text.clone().into()), &error)
+                }))
             },
             move |row, found| Ok(matcher.join(row, found)?),
         );
-        look_up(rows, input_key.as_deref(), function)
+        look_up(rows, &input_order, function)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use perennial::{AsyncFunction, AsyncSettings, DataStream, StreamExecutionEnvironment, SuppressRestarts, UserError};
 use perennial_connectors::PostgresLookup;
-use perennial_sql_expr::{DataType, Evaluator, Row, Value};
+use perennial_sql_expr::{DataType, Evaluator, Row, RowKind, Value};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::physical::Lookup;
 use perennial_sql_planner::table::{Changes, Table};
@@ -13,11 +13,13 @@ use serde_json::value::RawValue;
 
 use super::{Database, Server, StoredColumn, values};
 use crate::connect::columns::set;
+use crate::connect::lookup_key::InputOrder;
 use crate::connect::watermark::Emit;
 use crate::connect::{Input, Scan, TableSource};
 use crate::operators::sorted::results;
 use crate::operators::{Context, key_by};
 use crate::options::Options;
+use crate::rejects::{HINT, Rejector, Stage, mark};
 
 /// The result of a query is in memory at once.
 pub(super) const ROWS_MAX: usize = 1_000_000;
@@ -84,7 +86,8 @@ pub(super) fn scan(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let add = move |env: &StreamExecutionEnvironment, context: &Context<'_>| {
         let request = env.generate(|_| Row::insert(Vec::new())).count(1);
         let request = request.uid(&format!("{}-request", context.step.uid)).name("Request");
-        database.query(&request, Vec::new(), Matcher::default())
+        let matcher = Matcher::new(database.width, context);
+        database.query(&request, Vec::new(), matcher)
     };
     let (is_serial, is_bounded) = (false, true);
     Ok(TableSource {
@@ -96,16 +99,17 @@ pub(super) fn scan(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     })
 }
 
-/// Calls `function` for each row. A row that waits at a rescale moves with its values in `input_key`.
+/// Calls `function` for each row. The results keep `input_order` through a rescale.
 pub(super) fn look_up(
     rows: &DataStream<Row>,
-    input_key: Option<&[usize]>,
+    input_order: &InputOrder,
     function: impl AsyncFunction<Row, Row> + Clone + Sync + 'static,
 ) -> DataStream<Row> {
     let settings = AsyncSettings::new(TIMEOUT).with_drain_on_stop();
-    match input_key {
-        Some(columns) => key_by(rows, columns, None).ordered_wait(settings, function),
-        None => rows.ordered_wait(settings, function),
+    match input_order {
+        InputOrder::Key(columns) => key_by(rows, columns, None).ordered_wait(settings, function),
+        InputOrder::Split => rows.ordered_wait(settings, function),
+        InputOrder::Unknown => rows.ordered_wait(settings.with_drain_on_checkpoint(), function),
     }
 }
 
@@ -140,8 +144,8 @@ impl Database {
         self,
         rows: &DataStream<Row>,
         lookup: &Lookup,
-        is_updating: bool,
-        input_key: Option<Vec<usize>>,
+        context: &Context<'_>,
+        input_order: InputOrder,
     ) -> Result<DataStream<Row>, SqlError> {
         let mut keys = Vec::new();
         for key in &lookup.keys {
@@ -150,17 +154,22 @@ impl Database {
                 column.ok_or_else(|| SqlError::unsupported(lookup.table.span, "a lookup join on a computed column"))?;
             keys.push(Key { left: key.left, column, position, nulls_match: key.nulls_match });
         }
-        let condition = lookup.condition.as_ref().map(|condition| Evaluator::new(condition, &self.zone));
+        let condition = lookup.condition.as_ref().map(|condition| Evaluator::new(condition, context.settings));
         let padding = lookup.outer.then(|| vec![Value::Null; self.width]);
-        Ok(self.query(rows, keys, Matcher { rechecked: Vec::new(), condition, padding, is_updating, input_key }))
+        let is_updating = context.is_updating(0);
+        let matcher = Matcher { condition, padding, is_updating, input_order, ..Matcher::new(self.width, context) };
+        Ok(self.query(rows, keys, matcher))
     }
 
     /// Runs a query for each row.
-    fn query(self, rows: &DataStream<Row>, keys: Vec<Key>, matcher: Matcher) -> DataStream<Row> {
+    fn query(self, rows: &DataStream<Row>, keys: Vec<Key>, mut matcher: Matcher) -> DataStream<Row> {
         let address = match self.server.clone() {
             Server::Postgres(address) => address,
             Server::MySql(table) => return self.query_mysql(table, rows, keys, matcher),
         };
+        // The server converts a key to the column's type, so a timestamp would match its date.
+        let rounded = keys.iter().filter(|key| key.column.ty.is_timestamp() || key.column.ty == DataType::Double);
+        matcher.rechecked = rounded.map(|key| (key.left, key.column.index)).collect();
         let terms = (1..).zip(&keys).map(|(number, key)| key.column.equals_parameter(number, key.nulls_match));
         let filter = if keys.is_empty() { "true".to_owned() } else { Vec::from_iter(terms).join(" AND ") };
         let selected = self.columns.iter().map(|column| {
@@ -170,19 +179,32 @@ impl Database {
         let selected = selected.collect::<Vec<_>>().join(", ");
         let query = format!("SELECT {selected} FROM {} WHERE {filter} LIMIT {}", self.table, ROWS_MAX + 1);
         let lookup = PostgresLookup::new(&address, &query).with_cache(self.cache.keys as usize, self.cache.ttl);
-        let (zone, input_key) = (self.zone.clone(), matcher.input_key.clone());
+        let (zone, input_order) = (self.zone.clone(), matcher.input_order.clone());
         let function = lookup.try_join(
             move |row: &Row| keys.iter().map(|key| values::write(row.get(key.left), &key.column.ty, &zone)).collect(),
             move |json| self.read(json),
             move |row, found| Ok(matcher.join(row, found)?),
         );
-        look_up(rows, input_key.as_deref(), function)
+        look_up(rows, &input_order, function)
     }
 
     /// Reads a JSON object whose keys are the indexes of columns.
     fn read(&self, json: &str) -> Result<Vec<Value>, UserError> {
         let fields: BTreeMap<usize, &RawValue> = serde_json::from_str(json)?;
-        self.row(&mut |column| values::read(fields.get(&column.index)?.get(), &column.ty, &self.zone))
+        let row = self.row(&mut |column| values::read(fields.get(&column.index)?.get(), &column.ty, &self.zone));
+        Ok(row.unwrap_or_else(|error| {
+            let value = |column: &StoredColumn| serde_json::from_str(fields.get(&column.index)?.get()).ok();
+            self.bad_row(self.columns.iter().map(|column| value(column).unwrap_or_default()), &error)
+        }))
+    }
+
+    /// The mark for a row that cannot be read, given the value of each stored column. The [`Matcher`] decides what follows.
+    #[cold]
+    pub(super) fn bad_row(&self, values: impl Iterator<Item = serde_json::Value>, error: &UserError) -> Vec<Value> {
+        let raw =
+            serde_json::Value::Object(self.columns.iter().map(|column| column.name.clone()).zip(values).collect());
+        let position = Some(self.table.clone());
+        mark::bad_row(RowKind::Insert, self.width, raw.to_string().as_bytes(), position, &error.to_string()).values
     }
 
     /// `read` gives the value of each stored column in turn, or none if it does not fit the declared type.
@@ -208,32 +230,76 @@ pub(super) struct Matcher {
     /// The nulls that a `LEFT JOIN` appends to a row without a match.
     padding: Option<Vec<Value>>,
     is_updating: bool,
-    /// The columns within whose values the rows of the input have an order.
-    pub(super) input_key: Option<Vec<usize>>,
+    pub(super) input_order: InputOrder,
+    /// The number of the table's columns.
+    right_width: usize,
+    /// For joined rows.
+    rejector: Rejector,
 }
 
 impl Matcher {
-    pub(super) fn join(&self, mut left: Row, found: &[Vec<Value>]) -> Result<Vec<Row>, SuppressRestarts> {
+    fn new(right_width: usize, context: &Context<'_>) -> Self {
+        Self { right_width, rejector: context.rejector(Stage::Expression, &context.step.columns), ..Self::default() }
+    }
+
+    pub(super) fn join(&self, left: Row, found: &[Vec<Value>]) -> Result<Vec<Row>, SuppressRestarts> {
         if found.len() > ROWS_MAX {
             return Err(SuppressRestarts::new(QueryError::TooManyRows));
         }
-        let mut matched = Vec::new();
-        let has_key = |right: &&Vec<Value>| self.rechecked.iter().all(|&(a, b)| left.get(a) == Value::at(right, b));
-        for right in found.iter().filter(has_key) {
-            let matches =
-                self.condition.as_ref().map_or(Ok(true), |condition| condition.test_pair(&left.values, right));
-            matched.extend(matches.map_err(SuppressRestarts::new)?.then_some(right));
+        let (mut matched, mut marks) = (Vec::new(), Vec::new());
+        // A retraction gets the stored results of its row.
+        for right in found.iter().filter(|_| !left.kind.is_retraction()) {
+            if mark::is_marked(right, self.right_width) {
+                marks.push(self.mark_unreadable(&left, right)?);
+            } else if self.rechecked.iter().all(|&(a, b)| left.get(a) == Value::at(right, b)) {
+                match self.condition.as_ref().map_or(Ok(true), |condition| condition.test_pair(&left.values, right)) {
+                    Ok(matches) => matched.extend(matches.then_some(right)),
+                    Err(error) => {
+                        marks.push(self.mark(&left, right, None, &format!("the condition of the join: {error}"))?)
+                    }
+                }
+            }
         }
+        if marks.is_empty() {
+            return Ok(self.results(left, matched));
+        }
+        // Padding would put null in place of the error.
+        if !matched.is_empty() {
+            marks.extend(self.results(left, matched));
+        }
+        Ok(marks)
+    }
+
+    /// A scan reports the table's row. A lookup reports the row that has asked for it.
+    #[cold]
+    fn mark_unreadable(&self, left: &Row, right: &[Value]) -> Result<Row, SuppressRestarts> {
+        let (position, error) = mark::position_and_error(right, self.right_width);
+        match left.values.as_slice() {
+            [] if self.rejector.is_enabled() => Ok(Row::insert(right.to_vec())),
+            [] => Err(SuppressRestarts::new(format!("{error}; {HINT}"))),
+            _ => self.mark(left, &[], position, error),
+        }
+    }
+
+    #[cold]
+    fn mark(&self, left: &Row, right: &[Value], position: Option<&str>, error: &str) -> Result<Row, SuppressRestarts> {
+        let pair = Row::new(left.kind, [left.values.as_slice(), right].concat());
+        self.rejector.rejected(&pair, error).map_err(SuppressRestarts::new)?;
+        let (width, raw) = (left.values.len() + self.right_width, self.rejector.json(&pair.values));
+        Ok(mark::bad_row(left.kind, width, &raw, position.map(str::to_owned), error))
+    }
+
+    fn results<'a>(&'a self, mut left: Row, mut matched: Vec<&'a Vec<Value>>) -> Vec<Row> {
         if self.is_updating {
-            return Ok(vec![results::with_matches(left, matched.into_iter().cloned())]);
+            return vec![results::with_matches(left, matched.into_iter().cloned())];
         }
         if matched.is_empty() {
             matched.extend(&self.padding);
         }
         if let [right] = matched.as_slice() {
             left.values.extend_from_slice(right);
-            return Ok(vec![Row::insert(left.values)]);
+            return vec![Row::insert(left.values)];
         }
-        Ok(matched.into_iter().map(|right| Row::insert([left.values.as_slice(), right].concat())).collect())
+        matched.into_iter().map(|right| Row::insert([left.values.as_slice(), right].concat())).collect()
     }
 }

@@ -10,14 +10,16 @@ use perennial_formats::{DeserializationSchema, FormatError};
 use perennial_sql_expr::{DataType, Row, RowKind, Value, java_regex};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, Table};
+use perennial_types::error_chain;
 use serde_json::value::RawValue;
 
 use super::{Topics, headers_type, split_list};
-use crate::connect::columns::{Layout, fatal, set};
+use crate::connect::columns::{Layout, set};
 use crate::connect::watermark::Emit;
 use crate::connect::{Input, Scan, TableSource};
 use crate::formats::{NulledFields, Reader};
 use crate::options::Options;
+use crate::rejects::{HINT, mark};
 
 pub(super) fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let topics = Topics::of(scan.table)?;
@@ -212,6 +214,11 @@ struct Decoder {
     value: Reader,
     layout: Layout<Metadata>,
     is_upsert: bool,
+    skips_bad_values: bool,
+    /// Whether rows get their offsets, for a rejects table.
+    has_positions: bool,
+    /// The topic with its partition.
+    split: Value,
     topic: String,
     partition: i32,
 }
@@ -244,7 +251,19 @@ impl Decoder {
             }
             _ => None,
         };
-        Ok(Self { key, value: reader, layout, is_upsert, topic: String::new(), partition: 0 })
+        let skips_bad_values = value.format()?.skips_bad_rows();
+        let has_positions = scan.marks_bad_rows && *changes == Changes::InsertOnly;
+        Ok(Self {
+            key,
+            value: reader,
+            layout,
+            is_upsert,
+            skips_bad_values,
+            has_positions,
+            split: Value::Null,
+            topic: String::new(),
+            partition: 0,
+        })
     }
 
     /// Returns whether the record is to be read. The key's format decides about a bad key, whatever the value's ignores.
@@ -265,7 +284,12 @@ impl Decoder {
     }
 
     fn invalid_key(&self, record: &ConsumerRecord<'_>, source: perennial::UserError) -> FormatError {
-        fatal(KeyError::Invalid { topic: self.topic.clone(), partition: self.partition, offset: record.offset, source })
+        self.layout.unskippable(KeyError::Invalid {
+            topic: self.topic.clone(),
+            partition: self.partition,
+            offset: record.offset,
+            source,
+        })
     }
 }
 
@@ -278,9 +302,26 @@ impl KafkaRecordDeserializationSchema<Row> for Decoder {
     fn set_partition(&mut self, topic: &str, partition: i32) {
         topic.clone_into(&mut self.topic);
         self.partition = partition;
+        if self.has_positions {
+            self.split = Value::String(format!("{topic}-{partition}").into());
+        }
     }
 
     fn deserialize(&mut self, record: &ConsumerRecord<'_>, out: &mut Vec<Row>) -> Result<(), FormatError> {
+        let before = out.len();
+        match self.read(record, out) {
+            Err(FormatError::BadRecord(problem)) => {
+                out.truncate(before);
+                self.recover(record, problem, out)
+            }
+            read => read,
+        }
+    }
+}
+
+impl Decoder {
+    #[inline]
+    fn read(&mut self, record: &ConsumerRecord<'_>, out: &mut Vec<Row>) -> Result<(), FormatError> {
         if !self.read_key(record)? {
             return Ok(());
         }
@@ -289,6 +330,48 @@ impl KafkaRecordDeserializationSchema<Row> for Decoder {
             Some(bytes) => self.value.deserialize(bytes, out)?,
             None => out.extend(self.is_upsert.then(|| Row::new(RowKind::Delete, Vec::new()))),
         }
+        self.complete(record, out, before)
+    }
+
+    /// With a rejects table, appends the changes that remain of a bad record, and its mark.
+    #[cold]
+    fn recover(
+        &mut self,
+        record: &ConsumerRecord<'_>,
+        problem: perennial::UserError,
+        out: &mut Vec<Row>,
+    ) -> Result<(), FormatError> {
+        let error = error_chain(&*problem);
+        if !self.layout.marks_bad_rows {
+            return Err(FormatError::BadRecord(if self.skips_bad_values {
+                problem
+            } else {
+                format!("{error}; {HINT}").into()
+            }));
+        }
+        let position = format!("{}-{}:{}", self.topic, self.partition, record.offset);
+        let (mut remaining, mut kind) = (Vec::new(), RowKind::Insert);
+        let has_bad_key = problem.is::<KeyError>();
+        if self.is_upsert && !has_bad_key {
+            remaining.push(Row::new(RowKind::Delete, Vec::new()));
+        } else if let Some(value) = record.value.filter(|_| !has_bad_key) {
+            kind = self.layout.salvage(
+                value,
+                &format!("the record {position} cannot be read: {error}"),
+                &mut remaining,
+            )?;
+        }
+        match self.complete(record, &mut remaining, 0) {
+            Ok(()) => out.append(&mut remaining),
+            Err(_) => kind = RowKind::Insert,
+        }
+        out.push(self.layout.mark(kind, record.value.or(record.key).unwrap_or_default(), position, &error));
+        Ok(())
+    }
+
+    /// Adds metadata and the key to the rows from `before` on.
+    #[inline]
+    fn complete(&self, record: &ConsumerRecord<'_>, out: &mut Vec<Row>, before: usize) -> Result<(), FormatError> {
         for row in out.iter_mut().skip(before) {
             self.layout.complete(row, |metadata| match metadata {
                 Metadata::Topic => Value::String(self.topic.as_str().into()),
@@ -297,6 +380,9 @@ impl KafkaRecordDeserializationSchema<Row> for Decoder {
                 Metadata::Timestamp => Value::timestamp(record.timestamp),
                 Metadata::Headers => Value::map(record.headers.into_iter().map(header).collect()),
             })?;
+            if self.has_positions {
+                mark::append_position(row, self.split.clone(), Some(record.offset));
+            }
         }
         let Some(key) = &self.key else { return Ok(()) };
         let Err(error) = out.iter_mut().skip(before).try_for_each(|row| key.complete(row)) else { return Ok(()) };

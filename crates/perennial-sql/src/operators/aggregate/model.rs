@@ -15,6 +15,7 @@ use crate::operators::{Context, calc};
 
 /// They have the columns of [`test_driver::row`](crate::operators::test_driver::row).
 const TABLES: &str = "
+    SET 'table.exec.source.cdc-events-duplicate' = 'false';
     CREATE TABLE inserts (k INT, n INT, t TIMESTAMP(3), p AS PROCTIME(), WATERMARK FOR t AS t) WITH ('connector' = 'test');
     CREATE TABLE updates (k INT, n INT, t TIMESTAMP(3), WATERMARK FOR t AS t) WITH ('connector' = 'test');
     CREATE TABLE instants (k INT, n INT, t TIMESTAMP_LTZ(3), WATERMARK FOR t AS t) WITH ('connector' = 'test');";
@@ -52,22 +53,17 @@ pub(crate) fn build(plan: &Plan, source: &DataStream<Row>) -> Collected<Row> {
     let Plan { steps, settings, .. } = plan;
     let merges_changes = settings.skips_shown_changes;
     let rows = steps.iter().zip(&steps[1..]).fold(source.clone(), |rows, (input, step)| {
+        let rejects = &crate::rejects::Rejects::default();
         let context = Context {
-            step,
             inputs: vec![input],
-            steps,
-            settings,
-            name: step.uid.clone(),
-            definition: None,
             may_group_input: merges_changes,
             may_delay_results: merges_changes,
-            omits_old_rows: false,
-            is_versioned: false,
+            ..Context::new(step, steps, settings, step.uid.clone(), rejects)
         };
         match &step.operator {
             Operator::Collect => rows,
             Operator::Calc(calc) => {
-                calc::build(&rows, calc::Spec { calc, defers_errors: false }, &[], &context).remove(0)
+                calc::build(&rows, calc::Spec { step, calc, defers_errors: false }, &[], &context).remove(0)
             }
             _ => crate::graph::operator(source.environment(), &[rows], &context).unwrap(),
         }

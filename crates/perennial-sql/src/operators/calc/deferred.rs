@@ -1,57 +1,127 @@
-//! Errors on rows that a later change may retract, such as a division by a count that is still 0.
+//! The rows that a `Calc` holds back while their errors are [pending](crate::rejects).
 //!
-//! A retraction repeats the values of its row and passes the same subtask, so it raises the same error. The errors that no
-//! retraction has cancelled when the input ends are those of final rows.
+//! The job's verdict does not depend on this copy. It lets a restored job evaluate the rows again, so that a fixed expression emits them
+//! before their retractions. A row that cannot be evaluated again keeps its pending error, so no result is silently missing.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
-use perennial::{FunctionInitializationContext, FunctionSnapshotContext, UserError};
-use perennial_sql_expr::{EvalError, RowKind};
+use perennial::{FunctionInitializationContext, FunctionSnapshotContext, Key, Record, RuntimeContext, UserError};
+use perennial_sql_expr::{Field, Row, Value};
 
-/// A message may quote a value. An error with yet another message fails the job at once.
-const MESSAGES_MAX: usize = if cfg!(test) { 3 } else { 10_000 };
+use super::Spec;
+use crate::rejects::Rejected;
+
+/// Further rows are not copied.
+const ROWS_MAX: usize = 10_000;
 
 /// Checkpoints contain this name.
-const STATE_NAME: &str = "errors-0";
+const STATE_NAME: &str = "held rows";
 
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct FinalRowError(String);
+/// Finds a program among its siblings after a restore: by its expressions, or by its uid if they have changed.
+#[derive(Clone, Record)]
+pub(super) struct ProgramId {
+    expressions: u32,
+    uid: String,
+}
 
-/// How often each error has occurred in rows that are not retracted.
-#[derive(Clone, Default)]
-pub(super) struct DeferredErrors(BTreeMap<String, u64>);
+impl ProgramId {
+    pub(super) fn new(Spec { step, calc, .. }: &Spec<'_>, input: &[Field]) -> Self {
+        let texts = calc.filter.iter().chain(&calc.projection).map(|expr| expr.display(input));
+        Self { expressions: Vec::from_iter(texts).join(", ").key_hash(), uid: step.uid.clone() }
+    }
+}
 
-impl DeferredErrors {
-    /// Counts the error of a change, or returns it if it cannot be deferred.
-    #[cold]
-    pub(super) fn record(&mut self, error: EvalError, kind: RowKind) -> Result<(), EvalError> {
-        let message = error.to_string();
-        match (self.0.get(&message).copied(), kind.is_retraction()) {
-            (Some(1), true) => _ = self.0.remove(&message),
-            (Some(count), true) => _ = self.0.insert(message, count - 1),
-            (Some(count), false) => _ = self.0.insert(message, count + 1),
-            (None, false) if self.0.len() < MESSAGES_MAX => _ = self.0.insert(message, 1),
-            (None, _) => return Err(error),
-        }
-        Ok(())
+/// What must be unchanged for a stored row to mean the same, and for its retraction to reach the same subtask.
+#[derive(Clone, Default, PartialEq, Record)]
+struct Origin {
+    input: u32,
+    subtask: u32,
+    parallelism: u32,
+}
+
+#[derive(Clone, Record)]
+struct StoredRow {
+    origin: Origin,
+    program: ProgramId,
+    row: Row,
+    rejected: Rejected,
+    copies: u64,
+}
+
+#[derive(Clone)]
+pub(super) struct HeldRows {
+    programs: Vec<ProgramId>,
+    origin: Origin,
+    /// By the number of their program and their values: the error, and the number of copies.
+    rows: BTreeMap<(usize, Vec<Value>), (Rejected, u64)>,
+    restored: Vec<(usize, Row, Rejected)>,
+}
+
+impl HeldRows {
+    /// `input` describes the rows.
+    pub(super) fn new(programs: Vec<ProgramId>, input: String) -> Self {
+        let origin = Origin { input: input.key_hash(), ..Origin::default() };
+        Self { programs, origin, rows: BTreeMap::new(), restored: Vec::new() }
     }
 
-    /// The input has ended.
-    pub(super) fn check(&self) -> Result<(), FinalRowError> {
-        self.0.keys().next().map_or(Ok(()), |message| Err(FinalRowError(message.clone())))
+    pub(super) fn open(&mut self, context: &RuntimeContext) {
+        (self.origin.subtask, self.origin.parallelism) = (context.subtask(), context.parallelism());
+    }
+
+    /// Adds a row on which a program has failed, or removes the row of a retraction.
+    pub(super) fn apply(&mut self, program: usize, Row { kind, values }: Row, rejected: &Rejected) {
+        let is_full = self.rows.len() >= ROWS_MAX;
+        match (self.rows.entry((program, values)), kind.is_retraction()) {
+            (Entry::Occupied(entry), true) if entry.get().1 == 1 => _ = entry.remove(),
+            (Entry::Occupied(mut entry), true) => entry.get_mut().1 -= 1,
+            (Entry::Occupied(mut entry), false) => entry.get_mut().1 += 1,
+            (Entry::Vacant(entry), false) if !is_full => _ = entry.insert((rejected.clone(), 1)),
+            (Entry::Vacant(_), _) => {}
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn has_restored(&self) -> bool {
+        !self.restored.is_empty()
+    }
+
+    /// Each copy of a restored row, with the number of its program and its old error.
+    pub(super) fn take_restored(&mut self) -> Vec<(usize, Row, Rejected)> {
+        std::mem::take(&mut self.restored)
+    }
+
+    /// The error of any row that is held back.
+    pub(super) fn first_error(&self) -> Option<&Rejected> {
+        self.rows.values().next().map(|(rejected, _)| rejected)
     }
 
     pub(super) fn snapshot(&self, state: &mut FunctionSnapshotContext) {
-        if !self.0.is_empty() {
-            state.list_state(STATE_NAME, self.0.clone());
+        let rows = self.rows.iter().filter_map(|((program, values), (rejected, copies))| {
+            Some(StoredRow {
+                origin: self.origin.clone(),
+                program: self.programs.get(*program)?.clone(),
+                row: Row::insert(values.clone()),
+                rejected: rejected.clone(),
+                copies: *copies,
+            })
+        });
+        if !self.rows.is_empty() {
+            state.list_state(STATE_NAME, rows);
         }
     }
 
-    /// After rescaling, an error and its retraction may be in different subtasks. The job then fails, and no error is lost.
     pub(super) fn restore(&mut self, state: &FunctionInitializationContext) -> Result<(), UserError> {
-        for (message, count) in state.list_state::<(String, u64)>(STATE_NAME)? {
-            *self.0.entry(message).or_default() += count;
+        for StoredRow { origin, program, row, rejected, copies } in state.list_state(STATE_NAME)? {
+            let find = |is_same: &dyn Fn(&ProgramId) -> bool| self.programs.iter().position(is_same);
+            let has_expressions = |other: &ProgramId| other.expressions == program.expressions;
+            let has_uid = |other: &ProgramId| other.uid == program.uid;
+            let number = find(&|other| has_expressions(other) && has_uid(other))
+                .or_else(|| find(&has_expressions))
+                .or_else(|| find(&has_uid));
+            if let Some(number) = number.filter(|_| origin == self.origin) {
+                self.restored.extend((0..copies).map(|_| (number, row.clone(), rejected.clone())));
+            }
         }
         Ok(())
     }
@@ -59,30 +129,25 @@ impl DeferredErrors {
 
 #[cfg(test)]
 mod tests {
+    use perennial_types::layout::encoded;
+
     use super::*;
-
-    fn error(number: usize) -> EvalError {
-        EvalError::Argument(number.to_string().into())
-    }
+    use crate::rejects::Rejector;
 
     #[test]
-    fn only_the_errors_of_rows_that_remain_count() {
-        let mut errors = DeferredErrors::default();
-        for (number, kind) in [(1, RowKind::Insert), (2, RowKind::Insert), (2, RowKind::UpdateAfter)] {
-            errors.record(error(number), kind).unwrap();
-        }
-        for (number, remaining) in [(1, Some("2")), (2, Some("2")), (2, None)] {
-            errors.record(error(number), RowKind::Delete).unwrap();
-            assert_eq!(errors.check().err().map(|error| error.to_string()).as_deref(), remaining);
-        }
-        assert!(errors.record(error(2), RowKind::Delete).is_err(), "its row has passed without an error");
-    }
-
-    #[test]
-    fn the_messages_are_bounded() {
-        let mut errors = DeferredErrors::default();
-        (0..MESSAGES_MAX).for_each(|number| errors.record(error(number), RowKind::Insert).unwrap());
-        assert!(errors.record(error(0), RowKind::Insert).is_ok());
-        assert!(errors.record(error(MESSAGES_MAX), RowKind::Insert).is_err());
+    fn a_held_row_keeps_its_bytes() {
+        let row = Row::insert(vec![Value::Int(7)]);
+        let stored = StoredRow {
+            origin: Origin { input: 1, subtask: 2, parallelism: 3 },
+            program: ProgramId { expressions: 4, uid: "u".to_owned() },
+            rejected: Rejector::default().describe(&row, "e"),
+            row,
+            copies: 5,
+        };
+        let (row, rejected) = (
+            b"\x01\0\0\0\x02\0\0\0\x03\0\0\0\x04\0\0\0\x01\0\0\0u\0\x03\0\0\0\x01\x03\x0e",
+            b"\0\0\0\0\0\0\0\0\0\0\0\0\0\x02\0\0\0+I\0\x02\0\0\0{}\x01\0\0\0e",
+        );
+        assert_eq!(encoded(&stored), [&row[..], rejected, &5u64.to_le_bytes()].concat());
     }
 }

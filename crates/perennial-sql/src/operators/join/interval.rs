@@ -9,7 +9,7 @@ use perennial::{KeyState, Timer, UserError};
 use perennial_sql_expr::Row;
 use perennial_sql_planner::physical::Time;
 
-use super::{Entry, JoinState, Matcher, clear_if_empty};
+use super::{Entry, JoinState, Matcher, Outcome, clear_if_empty};
 use crate::operators::keyed::{Call, ROWS_PER_CALL, RowFunction, Side};
 use crate::operators::rows::slots;
 
@@ -69,8 +69,11 @@ impl RowFunction<JoinState> for IntervalJoin {
         let mut matches = 0;
         state.side(side.other()).scan_mut::<(), UserError>(slots(first, last), |_, entry| {
             let other = entry.row.values(row.values.len())?;
-            if self.matcher.matches(side, &row.values, &other)? {
+            let outcome = self.matcher.test(side, &row, &other, 1, call.rejected)?;
+            if outcome == Outcome::Match {
                 call.out.push(self.matcher.pair(side, &row, other));
+            }
+            if outcome != Outcome::Mismatch {
                 matches = 1;
                 entry.matches = u64::from(self.matcher.counts_matches(side.other()));
             }
@@ -84,7 +87,7 @@ impl RowFunction<JoinState> for IntervalJoin {
         } else if self.matcher.counts_matches(side) {
             self.matcher.emit_alone(side, row, matches, call.out);
         } else if matches == 0 && time < now {
-            call.key.count_late_record();
+            call.reject_late(&row)?;
         }
         clear_if_empty(state);
         Ok(())

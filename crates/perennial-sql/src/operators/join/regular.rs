@@ -10,9 +10,10 @@ use perennial::{DecodeError, KeyState, Timer, UserError};
 use perennial_sql_expr::{Row, RowKind, Value};
 use perennial_sql_planner::calls::JoinKind;
 
-use super::{Entries, Entry, JoinState, Matcher, Probe, clear_if_empty};
+use super::{Entries, Entry, JoinState, Matcher, Outcome, Probe, clear_if_empty};
 use crate::operators::keyed::{Call, ROWS_PER_CALL, RowFunction, Side};
 use crate::operators::rows::{Slot, hash, slots};
+use crate::rejects::Rejected;
 
 /// A busy key never expires as a whole. After this many new entries, a part of each side is searched for expired ones.
 const SWEEP_INTERVAL: u64 = 16;
@@ -49,12 +50,12 @@ impl RowFunction<JoinState> for RegularJoin {
             state.backlog.put(sequence, probe);
             return Ok(());
         }
-        self.advance(probe, state, call.out)?;
+        self.advance(probe, state, call.out, call.rejected)?;
         // No timer is sure to fire after the last watermark.
         while call.key.current_watermark() == i64::MAX
             && let Some(probe) = state.pop_backlog()
         {
-            self.advance(probe, state, call.out)?;
+            self.advance(probe, state, call.out, call.rejected)?;
         }
         end_call(state, call);
         Ok(())
@@ -70,7 +71,7 @@ impl RowFunction<JoinState> for RegularJoin {
             self.expire(side, state, &mut call);
         }
         if let Some(probe) = state.pop_backlog() {
-            self.advance(probe, state, call.out)?;
+            self.advance(probe, state, call.out, call.rejected)?;
         }
         if state.backlog.is_empty() {
             call.key.delete_event_time_timer(i64::MAX);
@@ -95,7 +96,13 @@ fn end_call(state: &mut KeyState<'_, JoinState>, call: Call<'_, '_>) {
 
 impl RegularJoin {
     /// Applies a change, or a part of it and suspends the rest. The row's own side changes last.
-    fn advance(&self, mut probe: Probe, state: &mut JoinState, out: &mut Vec<Row>) -> Result<(), UserError> {
+    fn advance(
+        &self,
+        mut probe: Probe,
+        state: &mut JoinState,
+        out: &mut Vec<Row>,
+        rejected: &mut Vec<Rejected>,
+    ) -> Result<(), UserError> {
         let hash = hash(&probe.row.values);
         let is_retraction = probe.row.kind.is_retraction();
         let equal = self.find(state.side(probe.side), hash, &probe, None)?;
@@ -110,7 +117,7 @@ impl RegularJoin {
             Side::Right => equal.map_or(0, |found| found.copies) == u64::from(is_retraction),
         };
         let others = state.side(probe.side.other());
-        if needs_scan && let Some(next) = self.scan(&mut probe, others, out)? {
+        if needs_scan && let Some(next) = self.scan(&mut probe, others, out, rejected)? {
             state.suspend(Probe { next, ..probe });
             return Ok(());
         }
@@ -126,7 +133,13 @@ impl RegularJoin {
     }
 
     /// Joins a row with the other side. Returns where to continue if it has too many matches for one call.
-    fn scan(&self, probe: &mut Probe, others: &mut Entries, out: &mut Vec<Row>) -> Result<Option<Slot>, UserError> {
+    fn scan(
+        &self,
+        probe: &mut Probe,
+        others: &mut Entries,
+        out: &mut Vec<Row>,
+        rejected: &mut Vec<Rejected>,
+    ) -> Result<Option<Slot>, UserError> {
         let matcher = &self.matcher;
         let only_counts = !matcher.emits_pairs() && probe.side == Side::Left;
         let mut budget = ROWS_PER_CALL;
@@ -136,7 +149,17 @@ impl RegularJoin {
                 return Ok(Continue(()));
             }
             let mut other = entry.row.values(probe.row.values.len())?;
-            if probe.copies_done == 0 && !matcher.matches(probe.side, &probe.row.values, &other)? {
+            let outcome = match probe.copies_done {
+                0 => matcher.test(
+                    probe.side,
+                    &probe.row,
+                    &other,
+                    if only_counts { 1 } else { entry.copies },
+                    rejected,
+                )?,
+                _ => Outcome::Match,
+            };
+            if outcome == Outcome::Mismatch {
                 return Ok(Continue(()));
             }
             if only_counts {
@@ -146,13 +169,14 @@ impl RegularJoin {
             let matches =
                 if probe.row.kind.is_retraction() { entry.matches.saturating_sub(1) } else { entry.matches + 1 };
             while probe.copies_done < entry.copies {
-                if budget == 0 {
+                // A rejected pair has been reported with all its copies.
+                if budget == 0 && outcome == Outcome::Match {
                     return Ok(Break(*slot));
                 }
-                budget -= 1;
+                budget = budget.saturating_sub(1);
                 probe.copies_done += 1;
                 let other = if probe.copies_done == entry.copies { std::mem::take(&mut other) } else { other.clone() };
-                self.emit_match(probe, other, [entry.matches, matches], out);
+                self.emit_match(probe, other, outcome, [entry.matches, matches], out);
             }
             probe.copies_done = 0;
             if matcher.counts_matches(probe.side) {
@@ -166,14 +190,14 @@ impl RegularJoin {
     }
 
     /// Emits the changes for one matching row, given its number of matches before and after.
-    fn emit_match(&self, probe: &Probe, other: Vec<Value>, matches: [u64; 2], out: &mut Vec<Row>) {
+    fn emit_match(&self, probe: &Probe, other: Vec<Value>, outcome: Outcome, matches: [u64; 2], out: &mut Vec<Row>) {
         let side = probe.side.other();
         let [was_alone, is_alone] = matches.map(|matches| self.matcher.appears_alone(side, matches));
         if was_alone && !is_alone {
             out.push(self.matcher.alone(side, RowKind::Delete, other.clone()));
         }
         let alone = (is_alone && !was_alone).then(|| self.matcher.alone(side, RowKind::Insert, other.clone()));
-        if self.matcher.emits_pairs() {
+        if self.matcher.emits_pairs() && outcome == Outcome::Match {
             out.push(self.matcher.pair(probe.side, &probe.row, other));
         }
         out.extend(alone);
@@ -293,13 +317,24 @@ mod tests {
 
     #[test]
     fn a_busy_key_sheds_its_expired_rows() {
-        let matcher = Matcher { kind: JoinKind::Inner, keys: Vec::new(), condition: None, width: 2 };
+        let matcher = Matcher {
+            kind: JoinKind::Inner,
+            keys: Vec::new(),
+            condition: None,
+            width: 2,
+            rejector: Default::default(),
+        };
         let join = RegularJoin { matcher, ttls_ms: [Some(200); 2] };
         let mut state = JoinState::default();
         for time in 0..3000 {
             let side = if time == 0 { Side::Right } else { Side::Left };
-            join.advance(Probe::new(side, Row::insert(vec![Value::Int(time)]), time), &mut state, &mut Vec::new())
-                .unwrap();
+            join.advance(
+                Probe::new(side, Row::insert(vec![Value::Int(time)]), time),
+                &mut state,
+                &mut Vec::new(),
+                &mut Vec::new(),
+            )
+            .unwrap();
         }
         assert!(state.right.is_empty() && (200..300).contains(&state.left.len()), "{}", state.left.len());
     }

@@ -9,17 +9,20 @@ use std::ops::ControlFlow::Break;
 use perennial::{KeyState, SuppressRestarts, TimeDomain, Timer, UserError};
 use perennial_sql_expr::{Row, RowKind, Value};
 
-use super::{Entries, Entry, JoinState, Matcher};
+use super::{Entries, Entry, JoinState, Matcher, Outcome, deletions};
 use crate::operators::event_time;
 use crate::operators::keyed::{Call, ROWS_PER_CALL, RowFunction, Side};
 use crate::operators::sorted::results::with_matches;
 use crate::operators::window::TimeError;
+use crate::rejects::Stage;
 
 pub(super) struct TemporalJoin {
     pub(super) matcher: Matcher,
     /// The time columns.
     pub(super) left: usize,
     pub(super) right: usize,
+    /// The number of columns of the versioned table.
+    pub(super) right_width: usize,
     pub(super) ttl_ms: Option<i64>,
     /// The left side is a changelog, so the output is the input of [`results`](crate::operators::sorted::results).
     pub(super) stores_results: bool,
@@ -28,7 +31,12 @@ pub(super) struct TemporalJoin {
 }
 
 impl RowFunction<JoinState> for TemporalJoin {
-    fn on_row(&self, row: Row, state: &mut KeyState<'_, JoinState>, mut call: Call<'_, '_>) -> Result<(), UserError> {
+    fn on_row(
+        &self,
+        mut row: Row,
+        state: &mut KeyState<'_, JoinState>,
+        mut call: Call<'_, '_>,
+    ) -> Result<(), UserError> {
         if !self.matcher.can_match(call.side, &row) {
             if call.side == Side::Left {
                 self.emit(row, None, call.out);
@@ -40,8 +48,12 @@ impl RowFunction<JoinState> for TemporalJoin {
             // The old version stays valid until the time of the new one.
             Side::Right if row.kind == RowKind::UpdateBefore => return Ok(()),
             Side::Right => {
-                let Some(time) = self.time_of_change(&row, &state.right)? else { return Ok(()) };
-                state.insert(Side::Right, time, Entry::new(&row, 0));
+                let watermark = deletions::take_watermark(&mut row, self.right_width);
+                let Some(time) = self.time_of_change(&row, &state.right, &mut call)? else { return Ok(()) };
+                self.withdraw_postponement(time, state)?;
+                let has_old_time = state.right.last().is_some_and(|((latest, _), _)| *latest == time);
+                let is_postponed = has_old_time && row.get(self.right).as_millis().is_some() && watermark > time;
+                state.insert(Side::Right, if is_postponed { watermark } else { time }, Entry::new(&row, 0));
             }
         }
         state.postpone_expiry(self.ttl_ms, &mut call);
@@ -66,7 +78,7 @@ impl RowFunction<JoinState> for TemporalJoin {
         let watermark = call.key.current_watermark();
         for _ in 0..ROWS_PER_CALL {
             if let Some(((time, _), entry)) = state.left.pop_first_if(|(time, _)| *time <= watermark) {
-                self.join(entry.row.row()?, time, &state.right, call.out)?;
+                self.join(entry.row.row()?, time, &state.right, &mut call)?;
             } else if superseded_at(&state.right).is_some_and(|time| time <= watermark) {
                 state.right.pop_first();
             } else {
@@ -95,27 +107,47 @@ impl RowFunction<JoinState> for TemporalJoin {
 impl TemporalJoin {
     /// When a change of the versioned table takes effect; none if it deletes nothing. A deletion may have only the key. Any time for it
     /// would be a guess, which decides the match of the rows after the latest version.
-    fn time_of_change(&self, row: &Row, versions: &Entries) -> Result<Option<i64>, UserError> {
+    fn time_of_change(&self, row: &Row, versions: &Entries, call: &mut Call<'_, '_>) -> Result<Option<i64>, UserError> {
         match (row.get(self.right).as_millis(), versions.last()) {
             (None, Some(((latest, _), entry))) if !entry.row.row()?.kind.is_retraction() => {
-                if !self.accepts_inexact_output {
+                if self.accepts_inexact_output {
+                    return Ok(Some(*latest));
+                } else if !call.has_rejects_table() {
                     return Err(SuppressRestarts::new(TimeError::UntimedDeletion).into());
                 }
-                Ok(Some(*latest))
+                // The deletion itself is bad, not the row that it retracts.
+                call.reject(Stage::EventTime, row, TimeError::UntimedDeletion)?;
+                let deletion = call.rejected.pop();
+                call.rejected.extend(deletion.map(|deletion| deletion.on_its_own()));
+                Ok(None)
             }
             (time, _) => Ok(time),
         }
     }
 
-    fn join(&self, row: Row, time: i64, versions: &Entries, out: &mut Vec<Row>) -> Result<(), UserError> {
+    /// A deletion that was [postponed](deletions) would hide the version that follows it with this earlier time, so it goes back to its own.
+    fn withdraw_postponement(&self, time: i64, state: &mut JoinState) -> Result<(), UserError> {
+        let Some((&slot, entry)) = state.right.last().filter(|((latest, _), _)| *latest > time) else { return Ok(()) };
+        let row = entry.row.row()?;
+        if let Some(own) = row.get(self.right).as_millis().filter(|own| *own < slot.0) {
+            state.right.remove(&slot);
+            state.insert(Side::Right, own, Entry::new(&row, 0));
+        }
+        Ok(())
+    }
+
+    fn join(&self, row: Row, time: i64, versions: &Entries, call: &mut Call<'_, '_>) -> Result<(), UserError> {
         let entry = versions.floor(&(time, u64::MAX)).and_then(|slot| versions.get(&slot));
         let mut version = entry.map(|entry| entry.row.row()).transpose()?.filter(|it| !it.kind.is_retraction());
-        if let Some(found) = &version
-            && !self.matcher.matches(Side::Left, &row.values, &found.values)?
-        {
-            version = None;
+        // A retraction gets the stored results of its row.
+        if let Some(found) = version.as_ref().filter(|_| !row.kind.is_retraction()) {
+            match self.matcher.test(Side::Left, &row, &found.values, 1, call.rejected)? {
+                Outcome::Match => {}
+                Outcome::Mismatch => version = None,
+                Outcome::Rejected => return Ok(()),
+            }
         }
-        self.emit(row, version.map(|version| version.values), out);
+        self.emit(row, version.map(|version| version.values), call.out);
         Ok(())
     }
 

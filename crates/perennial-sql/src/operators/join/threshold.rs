@@ -6,13 +6,15 @@
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::ControlFlow::{Break, Continue};
 
-use perennial::{DataStream, DecodeError, KeyState, MapState, Record, Timer, UserError};
-use perennial_sql_expr::{Evaluator, Expr, ExprKind, Row, RowKind, SortField, SortKey, Value};
+use perennial::operator::{Operator, OperatorSetup};
+use perennial::{Collector, DataStream, DecodeError, KeyState, MapState, ProcessFunction, Record, Timer, UserError};
+use perennial_sql_expr::{EvalError, Evaluator, Expr, ExprKind, Row, RowKind, SortField, SortKey, Value};
 use perennial_sql_planner::physical::Join;
 
 use crate::operators::keyed::{Call, Keyed, ROWS_PER_CALL, RowFunction, Side};
 use crate::operators::rows::{Slot, StoredRow, hash};
 use crate::operators::{Context, key_by};
+use crate::rejects::Stage;
 
 pub(super) fn build(
     left: &DataStream<Row>,
@@ -25,15 +27,43 @@ pub(super) fn build(
         _ => ("", [].as_slice()),
     };
     let width = context.input_columns(0).len();
-    let compile = |expr: &Expr| Evaluator::new(expr, &context.settings.zone);
+    let compile = |expr: &Expr| Evaluator::new(expr, context.settings);
     let function = ThresholdJoin {
         value: operands.first().map(compile),
         threshold: operands.last().map(|expr| compile(&expr.remap(&|column| column - width))),
         order: SortField { column: 0, descending: sign.starts_with('<'), nulls_first: true },
         is_inclusive: sign.ends_with('='),
     };
+    let pairs = || right.transform(OperatorSetup::new("PairUpdates").stateless(), PairUpdates(None));
+    let right = &if context.has_lone_retractions { pairs() } else { right.clone() };
+    let operator = Keyed::new(function).rejecting(context);
     let both = key_by(left, &[], None).connect(&key_by(right, &[], None));
-    context.identify(&both.transform(context.keyed_setup(&[], &super::signature(join, context)), Keyed::new(function)))
+    context.identify(
+        &context.rejecting(both.transform(context.keyed_setup(&[], &super::signature(join, context)), operator)),
+    )
+}
+
+/// Turns a `-U` of the threshold into a deletion, unless a row follows it within its batch.
+#[derive(Clone)]
+struct PairUpdates(Option<Row>);
+
+impl ProcessFunction<Row, Row> for PairUpdates {
+    fn process_element(&mut self, row: Row, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+        self.0 = None;
+        if row.kind == RowKind::UpdateBefore {
+            self.0 = Some(row)
+        } else {
+            out.collect(row)
+        }
+        Ok(())
+    }
+}
+
+impl Operator<Row> for PairUpdates {
+    fn on_batch_end(&mut self, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+        out.extend(self.0.take().map(|old| Row::new(RowKind::Delete, old.values)));
+        Ok(())
+    }
 }
 
 /// A row's value, its hash and its sequence number.
@@ -58,7 +88,7 @@ struct ThresholdJoin {
 
 impl ThresholdJoin {
     /// `None` for null and NaN, with which no comparison holds.
-    fn sort_key(&self, side: Side, row: &Row) -> Result<Option<SortKey>, UserError> {
+    fn sort_key(&self, side: Side, row: &Row) -> Result<Option<SortKey>, EvalError> {
         let Some(expr) = side.pick(&self.value, &self.threshold) else { return Ok(None) };
         Ok(match expr.eval(&row.values)? {
             Value::Null => None,
@@ -69,8 +99,19 @@ impl ThresholdJoin {
 }
 
 impl RowFunction<ThresholdState> for ThresholdJoin {
-    fn on_row(&self, row: Row, state: &mut KeyState<'_, ThresholdState>, call: Call<'_, '_>) -> Result<(), UserError> {
-        let key = self.sort_key(call.side, &row)?;
+    fn on_row(
+        &self,
+        row: Row,
+        state: &mut KeyState<'_, ThresholdState>,
+        mut call: Call<'_, '_>,
+    ) -> Result<(), UserError> {
+        let key = match self.sort_key(call.side, &row) {
+            Ok(key) => key,
+            Err(error) => {
+                call.reject(Stage::Expression, &row, format_args!("the condition of the join: {error}"))?;
+                None
+            }
+        };
         match (call.side, row.kind) {
             (Side::Left, _) => return Ok(key.map_or(Ok(()), |key| state.change(key, row, call.out))?),
             (Side::Right, RowKind::UpdateBefore) => return Ok(()),
@@ -180,7 +221,7 @@ mod tests {
             let mut rng = Rng::with_seed(seed);
             let operands = [NUMBER, 3 + NUMBER].map(|column| Expr::column(column, DataType::Int));
             let condition = functions::call(sign, operands.into()).unwrap();
-            let passes = Evaluator::new(&condition, &Default::default());
+            let passes = Evaluator::new(&condition, perennial_sql_expr::EvalContext::default());
             let (keys, strategy) = (Vec::new(), JoinStrategy::Threshold);
             let join = Join { kind: JoinKind::Semi, keys, condition: Some(condition), strategy };
             let mut driver = Setup::new(Operator::Join(join), Changes::Retract).start();

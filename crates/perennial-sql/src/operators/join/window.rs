@@ -6,10 +6,11 @@ use perennial::{KeyState, Timer, UserError};
 use perennial_sql_expr::{Row, Zone};
 use perennial_sql_planner::physical::WindowEnd;
 
-use super::{Entries, Entry, JoinState, Matcher, Probe};
+use super::{Entries, Entry, JoinState, Matcher, Outcome, Probe};
 use crate::operators::keyed::{Call, ROWS_PER_CALL, RowFunction, Side};
 use crate::operators::rows::Slot;
 use crate::operators::window_deadline;
+use crate::rejects::Rejected;
 
 pub(super) struct WindowJoin {
     pub(super) matcher: Matcher,
@@ -19,14 +20,14 @@ pub(super) struct WindowJoin {
 }
 
 impl RowFunction<JoinState> for WindowJoin {
-    fn on_row(&self, row: Row, state: &mut KeyState<'_, JoinState>, call: Call<'_, '_>) -> Result<(), UserError> {
+    fn on_row(&self, row: Row, state: &mut KeyState<'_, JoinState>, mut call: Call<'_, '_>) -> Result<(), UserError> {
         let end = call.side.pick(self.left, self.right);
         let deadline = window_deadline(&row, end, &self.zone);
         if row.get(end.column).is_null() {
             // The padding of an earlier outer join.
             self.matcher.emit_alone(call.side, row, 0, call.out);
         } else if deadline <= call.key.current_watermark() {
-            call.key.count_late_record();
+            call.reject_late(&row)?;
         } else if self.matcher.can_match(call.side, &row) || self.matcher.appears_alone(call.side, 0) {
             if state.sequence == 0 {
                 call.key.register_event_time_timer(deadline);
@@ -40,9 +41,9 @@ impl RowFunction<JoinState> for WindowJoin {
         let emitted_before = call.out.len();
         for _ in 0..ROWS_PER_CALL {
             if let Some(probe) = state.pop_backlog() {
-                self.advance(probe, state, call.out)?;
+                self.advance(probe, state, call.out, call.rejected)?;
             } else if let Some((_, entry)) = state.left.pop_first() {
-                self.advance(Probe::new(Side::Left, entry.row.row()?, 0), state, call.out)?;
+                self.advance(Probe::new(Side::Left, entry.row.row()?, 0), state, call.out, call.rejected)?;
             } else if self.matcher.counts_matches(Side::Right)
                 && let Some((_, entry)) = state.right.pop_first()
             {
@@ -66,9 +67,15 @@ impl RowFunction<JoinState> for WindowJoin {
 
 impl WindowJoin {
     /// Emits the results of a left row, or some of them and suspends the rest.
-    fn advance(&self, mut probe: Probe, state: &mut JoinState, out: &mut Vec<Row>) -> Result<(), UserError> {
+    fn advance(
+        &self,
+        mut probe: Probe,
+        state: &mut JoinState,
+        out: &mut Vec<Row>,
+        rejected: &mut Vec<Rejected>,
+    ) -> Result<(), UserError> {
         if self.matcher.can_match(Side::Left, &probe.row)
-            && let Some(next) = self.scan(&mut probe, &mut state.right, out)?
+            && let Some(next) = self.scan(&mut probe, &mut state.right, out, rejected)?
         {
             state.suspend(Probe { next, ..probe });
         } else {
@@ -78,20 +85,29 @@ impl WindowJoin {
     }
 
     /// Returns where to continue if the row has too many matches for one call.
-    fn scan(&self, probe: &mut Probe, right: &mut Entries, out: &mut Vec<Row>) -> Result<Option<Slot>, UserError> {
+    fn scan(
+        &self,
+        probe: &mut Probe,
+        right: &mut Entries,
+        out: &mut Vec<Row>,
+        rejected: &mut Vec<Rejected>,
+    ) -> Result<Option<Slot>, UserError> {
         let limit = out.len() + ROWS_PER_CALL;
         let stopped = right.scan_mut(probe.next.., |slot, entry| {
             if out.len() == limit {
                 return Ok(Break(Some(*slot)));
             }
             let other = entry.row.row()?.values;
-            if self.matcher.matches(Side::Left, &probe.row.values, &other)? {
+            let outcome = self.matcher.test(Side::Left, &probe.row, &other, 1, rejected)?;
+            if outcome != Outcome::Mismatch {
                 probe.matches = 1;
                 if !self.matcher.emits_pairs() {
                     return Ok(Break(None));
                 }
                 entry.matches = u64::from(self.matcher.counts_matches(Side::Right));
-                out.push(self.matcher.pair(Side::Left, &probe.row, other));
+                if outcome == Outcome::Match {
+                    out.push(self.matcher.pair(Side::Left, &probe.row, other));
+                }
             }
             Ok(Continue(()))
         });

@@ -10,8 +10,9 @@
 use std::ops::ControlFlow::Continue;
 
 use perennial::{Record, SuppressRestarts, UserError};
-use perennial_sql_expr::{EvalError, Evaluator, Row, Value, Zone};
-use perennial_sql_planner::pattern::{MatchRecognize, Quantifier, Skip};
+use perennial_sql_expr::{EvalError, Evaluator, Row, Value};
+use perennial_sql_planner::pattern::{MatchRecognize, Operand, OperandKind, Position, Quantifier, Skip};
+use perennial_sql_planner::physical::Settings;
 
 use super::operands::{Operands, Rows, Run};
 use crate::operators::rows::RowMap;
@@ -86,7 +87,18 @@ pub(super) enum SkipError {
     FirstRow,
 }
 
+/// The error of a variable's condition.
+#[derive(Debug, thiserror::Error)]
+#[error("the condition of `{variable}`: {error}")]
+pub(super) struct ConditionError {
+    variable: String,
+    error: EvalError,
+    /// Whether the condition reads only the tested row, so that no other row can be at fault.
+    is_of_row: bool,
+}
+
 struct Variable {
+    reads_only_tested_row: bool,
     name: String,
     quantifier: Quantifier,
     condition: Evaluator,
@@ -98,34 +110,52 @@ pub(super) struct Matcher {
     within: Option<i64>,
     skip: Skip,
     results: Operands,
+    has_rejects_table: bool,
 }
 
 impl Matcher {
-    pub(super) fn new(spec: &MatchRecognize, zone: &Zone) -> Self {
-        let variables = spec.variables.iter().map(|variable| Variable {
+    pub(super) fn new(spec: &MatchRecognize, settings: &Settings) -> Self {
+        let variables = spec.variables.iter().enumerate().map(|(index, variable)| Variable {
+            reads_only_tested_row: variable.operands.iter().all(|Operand { variable, kind, .. }| {
+                *kind == OperandKind::Row(Position::Last(0)) && variable.is_none_or(|variable| variable == index)
+            }),
             name: variable.name.clone(),
             quantifier: variable.quantifier,
-            condition: Evaluator::new(&variable.condition, zone),
-            operands: Operands::new(&variable.operands, zone),
+            condition: Evaluator::new(&variable.condition, settings),
+            operands: Operands::new(&variable.operands, settings),
         });
         Self {
             variables: variables.collect(),
+            has_rejects_table: settings.rejects.is_some(),
             within: spec.within,
             skip: spec.skip,
-            results: Operands::new(&spec.results, zone),
+            results: Operands::new(&spec.results, settings),
         }
     }
 
     /// Offers the next row to all attempts. Before, the caller pops all matches, and expires the attempts that are due at `time`.
-    pub(super) fn push(&self, progress: &mut Progress, row: Row, time: i64) -> Result<(), UserError> {
+    ///
+    /// If a condition fails for the row alone, the row is skipped. Any other error ends its attempt, whose earlier rows may be at fault.
+    pub(super) fn push(
+        &self,
+        progress: &mut Progress,
+        row: Row,
+        time: i64,
+    ) -> Result<Option<ConditionError>, UserError> {
         let number = progress.next_number();
         let Progress { rows, attempts, .. } = progress;
         rows.insert(number, row);
         attempts.insert(number, Attempt { time, branches: vec![Branch::new()], is_complete: false });
-        let mut failed = Vec::new();
+        let (mut failed, mut previous, mut failure) = (Vec::new(), Vec::new(), None::<ConditionError>);
         attempts.scan_mut::<(), UserError>(.., |start, attempt| {
             if !attempt.is_complete {
-                self.advance(attempt, Run { rows, start: *start, counts: &[], time })?;
+                if self.has_rejects_table {
+                    previous.push((*start, attempt.clone()));
+                }
+                if let Err(error) = self.advance(attempt, Run { rows, start: *start, counts: &[], time }) {
+                    attempt.branches.clear();
+                    failure = failure.take().filter(|earlier| earlier.is_of_row).or(Some(*error));
+                }
             }
             if attempt.branches.len() > BRANCHES_MAX {
                 return Err(SuppressRestarts::new(TooManyBranches).into());
@@ -135,15 +165,20 @@ impl Matcher {
             }
             Ok(Continue(()))
         })?;
+        if failure.as_ref().is_some_and(|failure| failure.is_of_row) {
+            previous.into_iter().for_each(|(start, attempt)| attempts.insert(start, attempt));
+            rows.remove(&number);
+            failed = vec![number];
+        }
         for start in failed {
             attempts.remove(&start);
         }
         progress.time = time;
-        Ok(())
+        Ok(failure)
     }
 
     /// Replaces each branch by its continuations with the newest row.
-    fn advance(&self, attempt: &mut Attempt, run: Run<'_>) -> Result<(), EvalError> {
+    fn advance(&self, attempt: &mut Attempt, run: Run<'_>) -> Result<(), Box<ConditionError>> {
         for branch in std::mem::take(&mut attempt.branches) {
             let before = Run { counts: &branch, ..run };
             for (index, variable) in self.variables.iter().enumerate().skip(branch.len().saturating_sub(1)) {
@@ -171,7 +206,7 @@ impl Matcher {
     /// Whether a branch is a match. `before` is that branch without the newest row.
     ///
     /// As in Flink, a greedy variable that the newest row satisfies cannot be left, even if only optional variables follow.
-    fn is_complete(&self, branch: &Branch, before: Run<'_>) -> Result<bool, EvalError> {
+    fn is_complete(&self, branch: &Branch, before: Run<'_>) -> Result<bool, Box<ConditionError>> {
         let remaining = self.variables.iter().enumerate().skip(branch.len().saturating_sub(1));
         let count = |index| branch.get(index).copied().unwrap_or(0);
         if remaining.clone().any(|(index, variable)| count(index) < variable.quantifier.min) {
@@ -236,6 +271,11 @@ impl Matcher {
 }
 
 impl Match {
+    pub(super) fn last_row(&self, progress: &Progress) -> Row {
+        let last = self.run(progress).range(None).next_back();
+        last.and_then(|number| progress.rows.get(&number)).cloned().unwrap_or_default()
+    }
+
     fn run<'a>(&'a self, progress: &'a Progress) -> Run<'a> {
         Run { rows: &progress.rows, start: self.start, counts: &self.counts, time: progress.time }
     }
@@ -243,12 +283,19 @@ impl Match {
 
 impl Variable {
     /// The branch in which this variable has taken the row after `before`, if that row satisfies it.
-    fn take(&self, index: usize, before: Run<'_>) -> Result<Option<Branch>, EvalError> {
+    fn take(&self, index: usize, before: Run<'_>) -> Result<Option<Branch>, Box<ConditionError>> {
         let mut counts = before.counts.to_vec();
         counts.resize(index, 0);
         counts.push(before.counts.get(index).map_or(1, |count| count + 1));
         let mut operands = Vec::new();
-        self.operands.append_values(Run { counts: &counts, ..before }, &mut operands)?;
-        Ok(self.condition.test(&operands)?.then_some(counts))
+        let appended = self.operands.append_values(Run { counts: &counts, ..before }, &mut operands);
+        match appended.and_then(|()| self.condition.test(&operands)) {
+            Ok(holds) => Ok(holds.then_some(counts)),
+            Err(error) => Err(Box::new(ConditionError {
+                variable: self.name.clone(),
+                error,
+                is_of_row: self.reads_only_tested_row,
+            })),
+        }
     }
 }

@@ -8,6 +8,7 @@ use crate::operators::keyed::{Call, Keyed, ROWS_PER_CALL, RowFunction};
 use crate::operators::rows::StoredRow;
 use crate::operators::window::event_time;
 use crate::operators::{Context, key_by};
+use crate::rejects::Stage;
 
 pub(in crate::operators) fn build(
     rows: &DataStream<Row>,
@@ -18,7 +19,8 @@ pub(in crate::operators) fn build(
     let fields = vec![SortField { column: time, descending: false, nulls_first: true }];
     let order = Order { fields, later_wins: false, takes_retractions: true };
     let setup = context.keyed_setup(keys, &format!("unsettled {}", order.signature(context)));
-    context.identify_part(&key_by(rows, keys, None).transform(setup, Keyed::new(Settle { order, time })), "changes")
+    let operator = Keyed::new(Settle { order, time }).rejecting(context);
+    context.identify_part(&context.rejecting(key_by(rows, keys, None).transform(setup, operator)), "changes")
 }
 
 struct Settle {
@@ -27,10 +29,13 @@ struct Settle {
 }
 
 impl RowFunction<Sorted> for Settle {
-    fn on_row(&self, row: Row, state: &mut KeyState<'_, Sorted>, call: Call<'_, '_>) -> Result<(), UserError> {
-        let time = event_time(row.get(self.time))?;
+    fn on_row(&self, row: Row, state: &mut KeyState<'_, Sorted>, mut call: Call<'_, '_>) -> Result<(), UserError> {
+        let time = match event_time(row.get(self.time)) {
+            Ok(time) => time,
+            Err(error) => return call.reject(Stage::EventTime, &row, error),
+        };
         if time <= call.key.current_watermark() {
-            call.key.count_late_record();
+            call.reject_late(&row)?;
         } else if !row.kind.is_retraction() {
             let position = self.order.next_position(&row, state);
             // Only the earliest row gets a timer, because a key's timers are not paged.

@@ -14,8 +14,8 @@ pub(crate) fn build(rows: &DataStream<Row>, fields: &[SortField], context: &Cont
     let order = Order { fields: fields.to_vec(), later_wins: false, takes_retractions: false };
     let setup = context.keyed_setup(&[], &format!("sorted {}", order.signature(context)));
     let operator = Keyed::new(TemporalSort { order, time });
-    let operator = operator.requiring_time(Side::Left, context.required_time(0, Time::Event(time)));
-    context.identify(&key_by(rows, &[], None).transform(setup, operator))
+    let operator = operator.requiring_time(Side::Left, context.required_time(0, Time::Event(time))).rejecting(context);
+    context.identify(&context.rejecting(key_by(rows, &[], None).transform(setup, operator)))
 }
 
 struct TemporalSort {
@@ -24,12 +24,11 @@ struct TemporalSort {
 }
 
 impl RowFunction<Sorted> for TemporalSort {
-    fn on_row(&self, row: Row, state: &mut KeyState<'_, Sorted>, call: Call<'_, '_>) -> Result<(), UserError> {
+    fn on_row(&self, row: Row, state: &mut KeyState<'_, Sorted>, mut call: Call<'_, '_>) -> Result<(), UserError> {
         let time = event_time(&row.values, self.time);
         // As in Flink, a row behind the watermark is kept as long as it can still be emitted in order.
         if Some(time) <= state.emitted_until {
-            call.key.count_late_record();
-            return Ok(());
+            return call.reject_late(&row);
         }
         let position = self.order.next_position(&row, state);
         // Only the earliest row gets a timer, because a key's timers are not paged.

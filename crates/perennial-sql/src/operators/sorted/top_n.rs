@@ -25,7 +25,7 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &TopN, context: &Context<'_>) 
         Some(end) => {
             let zone = context.settings.zone.clone();
             let signature = format!("{signature}, {}, {}", describe_window(end, &zone), upstream_windows(context));
-            (Keyed::new(WindowRanking { ranking, end, zone }), None, signature)
+            (Keyed::new(WindowRanking { ranking, end, zone }).rejecting(context), None, signature)
         }
         None if is_limit => {
             // A plain `LIMIT` has one counter, and would start over if that expired.
@@ -39,7 +39,7 @@ pub(crate) fn build(rows: &DataStream<Row>, spec: &TopN, context: &Context<'_>) 
     let setup = context.keyed_setup(&spec.partition, &signature);
     let filter = if context.is_updating(0) { top_n_buffer::build } else { local_top_n::build };
     let rows = filter(rows, spec, context);
-    context.identify(&key_by(&rows, &spec.partition, ttl).transform(setup, operator))
+    context.identify(&context.rejecting(key_by(&rows, &spec.partition, ttl).transform(setup, operator)))
 }
 
 struct Ranking {
@@ -211,11 +211,10 @@ struct WindowRanking {
 }
 
 impl RowFunction<Sorted> for WindowRanking {
-    fn on_row(&self, row: Row, state: &mut KeyState<'_, Sorted>, call: Call<'_, '_>) -> Result<(), UserError> {
+    fn on_row(&self, row: Row, state: &mut KeyState<'_, Sorted>, mut call: Call<'_, '_>) -> Result<(), UserError> {
         let deadline = window_deadline(&row, self.end, &self.zone);
         if deadline <= call.key.current_watermark() {
-            call.key.count_late_record();
-            return Ok(());
+            return call.reject_late(&row);
         }
         if state.sequence == 0 {
             call.key.register_event_time_timer(deadline);

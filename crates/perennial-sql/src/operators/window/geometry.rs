@@ -10,7 +10,7 @@ const MILLIS_MAX: u64 = 1 << 60;
 /// Why a row cannot be placed in time.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TimeError {
-    #[error("the event time of a row is null: filter such rows with IS NOT NULL, or define the column with COALESCE")]
+    #[error("the event time of a row is null: filter such rows with IS NOT NULL")]
     Null,
     #[error(
         "a deletion in the versioned table has no event time, so the temporal join cannot tell which rows are \

@@ -6,6 +6,7 @@ use perennial_test_servers::kafka::broker;
 
 use super::{COUNTED, COUNTS, NUMBERS, assert_fails, assert_round_trip, await_rows, start, table};
 use crate::batch_mode::{BATCH, rows};
+use crate::rejects::Tables;
 
 /// The options of a table that reads what its topic has, and ends.
 fn with(connector: &str, topic: &str, format: &str) -> String {
@@ -75,7 +76,7 @@ fn keys_metadata_and_offsets() {
 fn changes_are_written_in_transactions_and_read_back() {
     for (key, options) in [
         ("PRIMARY KEY NOT ENFORCED", with("upsert-kafka", "upserts", "json") + ", 'key.format' = 'csv'"),
-        ("", with("kafka", "changes", "debezium-json")),
+        ("", with("kafka", "changes", "debezium-json") + ", 'scan.cdc-events-duplicate' = 'false'"),
     ] {
         let ddl = format!(
             "{NUMBERS} CREATE TABLE t (k INT {key}, c BIGINT NOT NULL) WITH ({options}, 'sink.parallelism' = '2',
@@ -197,4 +198,35 @@ fn batch_mode_reads_a_topic_up_to_its_latest_offsets() {
         let ddl = format!("{BATCH} CREATE TABLE t (id INT {key}, n INT) WITH ({options}{key_format});");
         assert_eq!(rows(&format!("{ddl} SELECT * FROM t ORDER BY n")), expected);
     }
+}
+
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn bad_records_go_to_the_rejects_table_with_their_offsets() {
+    let write = |topic: &str, records: &str| {
+        let options = with("kafka", topic, "raw");
+        table(&format!(
+            "CREATE TABLE plain (k STRING, v STRING) WITH ({options}, 'key.format' = 'raw', 'key.fields' = 'k',
+                'value.fields-include' = 'EXCEPT_KEY'); INSERT INTO plain VALUES {records}"
+        ));
+    };
+    write("bad-rows", r#"('a', '{"n":1}'), ('a', '{"n":"x"}'), ('a', '{"n":0}'), ('a', '{"n":3}')"#);
+    let (tables, ddl) =
+        (Tables::new(), format!("CREATE TABLE t (n INT) WITH ({});", with("kafka", "bad-rows", "json")));
+    assert_fails(&format!("{ddl} SELECT * FROM t"), "SET 'table.exec.errors.table'");
+    assert_eq!(tables.run(&ddl, "SELECT n, 6 / n FROM t"), ["1|6", "3|2"]);
+    let rejects = tables.rejects("stage, REGEXP_REPLACE(`position`, '-[0-9]+:', ':'), raw_row");
+    assert_eq!(rejects, [r#"decoding|bad-rows:1|{"n":"x"}"#, r#"expression|bad-rows:2|{"n":0}"#]);
+
+    write(
+        "bad-upserts",
+        r#"('1', '{"n":1}'), ('2', '{"n":2}'), ('1', '{"n":"x"}'), ('x', '{"n":5}'), ('3', '['), ('3', '{"n":3}')"#,
+    );
+    let ddl = format!(
+        "CREATE TABLE t (k INT PRIMARY KEY NOT ENFORCED, n INT) WITH ({}, 'key.format' = 'csv', 'value.fields-include' = 'EXCEPT_KEY');",
+        with("upsert-kafka", "bad-upserts", "json")
+    );
+    let tables = Tables::new();
+    assert_eq!(tables.run(&ddl, "SELECT * FROM t"), ["2|2", "3|3"]);
+    assert_eq!(tables.rejects("raw_row"), ["[", r#"{"n":"x"}"#, r#"{"n":5}"#]);
 }

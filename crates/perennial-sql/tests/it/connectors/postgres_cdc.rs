@@ -8,6 +8,7 @@ use perennial_test_servers::postgres::Server;
 use super::postgres::with as jdbc;
 use super::{COLUMNS, ROWS, assert_fails, await_rows, start, table};
 use crate::batch_mode::{BATCH, rows};
+use crate::rejects::Tables;
 
 pub(super) fn with(host: &str, table: &str) -> String {
     format!(
@@ -142,4 +143,52 @@ fn snapshot_and_log_give_equal_values_whatever_the_defaults(server: &Server, hos
     perennial_sql::run_local(&job, BTreeMap::new(), &mut receive).unwrap();
     let [inserted, _, deleted] = rows.as_slice() else { panic!("{rows:?}") };
     assert_eq!((deleted.kind, &deleted.values), (RowKind::Delete, &inserted.values));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn bad_rows_of_a_database_go_to_the_rejects_table() {
+    let server = Server::start_logical();
+    let host = server.directory().to_str().unwrap();
+    server.sql("CREATE SCHEMA shop");
+    let on = "SET 'table.exec.errors.table' = 'rejects';";
+    for (name, mode) in [("whole", "all"), ("copied", "upsert")] {
+        server.sql(&format!(
+            "CREATE TABLE shop.{name} (id int PRIMARY KEY, n text); ALTER TABLE shop.{name} REPLICA IDENTITY FULL;
+            INSERT INTO shop.{name} VALUES (1, '1'), (2, 'x'), (3, '3'), (4, '2'), (5, 'y');
+            CREATE TABLE shop.{name}_out (id int PRIMARY KEY, q int)"
+        ));
+        let tables = Tables::new();
+        let script = format!(
+            "{} {on} CREATE TABLE t (id INT PRIMARY KEY NOT ENFORCED, n INT) WITH ({}, 'changelog-mode' = '{mode}');
+            CREATE TABLE quotients (id INT PRIMARY KEY NOT ENFORCED, q INT) WITH ({});",
+            tables.outputs(),
+            with(host, name).replace("'named'", &format!("'{name}'")),
+            jdbc(&server, &format!("shop.{name}_out"))
+        );
+        let insert = format!("{script} INSERT INTO quotients SELECT id, 6 / n FROM t");
+        let job = perennial::testing::TestJob::start(&tables.job(&insert, 2)).unwrap();
+        let query = format!("{script} SELECT * FROM quotients");
+        await_rows(&job, &query, &["1|6", "3|2", "4|3"]);
+        for (id, n) in [(1, "z"), (2, "6"), (3, "0"), (4, "0"), (4, "1")] {
+            server.sql(&format!("UPDATE shop.{name} SET n = '{n}' WHERE id = {id}"));
+        }
+        server.sql(&format!("DELETE FROM shop.{name} WHERE id = 5; INSERT INTO shop.{name} VALUES (6, '6')"));
+        await_rows(&job, &query, &["2|1", "4|6", "6|1"]);
+        job.stop().unwrap();
+        let rejects = tables.rejects("JSON_VALUE(raw_row, '$.id'), stage");
+        assert_eq!(rejects, ["1|decoding", "2|decoding", "3|expression", "4|expression", "5|decoding"], "{mode}");
+    }
+    let ddl = format!(
+        "CREATE TABLE d (id INT, n INT) WITH ({}); CREATE VIEW ids AS SELECT id, PROCTIME() AS pt FROM (VALUES (1), (2), (3), (9)) AS v (id);",
+        jdbc(&server, "shop.whole")
+    );
+    let (scan, lookup) = (Tables::new(), Tables::new());
+    assert_fails(&format!("{ddl} SELECT * FROM d"), "SET 'table.exec.errors.table'");
+    assert_eq!(scan.run(&ddl, "SELECT * FROM d"), ["2|6", "3|0", "4|1", "6|6"]);
+    assert_eq!(scan.rejects("stage, raw_row"), [r#"decoding|{"id":1,"n":"z"}"#]);
+    let query =
+        "SELECT ids.id, d.n FROM ids LEFT JOIN d FOR SYSTEM_TIME AS OF ids.pt ON ids.id = d.id AND ids.id / d.n >= 0";
+    assert_eq!(lookup.run(&ddl, query), ["2|6", "9|NULL"]);
+    assert_eq!(lookup.rejects("JSON_VALUE(raw_row, '$.id'), stage"), ["1|decoding", "3|expression"]);
 }

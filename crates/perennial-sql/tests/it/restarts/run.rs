@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use super::Checked;
 use super::history::{Act, Change, Disturbance, Event, Write};
 use super::jobs::ACCOUNTS;
-use super::scenario::{MONITOR_INTERVAL, NUMBERS, OUTPUT, SEEN, Scenario, Timing};
+use super::scenario::{BAD_IDS, MONITOR_INTERVAL, NUMBERS, OUTPUT, REJECTS, SEEN, Scenario, Timing};
 
 /// The default of `pipeline.auto-watermark-interval`.
 const TICK_MS: i64 = 200;
@@ -53,6 +53,8 @@ pub(super) struct Run<'a> {
     files: usize,
     /// What `seen` has once the job has read everything.
     input: Rows,
+    /// What the rejects table has then, besides late rows.
+    bad_input: Rows,
 }
 
 impl<'a> Run<'a> {
@@ -81,7 +83,19 @@ impl<'a> Run<'a> {
         }
         let numbers = (1..=NUMBERS).filter(|_| scenario.job.mentions("numbers"));
         let input = numbers.map(|id| (format!("numbers|{id}|0"), 1)).collect();
-        Self { scenario, job: None, dir, suffix, rng, stalled: None, parallelism: 1, now_ms: 0, files: 0, input }
+        Self {
+            scenario,
+            job: None,
+            dir,
+            suffix,
+            rng,
+            stalled: None,
+            parallelism: 1,
+            now_ms: 0,
+            files: 0,
+            input,
+            bad_input: Rows::new(),
+        }
     }
 
     /// Returns the output each time that the job has caught up, and at its end. `expected` has the same of another run, or nothing.
@@ -102,6 +116,7 @@ impl<'a> Run<'a> {
         self.finish()?;
         let (rows, mut keys) = (self.output(), BTreeSet::new());
         compare("the copy of the input", &self.seen(), &self.input)?;
+        compare("the rejects table", &self.rejects(), &self.bad_input)?;
         expected.last().map_or(Ok(()), |expected| compare("the result", &rows, expected))?;
         if let Some((row, _)) =
             rows.iter().find(|(row, n)| **n != 1 || !keys.insert(row.rsplit_once('|').map(|it| it.0)))
@@ -156,10 +171,13 @@ impl<'a> Run<'a> {
     }
 
     fn write(&mut self, Write { table, parts }: &Write) -> Checked {
+        let has_bad_rows = self.scenario.has_rejects && *table != ACCOUNTS;
         for Change { old, new, .. } in parts.iter().flatten() {
             let seen = |event: &Event| format!("{table}|{}|{}", event.id, event.v);
             old.iter().for_each(|old| _ = self.input.remove(&seen(old)));
             self.input.extend(new.iter().map(|new| (seen(new), 1)));
+            let bad = new.filter(|new| has_bad_rows && new.id % BAD_IDS == 0);
+            self.bad_input.extend(bad.map(|new| (format!("expression|{table}|{}", new.id), 1)));
         }
         if let Some(server) = self.scenario.server.filter(|server| server.has(table)) {
             server.write(&format!("{table}{}", self.suffix), &parts.concat());
@@ -174,8 +192,14 @@ impl<'a> Run<'a> {
             for part in parts {
                 self.files += 1;
                 let path = self.dir.path().join(table).join(format!("{:04}", self.files));
+                let mut text = String::from_iter(part.iter().map(line));
+                if has_bad_rows {
+                    let bad = format!("{}x,0,0,0", self.files);
+                    text += &format!("{bad}\n");
+                    self.bad_input.insert(format!("decoding|{table}|{bad}"), 1);
+                }
                 // No task runs meanwhile, so none sees a part of the file.
-                fs::write(path, String::from_iter(part.iter().map(line))).unwrap();
+                fs::write(path, text).unwrap();
             }
         }
         thread::sleep(MONITOR_INTERVAL);
@@ -290,6 +314,17 @@ impl<'a> Run<'a> {
         read_directory(&self.dir.path().join(SEEN))
     }
 
+    fn rejects(&self) -> Rows {
+        let mut rows = Vec::new();
+        for line in committed_lines(&self.dir.path().join(REJECTS)) {
+            let row: Value = serde_json::from_str(&line).unwrap();
+            let [stage, table, raw] = ["stage", "table_name", "raw_row"].map(|column| row[column].as_str().unwrap());
+            let id = serde_json::from_str::<Value>(raw).map_or_else(|_| raw.to_owned(), |raw| raw["id"].to_string());
+            rows.extend((stage != "late").then(|| (format!("{stage}|{table}|{id}"), 1)));
+        }
+        count(rows)
+    }
+
     fn output(&self) -> Rows {
         match self.scenario.server {
             Some(server) => {
@@ -334,20 +369,25 @@ fn count(changes: impl IntoIterator<Item = (String, i64)>) -> Rows {
 /// What the committed files add up to. Their lines are rows, or changes in `debezium-json`.
 fn read_directory(directory: &Path) -> Rows {
     let mut changes = Vec::new();
-    for file in directory.read_dir().into_iter().flatten().map(Result::unwrap) {
-        if !file.file_name().to_string_lossy().starts_with("part-") {
+    for line in committed_lines(directory) {
+        let Ok(message) = serde_json::from_str::<Value>(&line) else {
+            changes.push((line, 1));
             continue;
-        }
-        for line in fs::read_to_string(file.path()).unwrap().lines() {
-            let Ok(message) = serde_json::from_str::<Value>(line) else {
-                changes.push((line.to_owned(), 1));
-                continue;
-            };
-            let images = [("before", -1), ("after", 1)].into_iter();
-            changes.extend(images.filter_map(|(image, change)| Some((from_json(message.get(image)?)?, change))));
-        }
+        };
+        let images = [("before", -1), ("after", 1)].into_iter();
+        changes.extend(images.filter_map(|(image, change)| Some((from_json(message.get(image)?)?, change))));
     }
     count(changes)
+}
+
+fn committed_lines(directory: &Path) -> Vec<String> {
+    let mut lines = Vec::new();
+    for file in directory.read_dir().into_iter().flatten().map(Result::unwrap) {
+        if file.file_name().to_string_lossy().starts_with("part-") {
+            lines.extend(fs::read_to_string(file.path()).unwrap().lines().map(str::to_owned));
+        }
+    }
+    lines
 }
 
 fn compare(what: &str, actual: &Rows, expected: &Rows) -> Checked {

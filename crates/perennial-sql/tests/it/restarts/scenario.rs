@@ -26,6 +26,10 @@ pub(super) const NUMBERS: i64 = 40;
 pub(super) const OUTPUT: &str = "output";
 /// The directory to which the job copies the table, `id` and `v` of each input row. It shows how far the job has read.
 pub(super) const SEEN: &str = "seen";
+/// The directory of the rejects table.
+pub(super) const REJECTS: &str = "rejects";
+/// An expression fails on each id of an append-only table that is a multiple of this.
+pub(super) const BAD_IDS: i64 = 7;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Timing {
@@ -72,6 +76,8 @@ pub(super) struct Scenario<'a> {
     pub(super) takes_changes: bool,
     /// Whether changelogs in directories have primary keys.
     pub(super) has_keys: bool,
+    /// Whether the job has a rejects table. Its CSV files then have bad lines, and a further `INSERT` fails on some ids.
+    pub(super) has_rejects: bool,
 }
 
 impl<'a> Scenario<'a> {
@@ -106,6 +112,7 @@ impl<'a> Scenario<'a> {
             is_updating,
             takes_changes: is_updating || needs_key || job.is_program() || rng.u32(..3) > 0,
             has_keys: rng.bool(),
+            has_rejects: !job.is_program() && seed % 3 == 1,
         }
     }
 
@@ -120,6 +127,7 @@ impl<'a> Scenario<'a> {
             is_updating: false,
             takes_changes: true,
             has_keys: false,
+            has_rejects: false,
         }
     }
 
@@ -197,7 +205,8 @@ impl<'a> Scenario<'a> {
             let server = self.server.filter(|server| server.has(table));
             let mut options = match server {
                 Some(server) => server.source(table, &format!("{table}{suffix}")),
-                None if table == ACCOUNTS => files(table, "debezium-json"),
+                None if table == ACCOUNTS && self.has_keys => files(table, "debezium-json"),
+                None if table == ACCOUNTS => files(table, "debezium-json") + ", 'scan.cdc-events-duplicate' = 'false'",
                 None if self.has_one_reader => files(table, "csv") + ", 'scan.parallelism' = '1'",
                 None => files(table, "csv"),
             };
@@ -248,6 +257,18 @@ impl<'a> Scenario<'a> {
         };
         let key = if has_key { ", PRIMARY KEY (a, b) NOT ENFORCED" } else { "" };
         let texts = ["a", "b", "c"].map(|column| format!("COALESCE(REPLACE(CAST({column} AS STRING), ' ', 'T'), '-')"));
+        let mut failing = String::new();
+        if self.has_rejects {
+            script += &format!(
+                "SET 'table.exec.errors.table' = '{REJECTS}'; SET 'table.exec.errors.max-rate' = '100%';
+                CREATE TABLE {REJECTS} (stage STRING, table_name STRING, raw_row STRING, error STRING)
+                WITH ({}, 'sink.rolling-policy.file-size' = '1 b');
+                CREATE TABLE hole (q INT) WITH ('connector' = 'blackhole');",
+                files(REJECTS, "json")
+            );
+            let insert = |table| format!("INSERT INTO hole SELECT 1 / MOD(id, {BAD_IDS}) FROM {table};");
+            failing.extend(tables.iter().filter(|table| **table != ACCOUNTS).map(insert));
+        }
         tables.extend(self.job.mentions("numbers").then_some("numbers"));
         let seen =
             tables.iter().map(|table| format!("SELECT '{table}', CAST(id AS STRING), CAST(v AS STRING) FROM {table}"));
@@ -256,7 +277,7 @@ impl<'a> Scenario<'a> {
         format!(
             "{script} CREATE TABLE `{OUTPUT}` (a STRING, b STRING, c STRING{key}) WITH ({options});
             CREATE TABLE {SEEN} (a STRING, b STRING, c STRING) WITH ({});
-            EXECUTE STATEMENT SET BEGIN INSERT INTO `{OUTPUT}` SELECT {} FROM ({query}) {order}; INSERT INTO {SEEN} {}; END",
+            EXECUTE STATEMENT SET BEGIN INSERT INTO `{OUTPUT}` SELECT {} FROM ({query}) {order}; INSERT INTO {SEEN} {}; {failing} END",
             files(SEEN, "debezium-json"),
             texts.join(", "),
             Vec::from_iter(seen).join(" UNION ALL ")
@@ -266,9 +287,9 @@ impl<'a> Scenario<'a> {
 
 impl fmt::Display for Scenario<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, timing, has_one_reader, takes_changes, has_keys, .. } = self;
+        let Self { seed, timing, has_one_reader, takes_changes, has_keys, has_rejects, .. } = self;
         write!(f, "seed {seed}, {} ({timing:?}, one reader: {has_one_reader}, ", self.job.name)?;
-        write!(f, "sink takes changes: {takes_changes}, keys: {has_keys})")
+        write!(f, "sink takes changes: {takes_changes}, keys: {has_keys}, rejects: {has_rejects})")
     }
 }
 
