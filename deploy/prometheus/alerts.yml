@@ -76,6 +76,40 @@ groups:
         for: 5m
         annotations:
           summary: The event time of {{ $labels.task_name }} in the job {{ $labels.job_name }} is 15 minutes behind the clock.
+      - alert: RecordsAreLate
+        expr: >
+          sum by (job_name, operator_name) (rate(flink_taskmanager_job_task_operator_numLateRecordsDropped[10m]))
+          > 0.05 * sum by (job_name, operator_name) (rate(flink_taskmanager_job_task_operator_numRecordsIn[10m]))
+        for: 5m
+        annotations:
+          summary: The operator {{ $labels.operator_name }} of the job {{ $labels.job_name }} drops over 5 % of its records as late.
+      - alert: RecordsAreUnreadable
+        expr: >
+          sum by (job_name, operator_name) (rate(flink_taskmanager_job_task_operator_numRecordsInErrors[10m]))
+          > 0.05 * sum by (job_name, operator_name) (rate(flink_taskmanager_job_task_operator_numRecordsIn[10m]))
+        for: 5m
+        annotations:
+          summary: The operator {{ $labels.operator_name }} of the job {{ $labels.job_name }} skips over one record for each 20 that it reads.
+      - alert: RecordsAreSkippedBySink
+        expr: sum by (job_name) (increase(flink_taskmanager_job_task_operator_numRecordsSendErrors[10m])) > 0
+        annotations:
+          summary: A sink of the job {{ $labels.job_name }} skips records that its server refuses.
+      - alert: RecordsAreRejected
+        expr: sum by (job_name) (increase(flink_taskmanager_job_task_operator_numRejectedRows[10m])) > 0
+        annotations:
+          summary: The job {{ $labels.job_name }} has written rows to its rejects table.
+      # The counter may appear with its first record, which `increase` would miss.
+      - alert: TimestampsAreInTheFuture
+        expr: >
+          sum by (job_name) (flink_taskmanager_job_task_operator_numFutureTimestamps > 0
+          unless flink_taskmanager_job_task_operator_numFutureTimestamps == flink_taskmanager_job_task_operator_numFutureTimestamps offset 10m)
+        annotations:
+          summary: The job {{ $labels.job_name }} has read timestamps that are too far in the future to advance the watermark.
+      - alert: ReplicationSlotRetainsLog
+        expr: max by (job_name) (flink_taskmanager_job_task_operator_retainedWalBytes) > 10 * 2^30
+        for: 10m
+        annotations:
+          summary: The replication slot of the job {{ $labels.job_name }} retains over 10 GiB on the disk of PostgreSQL.
       - alert: TransactionWaits
         expr: max by (job_name) (flink_taskmanager_job_task_operator_oldestTransactionAge) > 450e3
         annotations:

@@ -9,6 +9,8 @@ mod autoscaling;
 mod back_in_time;
 mod backup;
 mod bad_input;
+#[cfg(feature = "sql")]
+mod bad_rows;
 mod bind;
 #[cfg(feature = "sql")]
 mod change_capture;
@@ -21,6 +23,7 @@ mod damage;
 mod demo;
 mod deploy;
 mod deployments;
+mod dropped_records;
 mod exceptions;
 mod explain;
 #[cfg(feature = "sql")]

@@ -92,7 +92,14 @@ fn documented() -> Result<BTreeSet<String>> {
 }
 
 /// Metrics of connectors: only jobs that have them show them.
-const OF_CONNECTORS: [&str; 2] = ["pendingRecords", "oldestTransactionAge"];
+const OF_CONNECTORS: [&str; 6] = [
+    "pendingRecords",
+    "oldestTransactionAge",
+    "retainedWalBytes",
+    "numRecordsSendErrors",
+    "numRejectedRows",
+    "numFutureTimestamps",
+];
 
 /// The metrics that the dashboard and the alerts ask for.
 fn charted() -> Result<BTreeSet<String>> {

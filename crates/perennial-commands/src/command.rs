@@ -1,6 +1,7 @@
 //! One module per command.
 
 mod autopilot;
+mod bad_records;
 mod bundle;
 mod cancel;
 mod completion;

@@ -18,20 +18,25 @@ const YEAR_MS: i64 = 365 * 86_400_000;
 /// 1990: no event that somebody counts is older.
 const OLDEST_MS: i64 = 20 * YEAR_MS;
 
-/// All of them, the most important first.
-pub(super) fn causes(vertices: &[Vertex<'_>], now_ms: u64) -> Vec<Cause> {
+/// All of them, the most important first. `late` is the cause about late records.
+pub(super) fn causes(vertices: &[Vertex<'_>], late: Option<Cause>, now_ms: u64) -> Vec<Cause> {
     let now_ms = i64::try_from(now_ms).unwrap_or(i64::MAX);
     let seen = vertices.iter().flat_map(|vertex| &vertex.tasks).map(|task| task.metrics().output_watermark);
     let furthest = seen.filter(|time| is_time(*time)).max();
     let of_clock = furthest.and_then(|time| unit(time, now_ms).or_else(|| ahead(time, now_ms)));
     let is_misread = of_clock.as_ref().is_some_and(|cause| cause.kind == "time-unit");
     let waits = if is_misread { None } else { wait(vertices) };
-    of_clock.into_iter().chain(late(vertices)).chain(waits).collect()
+    of_clock.into_iter().chain(late).chain(waits).collect()
 }
 
 /// Whether a watermark says how far event time is: there is one, and the input goes on.
-fn is_time(watermark: i64) -> bool {
+pub(super) fn is_time(watermark: i64) -> bool {
     watermark != NO_WATERMARK && watermark != i64::MAX
+}
+
+/// Whether a time is further ahead of the clock than the clocks of two machines differ.
+pub(super) fn is_ahead(time: i64, now_ms: u64) -> bool {
+    time > i64::try_from(now_ms).unwrap_or(i64::MAX).saturating_add(AHEAD_MS)
 }
 
 /// Timestamps in seconds, microseconds or nanoseconds.
@@ -52,7 +57,7 @@ fn unit(time: i64, now_ms: i64) -> Option<Cause> {
 
 /// A time in the future has moved event time.
 fn ahead(time: i64, now_ms: i64) -> Option<Cause> {
-    let ahead = u64::try_from(time.saturating_sub(now_ms)).ok().filter(|_| time > now_ms.saturating_add(AHEAD_MS))?;
+    let ahead = u64::try_from(time.saturating_sub(now_ms)).ok().filter(|_| is_ahead(time, now_ms.unsigned_abs()))?;
     let cause = format!(
         "Event time is {} ahead of the clock, at {}: records have times in the future.",
         span(ahead),
@@ -61,22 +66,6 @@ fn ahead(time: i64, now_ms: i64) -> Option<Cause> {
     let next = "Filter out records with future timestamps before timestamps are assigned. If event time is ahead by \
         whole hours, check the time zone.";
     Some(new_cause("future", cause, next))
-}
-
-/// Records that came too late for their windows.
-pub(super) fn late(vertices: &[Vertex<'_>]) -> Option<Cause> {
-    let of = |vertex: &Vertex<'_>| {
-        let one = vertex.operators_with_ended().find(|one| one.late_records_dropped > 0)?;
-        let same = || vertex.operators_with_ended().filter(|other| other.operator == one.operator);
-        let dropped: u64 = same().map(|one| one.late_records_dropped).sum();
-        Some((dropped, same().map(|one| one.records_in).sum::<u64>(), vertex.name_of(one)))
-    };
-    let (dropped, all, name) = vertices.iter().filter_map(of).max()?;
-    let cause = format!(
-        "{name} has dropped {dropped} of {all} records: they arrived after the watermark had passed their window."
-    );
-    let next = "Allow more out-of-orderness with `for_bounded_out_of_orderness`, and assign timestamps right after the source.";
-    Some(new_cause("late-records", cause, next))
 }
 
 /// An operator with windows or timers that wait for event time, in one subtask.

@@ -77,6 +77,7 @@ pub fn health(facts: &Facts<'_>) -> ClusterHealth {
         reasons.extend(files(known.stored, facts));
         reasons.extend(taskmanagers(known));
         reasons.extend(known.running.iter().filter_map(jobs::stalled));
+        reasons.extend(known.running.iter().filter_map(jobs::dropping));
         reasons.extend(known.running.iter().filter_map(jobs::unprotected));
         reasons.extend(known.jobs.iter().filter_map(|job| jobs::failed(job, facts.now_ms)));
     }

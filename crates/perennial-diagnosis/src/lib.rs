@@ -4,6 +4,7 @@
 //! [`health()`] is the same for the cluster as a whole. [`Autoscaler`] derives a parallelism from the same metrics.
 
 mod autoscaler;
+mod bad_records;
 mod bottleneck;
 mod event_time;
 mod health;
@@ -22,6 +23,7 @@ use perennial_types::{
     JobStatus, VertexCheckpoint, WaitCause,
 };
 
+use self::bad_records::OperatorDrops;
 use self::tasks::{Task, Vertex};
 
 pub use self::autoscaler::{Autoscaler, AutoscalerSettings, Observation, ScalingRequest, undoes_scale_up};
@@ -81,17 +83,20 @@ impl Symptoms<'_> {
         if is_measured {
             causes.extend(tasks::server(&vertices));
         }
+        let (drops, is_sql) = (OperatorDrops::all(&vertices), sql::is_sql(self.graph));
+        let late = bad_records::late(&drops, is_sql, self.now_ms);
+        causes.extend(bad_records::causes(&drops, is_sql));
         if has_rates {
             causes.extend(tasks::no_input(&vertices));
-            causes.extend(event_time::causes(&vertices, self.now_ms));
+            causes.extend(event_time::causes(&vertices, late, self.now_ms));
             causes.extend(slow::slowest(self.graph, &vertices, &self.short_id()));
             causes.extend(no_output::cause(&vertices));
             causes.extend(self.unseen_output(&vertices));
         } else {
             // Dropped records are missing from the results, also of a job that has ended.
-            causes.extend(event_time::late(&vertices));
+            causes.extend(late);
         }
-        if sql::is_sql(self.graph) {
+        if is_sql {
             for cause in &mut causes {
                 if let Some(next_step) = sql::next_step(cause, &self.short_id()) {
                     cause.next_step = next_step;

@@ -24,8 +24,8 @@ fn of(vertex: &Vertex<'_>, operator: &OperatorInfo) -> Option<Cause> {
     if records < RECORDS_MIN || age_ms < AGE_MIN_MS || subtasks().any(|one| one.records_out > 0) {
         return None;
     }
-    // The rules for event time explain these.
-    if subtasks().any(|one| own(one, NEXT_EVENT_TIMER) != 0.0 || one.late_records_dropped > 0) {
+    // The rules for event time and for bad records explain these.
+    if subtasks().any(|one| own(one, NEXT_EVENT_TIMER) != 0.0 || one.bad_records().dropped() > 0) {
         return None;
     }
     // Only an operator with state has timers. Jobs built with older releases do not report theirs, nor always their state.

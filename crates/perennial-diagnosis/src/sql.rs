@@ -13,9 +13,6 @@ pub(super) fn is_sql(graph: &JobGraph) -> bool {
 pub(super) fn next_step(cause: &Cause, job: &str) -> Option<String> {
     let rescale = format!("`perennial rescale {job} -p N` gives the operator more subtasks.");
     let advice = match cause.kind.as_str() {
-        "late-records" => {
-            "Increase the delay in the table's WATERMARK clause, such as `WATERMARK FOR ts AS ts - INTERVAL '1' MINUTE`."
-        }
         "time-unit" => {
             "Check how the WATERMARK column is computed: `TO_TIMESTAMP_LTZ(n, 0)` takes seconds, `TO_TIMESTAMP_LTZ(n, 3)` milliseconds."
         }

@@ -5,6 +5,7 @@ use perennial_types::layout::TRANSACTIONS;
 use perennial_types::metrics::{CURRENT_CALL_TIME, OperatorMetrics, TaskMetrics};
 use perennial_types::{JobGraph, JobVertex, OperatorInfo};
 
+use super::bad_records::recent;
 use super::{Cause, new_cause, quoted, span};
 
 /// Milliseconds that a task has to be measured for before its rates say anything.
@@ -94,6 +95,11 @@ impl<'a> Vertex<'a> {
         quoted(&self.about.name)
     }
 
+    /// Whether it reads from outside. The reader of a monitored directory has an input too: the files that it is to read.
+    pub(super) fn is_source(&self) -> bool {
+        self.inputs.is_empty() || self.about.name.starts_with("Source: ")
+    }
+
     pub(super) fn busiest(&self) -> Option<&Task<'a>> {
         self.tasks.iter().max_by(|one, other| one.busy().total_cmp(&other.busy()))
     }
@@ -169,7 +175,13 @@ pub(super) fn no_input(vertices: &[Vertex<'_>]) -> Option<Cause> {
     if !tasks.all(Task::is_quiet) {
         return None;
     }
-    let source = vertices.iter().find(|vertex| vertex.inputs.is_empty() && !vertex.tasks.is_empty())?;
+    let mut sources = vertices.iter().filter(|vertex| vertex.inputs.is_empty() && !vertex.tasks.is_empty());
+    // Records that a source cannot read do not count as its input.
+    let skips = |task: &Task<'_>| task.metrics().operators.first().is_some_and(|head| recent(task, head).0 > 0.0);
+    if sources.clone().flat_map(|source| &source.tasks).any(skips) {
+        return None;
+    }
+    let source = sources.next()?;
     let read: u64 = source.tasks.iter().map(|task| task.metrics().total.records_in).sum();
     let ms = source.tasks.iter().map(|task| if read == 0 { task.age_ms() } else { task.metrics().recent_ms });
     let time = span(ms.max().unwrap_or_default());

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use perennial_types::layout::{StateLayout, TRANSACTIONS};
 use perennial_types::metrics::{
-    CURRENT_CALL_TIME, LOOKUP_WAIT_TIME, MetricKind, NEXT_EVENT_TIMER, NEXT_PROCESSING_TIMER, NO_WATERMARK,
-    OperatorMetrics, SILENT_SPLITS, SINK_WAIT_TIME, SLOT_BLOCKED_TIME, SLOT_BUSY_TIME, UserMetric, WORK_TIME,
+    CURRENT_CALL_TIME, FUTURE_TIMESTAMPS, INVALID_FIELDS, LATE_UPDATES, LOOKUP_WAIT_TIME, MetricKind, NEXT_EVENT_TIMER,
+    NEXT_PROCESSING_TIMER, NO_WATERMARK, OperatorMetrics, REJECTED_ROWS, SEND_ERRORS, SILENT_SPLITS, SINK_WAIT_TIME,
+    SLOT_BLOCKED_TIME, SLOT_BUSY_TIME, UserMetric, WORK_TIME,
 };
 use perennial_types::{
     CheckpointId, CheckpointStats, ExecutionAttemptId, ExecutionState, FailedTask, JobEdge, JobException, JobId,
@@ -123,7 +124,7 @@ impl Job {
     }
 
     /// Changes the operator of a task.
-    fn operator(&mut self, at: usize, change: impl Fn(&mut OperatorMetrics)) {
+    pub(crate) fn operator(&mut self, at: usize, change: impl Fn(&mut OperatorMetrics)) {
         let mut operators = self.task(at).operators.to_vec();
         operators.iter_mut().for_each(change);
         self.task(at).operators = operators.into();
@@ -135,7 +136,7 @@ impl Job {
     }
 
     /// Adds gauges to both subtasks of the window.
-    fn gauges(&mut self, gauges: &[(&str, f64)]) {
+    pub(crate) fn gauges(&mut self, gauges: &[(&str, f64)]) {
         for (at, (name, value)) in gauges.iter().flat_map(|gauge| [(2, gauge), (3, gauge)]) {
             let gauge = UserMetric { name: (*name).to_owned(), kind: MetricKind::Gauge, bits: value.to_bits() };
             self.operator(at, |operator| operator.own.push(gauge.clone()));
@@ -218,7 +219,40 @@ impl Job {
 /// What is odd, the change that makes it so, the kind of the first cause, and its sentence.
 type Case = (&'static str, fn(&mut Job), &'static str, &'static str);
 
-const CASES: [Case; 36] = [
+const CASES: [Case; 41] = [
+    (
+        "no record can be read",
+        |job| {
+            (0..4).for_each(|at| job.rests(at));
+            job.operator(0, |operator| (operator.records_in, operator.records_in_errors) = (0, 700));
+        },
+        "unreadable-records",
+        "`Source: orders` could not read 700 records.",
+    ),
+    (
+        "a row is rejected",
+        |job| job.own(2, REJECTED_ROWS, 1.0),
+        "rejected-records",
+        "The job has written 1 record to its rejects table.",
+    ),
+    (
+        "a sink skips records",
+        |job| job.gauges(&[(SEND_ERRORS, 2.0)]),
+        "unwritable-records",
+        "`Count` has skipped 4 records that its server refused.",
+    ),
+    (
+        "timestamps are beyond the limit",
+        |job| job.own(1, FUTURE_TIMESTAMPS, 3.0),
+        "future-timestamps",
+        "`Source: orders` has seen 3 records too far in the future to advance the watermark.",
+    ),
+    (
+        "fields are read as null",
+        |job| job.own(1, INVALID_FIELDS, 3.0),
+        "invalid-fields",
+        "`ignore-parse-errors` has read invalid fields as null: 3 so far.",
+    ),
     (
         "a sink is slow",
         |job| job.is_slow(&[(SINK_WAIT_TIME, 970.0)]),
@@ -646,5 +680,36 @@ fn advice_for_a_sql_job_does_not_name_the_rust_api() {
             );
         }
         assert!(kind != "late-records" || job.explain().causes[0].next_step.contains("WATERMARK"), "{name}");
+    }
+}
+
+#[test]
+fn a_source_that_skips_all_its_records_does_not_lack_input() {
+    let mut job = Job::new();
+    (0..4).for_each(|at| job.rests(at));
+    let lacks_input = |job: &Job| job.explain().causes.iter().any(|cause| cause.kind == "no-input");
+    assert!(lacks_input(&job));
+    job.operator(0, |operator| operator.records_in_errors = 700);
+    assert!(!lacks_input(&job));
+}
+
+#[test]
+fn a_longer_delay_is_advised_only_where_it_can_help() {
+    let hours = |hours: i64| NOW + hours * 3_600_000;
+    for (late, updates, watermark, advice) in [
+        (50, 0.0, NOW, "increase the delay"),
+        // All timestamps have the wrong time zone.
+        (50, 0.0, hours(8), "increase the delay"),
+        (4_999, 0.0, hours(8), "A timestamp in the future has moved the watermark to 2026-12-23 18:00:00"),
+        (50, 40.0, NOW, "updates or deletions"),
+    ] {
+        let mut job = Job::new();
+        job.graph.config.insert("pipeline.sql.script".to_owned(), "INSERT …".to_owned());
+        job.windows_are_at(watermark);
+        job.gauges(&[(LATE_UPDATES, updates)]);
+        [2, 3].into_iter().for_each(|at| job.operator(at, |operator| operator.late_records_dropped = late));
+        let causes = job.explain().causes;
+        let Cause { next_step, .. } = causes.iter().find(|cause| cause.kind == "late-records").unwrap();
+        assert!(next_step.contains(advice) && next_step.contains("delay") == advice.contains("delay"), "{next_step}");
     }
 }

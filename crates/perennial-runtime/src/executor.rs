@@ -9,6 +9,7 @@ mod busy_time;
 mod checkpoints;
 mod control;
 mod deploy;
+mod drops;
 mod executions;
 mod leaderless;
 mod output;

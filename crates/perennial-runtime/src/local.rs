@@ -23,7 +23,7 @@ use std::time::Duration;
 use perennial_coordination::restart_strategy::{Backoff, Policy};
 use perennial_types::config::{SetError, options};
 use perennial_types::layout::OlderPlan;
-use perennial_types::{Configuration, ExecutionState, TaskCounts};
+use perennial_types::{BadRecordCounts, Configuration, ExecutionState, TaskCounts};
 
 use crate::slot::TaskEvent;
 use crate::upload::{Taken, Uploaded};
@@ -127,6 +127,8 @@ pub struct LocalOutcome {
     pub duration: Duration,
     /// What each subtask did, in the order of the vertices.
     pub tasks: Vec<LocalTask>,
+    /// Of all attempts of its tasks.
+    pub bad_records: BadRecordCounts,
 }
 
 /// What a subtask did, since it was started last.
@@ -144,6 +146,9 @@ pub enum LocalError {
     /// An option of the job is wrong.
     #[error("the job's options are invalid")]
     Config(#[source] SetError),
+    /// It has no savepoint, and its query is valid only with one of an older release.
+    #[error(transparent)]
+    Query(perennial_coordination::checkpoint::CannotRestore),
     /// It was to start from a savepoint or checkpoint.
     #[error("the job cannot be restored from the configured savepoint or checkpoint (execution.state-recovery.path)")]
     Restore(#[source] CannotRestore),
@@ -168,7 +173,7 @@ impl LocalError {
         match self {
             Self::Restore(CannotRestore::Fit(perennial_coordination::checkpoint::CannotRestore::OlderPlan {
                 plan,
-            })) => Some(*plan),
+            })) => Some(plan.clone()),
             _ => None,
         }
     }

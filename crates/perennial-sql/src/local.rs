@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use perennial::testing::TestJob;
-use perennial::{JobError, Sink, StreamExecutionEnvironment, UserError};
+use perennial::{BadRecordCounts, JobError, JobResult, Sink, StreamExecutionEnvironment, UserError};
 use perennial_sql_expr::{Field, Row, Zone};
 use perennial_sql_planner::physical::Plan;
 use perennial_sql_planner::{Action, Job, Session, SqlError};
@@ -62,29 +62,41 @@ pub fn run_local(
     job: &Job,
     mut options: BTreeMap<String, String>,
     receive: &mut dyn FnMut(Vec<Row>) -> bool,
-) -> Result<(), SqlError> {
+) -> Result<BadRecordCounts, SqlError> {
     options.extend(job.options.clone());
     options.entry(CHECKPOINTING_INTERVAL.key.to_owned()).or_insert_with(|| CHECKPOINT_INTERVAL.to_owned());
     if job.result_columns().is_some() {
         remove_recovery_options(&mut options);
     }
-    let mut plan = job.plan.clone();
-    let mut ended = run_plan(job, &plan, &options, receive)?;
-    let needs = |ended: &Result<(), JobError>, plan| match ended {
-        Err(JobError::Run(error)) => error.older_plan() == Some(plan),
-        _ => false,
-    };
-    if needs(&ended, OlderPlan::TruncatedTimes) {
-        let mut session = Session::truncating_parsed_times();
-        session.accept_misspellings();
-        let planned = only_insert(&mut session, &job.name, &job.script);
-        plan = planned.map_err(|error| SqlError::new(job.span, error.message))?.plan;
-        ended = run_plan(job, &plan, &options, receive)?;
+    let mut ended = run_plan(job, &job.plan, &options, receive)?;
+    let mut older = Vec::new();
+    while let Err(JobError::Run(error)) = &ended
+        && let Some(needed) = error.older_plan().filter(|needed| !older.contains(needed))
+    {
+        older.push(needed);
+        ended = run_plan(job, &plan_for_state(job, &older)?, &options, receive)?;
     }
-    if needs(&ended, OlderPlan::FirstPlanner) {
-        ended = run_plan(job, &plan.of_first_version(), &options, receive)?;
+    ended.map(|result| result.bad_records).map_err(|error| SqlError::new(job.span, error_chain(&error)))
+}
+
+/// Plans an `INSERT` again, as its savepoint requires.
+fn plan_for_state(job: &Job, older: &[OlderPlan]) -> Result<Plan, SqlError> {
+    let truncates_times = older.contains(&OlderPlan::TruncatedTimes);
+    let mut session = if truncates_times { Session::truncating_parsed_times() } else { Session::new() };
+    session.accept_misspellings();
+    session.defer_refusals();
+    let is_first_version = older.contains(&OlderPlan::FirstPlanner);
+    if is_first_version || older.contains(&OlderPlan::SecondPlanner) {
+        session.use_second_version();
     }
-    ended.map_err(|error| SqlError::new(job.span, error_chain(&error)))
+    let planned = only_insert(&mut session, &job.name, &job.script);
+    let mut plan = planned.map_err(|error| SqlError::new(job.span, error.message))?.plan;
+    for needed in older {
+        if let OlderPlan::TimeZone(name) = needed {
+            Zone::parse(name).into_iter().for_each(|zone| plan.settings.take_zone_of_state(zone));
+        }
+    }
+    Ok(if is_first_version { plan.of_first_version() } else { plan })
 }
 
 /// Builds the job of a plan, and returns how it has ended.
@@ -93,7 +105,7 @@ fn run_plan(
     plan: &Plan,
     options: &BTreeMap<String, String>,
     receive: &mut dyn FnMut(Vec<Row>) -> bool,
-) -> Result<Result<(), JobError>, SqlError> {
+) -> Result<Result<JobResult, JobError>, SqlError> {
     let env = environment(options);
     let (sender, batches) = sync_channel(QUEUED_BATCHES);
     if let Some(rows) = graph::build(env.set_job_name(&job.name), plan, None)? {
@@ -109,7 +121,7 @@ fn forward_rows(
     running: TestJob,
     batches: Receiver<Vec<Row>>,
     receive: &mut dyn FnMut(Vec<Row>) -> bool,
-) -> Result<(), JobError> {
+) -> Result<JobResult, JobError> {
     let is_query = job.result_columns().is_some();
     let mut missing = plan.result_limit();
     while !running.has_ended() {
@@ -119,11 +131,11 @@ fn forward_rows(
             // Releases a sink that waits for the queue.
             drop(batches);
             // Stopping commits what the sinks have written.
-            return if is_query { running.cancel().map(drop) } else { running.stop().map(drop) };
+            return if is_query { running.cancel() } else { running.stop_with_result().map(|(_, result)| result) };
         }
     }
     batches.try_iter().all(receive);
-    running.wait().map(drop)
+    running.wait()
 }
 
 /// All changes of one `SELECT`.

@@ -52,6 +52,7 @@ pub mod terminal;
 mod text;
 mod units;
 mod upload;
+mod warning;
 
 pub use address::{first_page, with_port};
 pub use attached::{AttachedFile, attach_files, attached_files};
@@ -84,7 +85,9 @@ pub use lock::lock;
 pub use manifest::{
     ARTIFACT_PROTOCOL, ArtifactManifest, MANIFEST_MAGIC, OLDEST_JOB, OLDEST_PEER, PlanRequest, ProtocolRange,
 };
-pub use metrics::{MetricValue, NamedMetrics, OperatorMetrics, ProcessMetrics, TaskCounts, TaskMetrics};
+pub use metrics::{
+    BadRecordCounts, MetricValue, NamedMetrics, OperatorMetrics, ProcessMetrics, TaskCounts, TaskMetrics,
+};
 #[cfg(feature = "serde")]
 pub use record::Serde;
 pub use record::{DecodeError, Key, Record};
@@ -100,3 +103,4 @@ pub use take_over::{ElectionCause, TakeOver};
 pub use text::{CsvField, TextRecord, spelling};
 pub use units::{ByteSize, ParseUnitError, format_duration, parse_duration};
 pub use upload::Upload;
+pub use warning::{Warning, WarningKind};

@@ -3,6 +3,7 @@
 //! An executor samples its tasks once a second, and the newest sample takes the place of the one before wherever it comes to: at
 //! the TaskManager, which offers it to Prometheus, and at the leader, which offers it to REST. Metrics are never recorded.
 
+mod bad_records;
 mod process;
 
 use std::fmt;
@@ -12,6 +13,7 @@ use serde::Serialize;
 
 use crate::{CheckpointId, OperatorId};
 
+pub use bad_records::BadRecordCounts;
 pub use process::ProcessMetrics;
 
 /// Before any watermark, as in Flink.
@@ -22,6 +24,30 @@ pub const NEXT_EVENT_TIMER: &str = "nextEventTimer";
 
 /// Metric of an operator that makes watermarks: splits of its source that have given no record for a while, and for which event time waits.
 pub const SILENT_SPLITS: &str = "silentSplits";
+
+/// Metric of an operator that makes watermarks: records whose time is too far ahead of the clock to advance the watermark.
+pub const FUTURE_TIMESTAMPS: &str = "numFutureTimestamps";
+
+/// Metric of a SQL window: the part of its late rows that are updates or deletions.
+pub const LATE_UPDATES: &str = "numLateUpdatesDropped";
+
+/// Metric of a sink: records that it skipped because its server refused them. Flink's name.
+pub const SEND_ERRORS: &str = "numRecordsSendErrors";
+
+/// Metric of a SQL table with `ignore-parse-errors`: fields that were read as null.
+pub const INVALID_FIELDS: &str = "numInvalidFields";
+
+/// Metric of a SQL job's rejects table: its rows, without the late ones.
+pub const REJECTED_ROWS: &str = "numRejectedRows";
+
+/// The time that [`RECENT_RECORDS_DROPPED`] and [`RECENT_RECORDS_IN`] cover.
+pub const DROP_WINDOW_MS: u64 = 300_000;
+
+/// Metric of an operator that has [dropped](BadRecordCounts::dropped) records: those of the last [`DROP_WINDOW_MS`].
+pub const RECENT_RECORDS_DROPPED: &str = "recentRecordsDropped";
+
+/// Metric of the same operators: their input in that time, including the records that a source could not read.
+pub const RECENT_RECORDS_IN: &str = "recentRecordsIn";
 
 /// Metric of a source: records that are available and not emitted yet. Flink's name.
 pub const PENDING_RECORDS: &str = "pendingRecords";

@@ -71,7 +71,7 @@ pub use perennial_runtime::{Lease, LeaseError, WriteMode};
 #[cfg(feature = "serde")]
 pub use perennial_types::Serde;
 pub use perennial_types::layout::{Shape, Types};
-pub use perennial_types::{CheckpointId, DecodeError, JobOrigin, Key, PreparedOutput, Record};
+pub use perennial_types::{BadRecordCounts, CheckpointId, DecodeError, JobOrigin, Key, PreparedOutput, Record};
 pub use registry::JobRegistry;
 pub use roles::local::JobResult;
 pub use sink::Collected;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use perennial_sql::run_local;
 use perennial_sql_planner::{Job, Span, SqlError};
+use perennial_types::BadRecordCounts;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -17,10 +18,19 @@ fn failure(ended: Result<Result<(), SqlError>, tokio::task::JoinError>) -> Optio
     ended.unwrap_or_else(|panic| Err(SqlError::new(Span::default(), format!("an INSERT crashed: {panic}")))).err()
 }
 
+/// The last line of a local statement, unless all its records were good.
+pub(super) fn report_bad_records(job: &Job, counts: BadRecordCounts) {
+    if !counts.is_empty() {
+        eprintln!("job `{}`: {counts}", job.name);
+    }
+}
+
 impl LocalInserts {
     pub(super) fn start(&mut self, job: Job, options: BTreeMap<String, String>) {
         let stop = self.stop.clone();
-        self.running.spawn_blocking(move || run_local(&job, options, &mut |_| !stop.is_cancelled()));
+        self.running.spawn_blocking(move || {
+            run_local(&job, options, &mut |_| !stop.is_cancelled()).map(|counts| report_bad_records(&job, counts))
+        });
     }
 
     /// Waits until one of them fails. Returns `None` if all have ended without an error. Cancel-safe.

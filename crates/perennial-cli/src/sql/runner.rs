@@ -12,11 +12,11 @@ use perennial_sql::print::{Printer, Style, print_strings};
 use perennial_sql::{Error, execute, is_bounded, run_local};
 use perennial_sql_planner::session::options::{DML_SYNC, RESULT_MODE};
 use perennial_sql_planner::{Action, Job, Session, SqlError};
-use perennial_types::Configuration;
+use perennial_types::{Configuration, Warning};
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::{self, Cluster};
-use super::local::LocalInserts;
+use super::local::{LocalInserts, report_bad_records};
 use super::statement::{PlannedStatement, TEXT_COLUMN, restore_of};
 use super::{warnings, with_options};
 
@@ -115,7 +115,7 @@ impl<'a> Runner<'a> {
     async fn perform(&mut self, action: Action) -> Result<Flow, Failure> {
         let is_local = self.arguments.local;
         if is_local && matches!(action, Action::Insert(_)) {
-            warnings::of(&action, &self.session, self.config).iter().for_each(|line| eprintln!("{line}"));
+            warnings::of(&action, &self.session, self.config).iter().for_each(Warning::print);
         }
         let waits = self.arguments.wait || self.session.options().is(DML_SYNC, "true");
         match action {
@@ -202,7 +202,7 @@ impl<'a> Runner<'a> {
             if !printer.is_empty() || columns.is_some() && ended.is_ok() {
                 printed = printed.and_then(|()| printer.finish());
             }
-            ended.map(|()| printed)
+            ended.map(|counts| report_bad_records(&job, counts)).map(|()| printed)
         });
         tokio::select! {
             ended = &mut running => after_printing(ended.context("the query crashed")?.map_err(|error| self.failure(&error))?),

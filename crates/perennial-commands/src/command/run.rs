@@ -20,8 +20,8 @@ use tokio::time::{Instant, sleep};
 use tokio_stream::StreamExt;
 
 use super::jars::Jars;
-use super::kept;
 use super::signals::StopSignals;
+use super::{bad_records, kept};
 use crate::args::{Format, Global, JobChoice, Restore, Run};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
@@ -51,13 +51,14 @@ pub(crate) async fn run(run: Run, global: &Global, config: &Configuration) -> Re
         output::show(format, [job], &outcome(job, ended.as_ref().ok().and_then(Option::as_ref)), String::new)?;
     }
     let Some(summary) = ended? else { return Ok(Exit::Interrupted) };
-    require_finished(&summary)?;
-    if format.is_for_people() {
+    let finished = require_finished(&summary);
+    if finished.is_ok() && format.is_for_people() {
         output::line("Program execution finished")?;
         output::line(format_args!("Job with JobID {job} has finished."))?;
         output::line(format_args!("Job Runtime: {} ms", runtime_ms(&summary)))?;
     }
-    Ok(Exit::Done)
+    bad_records::report(&client, job).await;
+    finished.map(|()| Exit::Done)
 }
 
 /// The result of an attached `run`. `end` is `None` if the command has stopped waiting.
@@ -104,10 +105,15 @@ pub(super) async fn with_older_plan(
     request: PlanRequest,
     config: &Configuration,
 ) -> Result<Prepared, Failure> {
-    eprintln!(
-        "note: the job keeps its earlier execution plan, so that its state can be restored; the newer, optimized plan \
-         is used only when the job starts without state"
-    );
+    match request.args.as_slice() {
+        [.., flag, zone] if flag == "--time-zone" => {
+            eprintln!("note: the job keeps the time zone of its state, {zone}")
+        }
+        _ => eprintln!(
+            "note: the job keeps its earlier execution plan, so that its state can be restored; the current plan \
+             is used only when the job starts without state"
+        ),
+    }
     let limit = config.get(&options::JOBMANAGER_PLAN_TIMEOUT);
     Ok(Prepared::new(prepared.artifact.path(), request, limit).await?)
 }

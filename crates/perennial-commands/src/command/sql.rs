@@ -7,7 +7,7 @@ use anyhow::Context;
 use perennial_client::{Client, DispatcherGateway, Prepared};
 use perennial_types::config::options;
 use perennial_types::frozen_text::is_parallelism_warning;
-use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings};
+use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings, Warning, WarningKind};
 
 pub use super::cancel::await_final_commit;
 pub use super::deployment::delete::{jobs_of, slots_of_failure, uncommitted_output};
@@ -25,14 +25,14 @@ pub fn job_options(global: &Global, config: &Configuration) -> BTreeMap<String, 
     run::job_options(&global.options, config)
 }
 
-/// The lines for the warnings of a plan whose sources have at most this parallelism, for a job with these options.
+/// The warnings that apply to a plan whose sources have at most this parallelism, for a job with these options.
 ///
 /// The planner cannot leave out those about parallel sources: warnings are part of the job graph, and a deployment whose
 /// operators change is upgraded instead of rescaled.
-pub fn warning_lines(warnings: &[String], parallelism: u32, config: &Configuration) -> Vec<String> {
+pub fn applicable_warnings(mut warnings: Vec<Warning>, parallelism: u32, config: &Configuration) -> Vec<Warning> {
     let is_parallel = parallelism > 1 || config.get(&options::AUTOSCALER_ENABLED);
-    let applicable = warnings.iter().filter(|warning| is_parallel || !is_parallelism_warning(warning));
-    applicable.map(|warning| format!("warning: {warning}")).collect()
+    warnings.retain(|warning| is_parallel || !is_parallelism_warning(warning.text()));
+    warnings
 }
 
 pub(super) fn executable() -> anyhow::Result<PathBuf> {
@@ -59,12 +59,14 @@ pub async fn submit(
     let accepted = restore.as_ref().filter(|restore| restore.allow_non_restored);
     if let Some(RestoreSettings { path, .. }) = accepted {
         // The cluster may be able to read a savepoint that this machine cannot.
-        let listed = savepoint::warn_of_differences(path, prepared, global, config).await;
+        let listed = savepoint::list_differences(path, prepared, global, config).await;
         listed.unwrap_or_else(|_| {
-            eprintln!(
-                "warning: {path} cannot be read on this machine, so changes to the query since that savepoint cannot \
+            WarningKind::Unavailable
+                .warning(format!(
+                    "{path} cannot be read on this machine, so changes to the query since that savepoint cannot \
                  be listed"
-            )
+                ))
+                .print()
         });
     }
     run::submit_with_savepoint(client, prepared, restore, config).await
@@ -93,8 +95,9 @@ pub async fn check_savepoint(
 
 /// Waits until a job has finished.
 pub async fn wait(client: &Client, job: JobId) -> Result<Exit, Failure> {
-    let ended = run::wait_until_ended(client, job, false).await?;
-    ended.map_or(Ok(Exit::Interrupted), |summary| run::require_finished(&summary).map(|()| Exit::Done))
+    let Some(summary) = run::wait_until_ended(client, job, false).await? else { return Ok(Exit::Interrupted) };
+    super::bad_records::report(client, job).await;
+    run::require_finished(&summary).map(|()| Exit::Done)
 }
 
 /// Cancels the job with this name, id or id prefix.

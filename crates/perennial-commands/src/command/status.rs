@@ -1,12 +1,15 @@
 //! `perennial status`: the health of the cluster, and what it consists of.
 
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use perennial_client::query::{ClusterHealth, Reason, ReasonKind, StoredFiles, Verdict};
+use perennial_client::query::{ClusterHealth, JobActivity, Reason, ReasonKind, StoredFiles, Verdict};
 use perennial_client::rest::Member;
 use perennial_client::{Ask, Client, ClusterStatus, JobSummary, StateAge, TaskManagerSummary, Unavailable, query};
-use perennial_types::{ByteSize, Configuration, JobManagerId, JobStatus, format_duration};
+use perennial_types::{
+    BadRecordCounts, ByteSize, Configuration, JobId, JobManagerId, JobStatus, WarningKind, format_duration,
+};
 use serde_json::json;
 
 use super::signals::StopSignals;
@@ -64,12 +67,13 @@ async fn watch(client: &Client, stale: bool, format: Format) -> Result<Exit, Fai
     }
 }
 
-/// Whether the verdict is the accepted one or better. Failing backups and deployments do not count: scripts wait in order to deploy a
-/// job, perhaps the corrected one, or to restart the next process.
+/// Whether the verdict is the accepted one or better. Failing backups and deployments, and dropped records, do not count: scripts wait
+/// in order to deploy a job, perhaps the corrected one, or to restart the next process.
 fn is_ready(reasons: &[Reason], accepted: Verdict) -> bool {
-    reasons
-        .iter()
-        .all(|reason| matches!(reason.kind, ReasonKind::Backup | ReasonKind::Deployment) || reason.verdict <= accepted)
+    reasons.iter().all(|reason| {
+        matches!(reason.kind, ReasonKind::Backup | ReasonKind::Deployment | ReasonKind::DroppedRecords)
+            || reason.verdict <= accepted
+    })
 }
 
 /// Waits until the cluster [is ready](is_ready).
@@ -84,7 +88,7 @@ async fn wait(client: &Client, stale: bool, accepted: Verdict, limit: Duration) 
             Ok(Ok(seen)) => (last, refusal) = (seen.summary() + &verdict::details(&seen.health), None),
             Ok(Err(error @ Unavailable::Denied { .. })) => {
                 if refusal.is_none() {
-                    eprintln!("warning: {error}; still waiting");
+                    WarningKind::Unavailable.warning(format!("{error}; still waiting")).print();
                 }
                 refusal = Some(error);
             }
@@ -110,6 +114,7 @@ struct Seen {
     taskmanagers: Vec<TaskManagerSummary>,
     versions: Versions,
     jobs: Vec<JobSummary>,
+    activity: BTreeMap<JobId, JobActivity>,
     /// The files of checkpoints that the JobManagers keep.
     stored: Option<StoredFiles>,
     /// How old the jobs may be, if that was accepted.
@@ -129,21 +134,23 @@ impl Seen {
             true => verdict::assess_now(client, &cluster, &answers).await?,
             false => verdict::assess(client, &cluster, &answers).await?,
         };
-        let (taskmanagers, versions, jobs) = (Vec::new(), Versions::default(), Vec::new());
-        let mut seen = Self { cluster, missing, health, taskmanagers, versions, jobs, stored: None, age: None };
+        let (taskmanagers, versions, jobs, activity) = (Vec::new(), Versions::default(), Vec::new(), BTreeMap::new());
+        let mut seen =
+            Self { cluster, missing, health, taskmanagers, versions, jobs, activity, stored: None, age: None };
         if stale {
             let jobs = client.ask(query::AppliedJobs).await?;
             (seen.jobs, seen.age) = (jobs.value, Some(jobs.age));
         } else if seen.health.leader.is_some() {
             // Without a leader these would only be waited for.
-            let (taskmanagers, jobs, stored, versions) = tokio::join!(
+            let (taskmanagers, jobs, activity, stored, versions) = tokio::join!(
                 client.ask(query::TaskManagers),
                 client.ask(query::Jobs),
+                client.ask(query::Activity),
                 client.ask(query::Stored),
                 Versions::ask(client)
             );
             (seen.taskmanagers, seen.jobs, seen.stored) = (taskmanagers?, jobs?, stored.ok().flatten());
-            seen.versions = versions;
+            (seen.versions, seen.activity) = (versions, activity?);
         }
         Ok(seen)
     }
@@ -156,6 +163,12 @@ impl Seen {
         } else {
             format!("{summary}; endpoints not reached: {}", self.missing.join(", "))
         }
+    }
+
+    /// The running jobs that have had bad records since their tasks last started.
+    fn bad_records(&self) -> impl Iterator<Item = (&JobSummary, BadRecordCounts)> {
+        let counts = self.jobs.iter().filter_map(|job| Some((job, self.activity.get(&job.job)?.bad_records)));
+        counts.filter(|(_, counts)| !counts.is_empty())
     }
 
     fn render(&self, format: Format) -> Result<String, Failure> {
@@ -177,6 +190,8 @@ fn answer(seen: &Seen) -> serde_json::Value {
             "stale-commands-rejected": taskmanager.stale_commands,
         })
     });
+    let bad_records =
+        seen.bad_records().map(|(job, counts)| json!({ "job": job.job, "name": job.name, "counts": counts }));
     let mut answer = json!({
         "healthy": health.verdict() == Verdict::Healthy,
         "verdict": seen.summary(),
@@ -192,7 +207,8 @@ fn answer(seen: &Seen) -> serde_json::Value {
         "not-reached": missing,
         "members": Member::all(cluster),
         "taskmanagers": taskmanagers.collect::<Vec<_>>(),
-        "jobs": counts(jobs).into_iter().collect::<std::collections::BTreeMap<_, _>>(),
+        "jobs": counts(jobs).into_iter().collect::<BTreeMap<_, _>>(),
+        "bad-records": bad_records.collect::<Vec<_>>(),
     });
     if let (Some(stored), Some(fields)) = (&seen.stored, answer.as_object_mut()) {
         fields.insert("stored-files".to_owned(), json!(stored));
@@ -281,6 +297,9 @@ fn tables(seen: &Seen) -> String {
     if !counts.is_empty() {
         parts.push(format!("\njobs: {}", counts.join(", ")));
     }
+    for (job, counts) in seen.bad_records() {
+        parts.push(format!("  job {}, since its tasks last started: {counts}", job.name));
+    }
     parts.join("\n")
 }
 
@@ -300,11 +319,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failing_backups_and_deployments_alone_do_not_block_a_wait() {
-        let reasons = [ReasonKind::Backup, ReasonKind::Deployment, ReasonKind::FilesUnderReplicated]
-            .map(|kind| Reason::new(kind, "", "fails"));
+    fn failing_backups_deployments_and_dropped_records_alone_do_not_block_a_wait() {
+        let reasons =
+            [ReasonKind::Backup, ReasonKind::Deployment, ReasonKind::DroppedRecords, ReasonKind::FilesUnderReplicated]
+                .map(|kind| Reason::new(kind, "", "fails"));
         assert!(reasons.iter().all(|reason| reason.verdict == Verdict::Degraded));
-        assert!(is_ready(&reasons[..2], Verdict::Healthy));
+        assert!(is_ready(&reasons[..3], Verdict::Healthy));
         assert!(!is_ready(&reasons, Verdict::Healthy));
         assert!(is_ready(&reasons, Verdict::Degraded));
     }

@@ -2,6 +2,7 @@
 
 use perennial_rpc::dispatcher::query::{Reason, ReasonKind};
 use perennial_rpc::dispatcher::{ExecutionSummary, JobSummary};
+use perennial_types::metrics::DROP_WINDOW_MS;
 use perennial_types::sql_result::SINK_UID;
 use perennial_types::{
     CheckpointCause, CheckpointProgress, CheckpointStats, ExceptionKind, ExecutionState, JobException, JobStatus,
@@ -9,6 +10,7 @@ use perennial_types::{
 };
 
 use super::barrier::Holder;
+use crate::bad_records::OperatorDrops;
 use crate::tasks::{self, Vertex};
 use crate::{
     CHECKPOINTS_FAILED, RECENT_MS, RESUME_WITH_NEW_ARTIFACT, SLOW_CHECKPOINT_MS, Symptoms, describe_wait, first_line,
@@ -64,6 +66,26 @@ pub(super) fn unprotected(job: &Symptoms<'_>) -> Option<Reason> {
         reason.job = Some(job.summary.job);
         reason.detail(detail).next_step("Set `execution.checkpointing.interval`.")
     })
+}
+
+/// A job with an operator that drops a large share of its recent input.
+pub(super) fn dropping(job: &Symptoms<'_>) -> Option<Reason> {
+    // The rows of a `SELECT` go to a client, whose experiment is no fault of the cluster.
+    if job.graph.vertices.iter().flat_map(|vertex| &vertex.operators).any(|operator| operator.uid == SINK_UID) {
+        return None;
+    }
+    let operators = OperatorDrops::all(&Vertex::all(job.graph, job.executions));
+    let worst = operators.iter().filter(|one| one.drops_much());
+    let worst = worst.max_by(|one, other| one.recent_share().total_cmp(&other.recent_share()))?;
+    // A source that passes unreadable records on as errors counts them twice as input.
+    let detail = format!(
+        "at least {:.0} % in the last {}, at {}; since its tasks started: {}",
+        (worst.recent_share() * 100.0).floor(),
+        span(DROP_WINDOW_MS),
+        worst.name,
+        worst.counts
+    );
+    Some(reason(ReasonKind::DroppedRecords, job.summary, "drops much of its input", "job explain").detail(detail))
 }
 
 /// Why a job makes no progress. Only the first reason counts: a job that is down completes no checkpoints either.

@@ -3,7 +3,9 @@
 use perennial_rpc::dispatcher::MemberSummary;
 use perennial_rpc::dispatcher::query::{StoredAt, Verdict};
 use perennial_types::layout::{StateLayout, kept};
-use perennial_types::metrics::CURRENT_CALL_TIME;
+use perennial_types::metrics::{
+    CURRENT_CALL_TIME, FUTURE_TIMESTAMPS, RECENT_RECORDS_DROPPED, RECENT_RECORDS_IN, REJECTED_ROWS,
+};
 use perennial_types::{
     CertificateEnd, CheckpointId, CheckpointProgress, CheckpointStats, ExceptionEntry, ExceptionKind, ExecutionState,
     JobException, JobStatus, LeaderEpoch, SubtaskCheckpoint, TaskManagerId, VertexCheckpoint, WaitCause,
@@ -166,6 +168,12 @@ impl Cluster {
         let checkpoint = self.checkpoint(CheckpointProgress::InProgress, ago, 0);
         checkpoint.vertices = vertices;
         checkpoint
+    }
+
+    /// Each subtask of the window has dropped 4,000 of its 5,000 records, and these of its recent input.
+    fn late(&mut self, dropped: f64, input: f64) {
+        [2, 3].into_iter().for_each(|at| self.job.operator(at, |operator| operator.late_records_dropped = 4_000));
+        self.job.gauges(&[(RECENT_RECORDS_DROPPED, dropped), (RECENT_RECORDS_IN, input)]);
     }
 
     /// The execution with this index works 98 % of the time.
@@ -536,4 +544,40 @@ fn the_link_is_blamed_for_entries_that_have_not_arrived_and_the_disk_for_those_t
             assert!(texts.len() == 2 && texts.iter().all(|it| it.contains(cause) && !it.contains(other)), "{texts:?}");
         }
     }
+}
+
+#[test]
+fn a_job_that_drops_much_of_its_recent_input_degrades_the_cluster() {
+    const DROPS: &str = "degraded; job orders drops much of its input";
+    check(&[
+        (|it| it.late(500.0, 500.0), DROPS),
+        (|it| it.late(125.0, 500.0), DROPS),
+        (|it| it.late(50.0, 5_000.0), "healthy"),
+        // The fault is over, or there is too little input to judge.
+        (|it| it.late(0.0, 500.0), "healthy"),
+        (|it| it.late(9.0, 9.0), "healthy"),
+        // The other subtask has dropped nothing, so it reports no recent input.
+        (|it| it.job.operator(2, |one| (one.records_in, one.late_records_dropped) = (100, 100)), "healthy"),
+        // A job that was built with 0.1.5 reports only totals.
+        (|it| it.job.operator(2, |one| one.late_records_dropped = 5_000), DROPS),
+        (|it| it.job.operator(0, |one| (one.records_in, one.records_in_errors) = (0, 5_000)), DROPS),
+        // Rejected rows are a share of the 10,000 that the sources have read.
+        (|it| it.job.own(2, REJECTED_ROWS, 3_000.0), DROPS),
+        (|it| it.job.own(2, REJECTED_ROWS, 2_000.0), "healthy"),
+        // The first vertex only lists files, and the second reads their rows.
+        (
+            |it| {
+                it.job.graph.vertices[1].name = "Source: files".to_owned();
+                [0, 1].into_iter().for_each(|at| it.job.operator(at, |one| one.records_in = 1));
+                it.job.own(2, REJECTED_ROWS, 2_000.0);
+            },
+            "healthy",
+        ),
+        (|it| it.job.own(0, FUTURE_TIMESTAMPS, 5_000.0), "healthy"),
+    ]);
+    let mut cluster = Cluster::new();
+    cluster.late(499.0, 500.0);
+    let health = cluster.health();
+    let detail = "at least 99 % in the last 5 min, at `Count`; since its tasks started: 8000 late records dropped";
+    assert_eq!((health.reasons[0].detail.as_str(), health.group_verdict()), (detail, Verdict::Healthy));
 }

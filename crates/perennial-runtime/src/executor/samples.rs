@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_types::metrics::{
-    CURRENT_CALL_TIME, LOOKUP_WAIT_TIME, MetricKind, NEXT_PROCESSING_TIMER, OperatorMetrics, SINK_WAIT_TIME,
-    SLOT_BLOCKED_TIME, SLOT_BUSY_TIME, STATE_DISK_READS, STATE_DISK_READS_PER_RECORD, UserMetric, WORK_TIME,
+    CURRENT_CALL_TIME, LOOKUP_WAIT_TIME, MetricKind, NEXT_PROCESSING_TIMER, OperatorMetrics, RECENT_RECORDS_DROPPED,
+    RECENT_RECORDS_IN, SINK_WAIT_TIME, SLOT_BLOCKED_TIME, SLOT_BUSY_TIME, STATE_DISK_READS,
+    STATE_DISK_READS_PER_RECORD, UserMetric, WORK_TIME,
 };
 use perennial_types::{MetricValue, OperatorId, TaskCounts, TaskMetrics};
 
 use super::busy_time::{self, BusyTime, Totals};
+use super::drops::{DropHistory, Drops};
 use crate::task::nanos;
 use crate::{TaskClock, TaskMeters};
 
@@ -36,6 +38,7 @@ pub(super) struct Samples {
     earlier: VecDeque<Sample>,
     clock: TaskClock,
     time: BusyTime,
+    drops: DropHistory,
     last: TaskMetrics,
 }
 
@@ -51,7 +54,14 @@ pub(super) fn sample_slot(tasks: &mut [(&mut Samples, Duration)], now: Instant) 
 impl Samples {
     /// Of an execution with these meters and this clock.
     pub(super) fn of(meters: Arc<TaskMeters>, clock: TaskClock) -> Self {
-        Self { meters, earlier: VecDeque::new(), clock, time: BusyTime::default(), last: TaskMetrics::default() }
+        Self {
+            meters,
+            earlier: VecDeque::new(),
+            clock,
+            time: BusyTime::default(),
+            drops: DropHistory::default(),
+            last: TaskMetrics::default(),
+        }
     }
 
     /// The newest sample.
@@ -90,6 +100,13 @@ impl Samples {
                 }
             }
             self.add_gauges(&mut operators, &first.times, metrics.recent_ms, in_call);
+        }
+        self.drops.record(&operators, now);
+        for one in &mut operators {
+            if let Some(Drops { input, dropped }) = self.drops.recent(one) {
+                add_gauge(one, RECENT_RECORDS_IN, input as f64);
+                add_gauge(one, RECENT_RECORDS_DROPPED, dropped as f64);
+            }
         }
         metrics.operators = operators.into();
         if self.earlier.len() == WINDOW {
@@ -158,6 +175,25 @@ mod tests {
         samples.end(begin + Duration::from_secs(20));
         let last = samples.last();
         assert_eq!((last.total.records_in, last.recent.records_in, last.recent_ms), (10_100, 0, 0));
+    }
+
+    /// 10 records arrive each second. Those of the 11th minute are late.
+    #[test]
+    fn drops_are_of_the_last_minutes() {
+        let meters = Arc::<TaskMeters>::default();
+        let window = meters.operator(OperatorId::from_bytes([1; 16]));
+        let mut samples = Samples::of(Arc::clone(&meters), TaskClock::new());
+        let (begin, mut seen) = (Instant::now(), Vec::new());
+        for second in 0..=1000 {
+            Counters::add(&meters.counters().records_in, 10);
+            window.dropped_late(if (600..660).contains(&second) { 10 } else { 0 });
+            sample_slot(&mut [(&mut samples, Duration::ZERO)], begin + Duration::from_secs(second));
+            seen.push(
+                [RECENT_RECORDS_DROPPED, RECENT_RECORDS_IN].map(|name| samples.last().operators[0].own_value(name)),
+            );
+        }
+        let expected = [[None, None], [Some(600.0), Some(3000.0)], [Some(0.0), Some(3000.0)]];
+        assert_eq!([seen[590], seen[700], seen[1000]], expected);
     }
 
     #[test]

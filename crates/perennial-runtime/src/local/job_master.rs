@@ -64,6 +64,7 @@ fn core_of(
         rescale: None,
         index: 0,
     };
+    perennial_coordination::checkpoint::check_query(&graph).map_err(LocalError::Query)?;
     // Nobody else restarts at the same time, so any seed will do.
     let strategy = RestartStrategy::new(policy, RestartMemory::default(), 0);
     Ok(Job::recover(graph, PATIENCE, strategy, checkpoint::Settings::new(config), record))
@@ -220,6 +221,8 @@ impl JobMaster {
         let subtasks = vertices.flat_map(|(at, vertex)| vertex.subtasks().iter().map(move |subtask| (at, subtask)));
         let done = subtasks.map(|(vertex, subtask)| LocalTask { vertex, counts: subtask.current().metrics().total });
         let done = done.collect();
+        let attempts = job.executions().previous().chain(job.executions().executions());
+        let bad_records = attempts.map(|(_, execution)| execution.metrics().bad_records()).sum();
         tasks.join();
         let duration = started.elapsed();
         if job.status() == JobStatus::Finished {
@@ -234,7 +237,7 @@ impl JobMaster {
             None => {
                 let is_canceled = job.status() == JobStatus::Canceled;
                 let state = if is_canceled { ExecutionState::Canceled } else { ExecutionState::Finished };
-                Ok(LocalOutcome { state, duration, tasks: done })
+                Ok(LocalOutcome { state, duration, tasks: done, bad_records })
             }
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use perennial::operator::{Operator, OperatorSetup};
 use perennial::{Collector, Counter, DataStream, ProcessFunction, RuntimeContext, UserError};
 use perennial_sql_expr::Row;
+use perennial_types::metrics::INVALID_FIELDS;
 
 use crate::formats::NulledFields;
 
@@ -22,7 +23,7 @@ struct Reporter {
 
 impl ProcessFunction<Row, Row> for Reporter {
     fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
-        self.counter = Some(context.metrics().counter("numInvalidFields"));
+        self.counter = Some(context.metrics().counter(INVALID_FIELDS));
         Ok(())
     }
 

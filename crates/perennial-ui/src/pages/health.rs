@@ -122,6 +122,7 @@ fn chinese(kind: ReasonKind) -> Option<(&'static str, &'static str)> {
         ReasonKind::JobRestarting => ("反覆重新啟動", "請查看例外。"),
         ReasonKind::JobHung => ("函式沒有返回", "請檢查無窮迴圈或沒有逾時的呼叫。"),
         ReasonKind::Checkpoints => ("無法完成檢查點", "若此時故障，須從上一個檢查點重做。請查看哪個任務延遲。"),
+        ReasonKind::DroppedRecords => ("捨棄了大量輸入", "作業頁面的「瓶頸與原因」說明了原因。"),
         ReasonKind::LongRoundTrip => ("往返時間過長", "請檢查網路，或調高選舉逾時。"),
         ReasonKind::Maintenance => ("維護中", "完成後請執行 `perennial maintenance disable`。"),
         ReasonKind::Certificate => ("需要更新憑證", "請執行 `perennial tls renew` 並分發憑證。"),

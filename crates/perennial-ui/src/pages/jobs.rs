@@ -8,11 +8,11 @@ use maud::{Markup, html};
 use perennial_client::JobSummary;
 use perennial_client::query::{BACK_PRESSURED_MIN, JobActivity};
 use perennial_types::deployment::DeploymentStatus;
-use perennial_types::{JobId, JobStatus};
+use perennial_types::{BadRecordCounts, JobId, JobStatus};
 
 use self::order::{Order, matches, parameter};
 use super::{Missing, View, deployments};
-use crate::context::Context;
+use crate::context::{Context, Language};
 use crate::graph::label::{readable, shorten};
 use crate::parts::{self, Paged, Tone};
 use crate::{Page, Section, link, load, units};
@@ -102,7 +102,12 @@ fn table(
                     a href={ "ui/jobs/" (job.job) } { (job.name) }
                     @if let Some(revision) = deployments::revision_of(context, deployed, job.job) { div.revision { (revision) } }
                 }
-                td { (parts::job_status(job.status)) (reason(job)) }
+                td {
+                    (parts::job_status(job.status)) (reason(job))
+                    @if let Some(counts) = activity.get(&job.job).map(|of| of.bad_records).filter(|counts| !counts.is_empty()) {
+                        div.muted { (bad_records(context, counts)) }
+                    }
+                }
                 td.nowrap { (parts::time(job.start_ms)) }
                 td.nowrap { (duration(job)) }
                 td { (tasks(context, job)) }
@@ -123,6 +128,23 @@ fn busiest(context: &Context<'_>, activity: Option<&JobActivity>) -> Markup {
             (format!("{:.0} %", activity.back_pressured * 100.0))
         }
     } }
+}
+
+/// The counts above 0.
+pub(super) fn bad_records(context: &Context<'_>, counts: BadRecordCounts) -> String {
+    if context.language != Language::Chinese {
+        return counts.to_string();
+    }
+    let labels = [
+        (counts.late, "筆遲到的記錄被捨棄"),
+        (counts.unreadable, "筆無法讀取的記錄被略過"),
+        (counts.unwritable, "筆記錄被 sink 略過"),
+        (counts.rejected, "筆記錄被拒絕"),
+        (counts.future, "個時間戳記過於超前"),
+        (counts.invalid_fields, "個無效欄位讀為 null"),
+    ];
+    let shown = labels.iter().filter(|(count, _)| *count > 0).map(|(count, label)| format!("{count} {label}"));
+    shown.collect::<Vec<_>>().join("、")
 }
 
 /// What it waits for, or the first line of why it failed.

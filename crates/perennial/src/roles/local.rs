@@ -6,7 +6,7 @@ use std::time::Duration;
 use perennial_runtime::ExecutableJob;
 use perennial_runtime::local::{LocalOutcome, LocalRun};
 use perennial_types::config::options;
-use perennial_types::{JobGraph, PlanRequest};
+use perennial_types::{BadRecordCounts, JobGraph, PlanRequest};
 
 use super::{RoleError, log};
 use crate::{JobError, JobRegistry};
@@ -16,6 +16,7 @@ const CHECKPOINT_INTERVAL: &str = "10 s";
 
 /// How a job that ran in this process went.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct JobResult {
     /// From the start of the first task to the end of the last.
     pub duration: Duration,
@@ -23,6 +24,8 @@ pub struct JobResult {
     pub records_in: u64,
     /// Records its sinks wrote, counted in the same way.
     pub records_out: u64,
+    /// Records that were late, skipped or rejected. A record that is read again after a restart counts again.
+    pub bad_records: BadRecordCounts,
 }
 
 /// Runs a job in this process.
@@ -41,8 +44,8 @@ fn default_to_checkpoints(graph: &JobGraph, config: &mut BTreeMap<String, String
 }
 
 impl JobResult {
-    pub(crate) fn new(graph: &JobGraph, LocalOutcome { duration, tasks, .. }: &LocalOutcome) -> Self {
-        let mut result = Self { duration: *duration, records_in: 0, records_out: 0 };
+    pub(crate) fn new(graph: &JobGraph, LocalOutcome { duration, tasks, bad_records, .. }: &LocalOutcome) -> Self {
+        let mut result = Self { duration: *duration, records_in: 0, records_out: 0, bad_records: *bad_records };
         for task in tasks {
             if graph.edges.iter().all(|edge| edge.target != task.vertex) {
                 result.records_in += task.counts.records_in;
@@ -63,8 +66,10 @@ pub(super) fn play(registry: &JobRegistry, mut request: PlanRequest) -> Result<(
     request.config.entry(parallelism).or_insert_with(|| processors.to_string());
     let env = registry.build(&request, None)?;
     let job = env.executable().map_err(RoleError::Job)?;
-    let JobResult { duration, records_in, records_out } = run(&job, env.effective_options()).map_err(RoleError::Job)?;
-    eprintln!("job `{}` finished in {duration:.3?}: {records_in} records in, {records_out} out", job.graph.name);
+    let JobResult { duration, records_in, records_out, bad_records } =
+        run(&job, env.effective_options()).map_err(RoleError::Job)?;
+    let bad = if bad_records.is_empty() { String::new() } else { format!("; {bad_records}") };
+    eprintln!("job `{}` finished in {duration:.3?}: {records_in} records in, {records_out} out{bad}", job.graph.name);
     Ok(())
 }
 

@@ -78,9 +78,13 @@ impl TestJob {
 
     /// Stops the job with a savepoint. Another one can [begin with that](Self::start_from).
     pub fn stop(self) -> Result<Savepoint, JobError> {
+        self.stop_with_result().map(|(savepoint, _)| savepoint)
+    }
+
+    /// As [`stop`](Self::stop), and also returns how the job went.
+    pub fn stop_with_result(self) -> Result<(Savepoint, JobResult), JobError> {
         let savepoint = self.answer(Savepoint::take(|directory| self.client.stop(directory, false)))?;
-        self.join()?;
-        Ok(savepoint)
+        Ok((savepoint, self.join()?))
     }
 
     /// Makes one subtask fail, and waits until the job runs again, from its last checkpoint. `operator` is a part of the name of its vertex,

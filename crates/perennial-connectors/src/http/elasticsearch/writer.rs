@@ -47,7 +47,7 @@ impl<T> Sink<T> for BulkWriter<T> {
             host: context.subtask() as usize,
             batch: Batch::default(),
             retries: context.metrics().counter("retries"),
-            skipped: context.metrics().counter("numRecordsSendErrors"),
+            skipped: context.metrics().counter(perennial_types::metrics::SEND_ERRORS),
             task: context.clone(),
         });
         Ok(())
@@ -261,7 +261,8 @@ impl Sender {
 
     fn reject(&self, action: &BulkAction, reason: &str) -> Result<(), UserError> {
         if !self.settings.skips_rejected {
-            return Err(SuppressRestarts::new(format!("{action} was rejected: {reason}")).into());
+            let advice = &self.settings.advice;
+            return Err(SuppressRestarts::new(format!("{action} was rejected: {reason}{advice}")).into());
         }
         tracing::warn!("skipping {action}: {reason}");
         self.skipped.inc();

@@ -1,7 +1,7 @@
 //! What runs, in a line each: a job, or a subtask on a TaskManager.
 
 use perennial_types::metrics::PENDING_RECORDS;
-use perennial_types::{CheckpointStatistics, JobGraph, JobId, TaskManagerId};
+use perennial_types::{BadRecordCounts, CheckpointStatistics, JobGraph, JobId, TaskManagerId};
 use serde::{Deserialize, Serialize};
 
 use super::Load;
@@ -29,6 +29,9 @@ pub struct JobActivity {
     /// Records that sources know of and have not read; `None` when none of them knows.
     #[serde(default)]
     pub pending: Option<f64>,
+    /// Its bad records since its tasks last started.
+    #[serde(default, skip_serializing_if = "BadRecordCounts::is_empty")]
+    pub bad_records: BadRecordCounts,
 }
 
 impl JobActivity {
@@ -52,6 +55,7 @@ impl JobActivity {
             records: loads.iter().map(|(_, load)| load.rate_in.max(load.rate_out)).fold(0.0, f64::max),
             watermark: loads.iter().filter_map(|(_, load)| load.watermark).filter(|time| *time != i64::MAX).min(),
             pending: pending.reduce(|one, other| one + other),
+            bad_records: loads.iter().map(|(_, load)| load.bad_records).sum(),
         }
     }
 }

@@ -166,6 +166,8 @@ pub enum ReasonKind {
     TaskmanagerLost,
     /// No member led with a quorum for a while, and that has ended recently.
     QuorumLost,
+    /// A job drops a large share of its recent input.
+    DroppedRecords,
     /// A rule of a later release.
     #[serde(other)]
     Other,
@@ -189,6 +191,7 @@ impl ReasonKind {
             (Self::JobRestarting, "job-restarting", Verdict::Degraded),
             (Self::JobHung, "job-hung", Verdict::Degraded),
             (Self::Checkpoints, "checkpoints", Verdict::Degraded),
+            (Self::DroppedRecords, "dropped-records", Verdict::Degraded),
             (Self::LongRoundTrip, "long-round-trip", Verdict::Healthy),
             (Self::Maintenance, "maintenance", Verdict::Healthy),
             (Self::Certificate, "certificate", Verdict::Healthy),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use perennial_types::metrics::{NO_WATERMARK, STATE_DISK_BYTES, STATE_MEMORY_BYTES};
-use perennial_types::{ExecutionState, MetricValue, OperatorId, TaskMetrics};
+use perennial_types::{BadRecordCounts, ExecutionState, MetricValue, OperatorId, TaskMetrics};
 use serde::{Deserialize, Serialize};
 
 use crate::dispatcher::ExecutionSummary;
@@ -30,6 +30,9 @@ pub struct Load {
     /// How large the keyed state is, of the operators that have some.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keyed: BTreeMap<OperatorId, StateSize>,
+    /// Their bad records since their start.
+    #[serde(default, skip_serializing_if = "BadRecordCounts::is_empty")]
+    pub bad_records: BadRecordCounts,
 }
 
 /// Where the keyed state of an operator is.
@@ -60,6 +63,7 @@ impl Load {
         self.rate_out += rate(recent.records_out);
         self.total_in = self.total_in.saturating_add(total.records_in);
         self.total_out = self.total_out.saturating_add(total.records_out);
+        self.bad_records = self.bad_records + metrics.bad_records();
         let watermark = watermark(metrics);
         self.watermark = if self.states.is_empty() { watermark } else { self.watermark.min(watermark) };
         *self.states.entry(state).or_default() += 1;

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 use perennial_client::query::{self, JobOverview};
 use perennial_client::{JobSummary, SnapshotStatus, StateAge};
 use perennial_types::config::{Origin, options};
-use perennial_types::{JobId, JobStatus, Rescale};
+use perennial_types::{BadRecordCounts, JobId, JobStatus, Rescale};
 
 use super::jobs;
 use crate::context::Context;
@@ -16,6 +16,7 @@ use crate::units;
 /// State, duration and tasks.
 pub(super) fn summary(context: &Context<'_>, job: &JobOverview, age: Option<StateAge>) -> Markup {
     let summary = &job.summary;
+    let bad_records: BadRecordCounts = job.vertices.iter().map(|vertex| vertex.load.bad_records).sum();
     html! {
         div.row {
             (parts::job_status(summary.status))
@@ -25,6 +26,9 @@ pub(super) fn summary(context: &Context<'_>, job: &JobOverview, age: Option<Stat
             span.muted.mono { (summary.job) }
         }
         div.tasks { (jobs::tasks(context, summary)) }
+        @if !bad_records.is_empty() {
+            p.note.warn { (context.text("Since the tasks last started", "自任務上次啟動以來")) ": " (jobs::bad_records(context, bad_records)) }
+        }
         @if age.is_some() {
             p.note.warn { (context.text("No leader is reachable. This is the last known state; running tasks continue.", "目前沒有 leader 回應。以下是這個 JobManager 所知的狀態；作業仍繼續執行。")) }
         }
