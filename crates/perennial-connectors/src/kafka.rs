@@ -30,6 +30,7 @@ use perennial::{DataStream, DataStreamSink, JobError, Record, StreamExecutionEnv
 
 use perennial_kafka::Cluster;
 use perennial_kafka::settings::{Settings, SettingsError};
+use perennial_types::error_chain;
 
 use self::reader::KafkaReader;
 use crate::DeliveryGuarantee;
@@ -96,11 +97,11 @@ where
     D: KafkaRecordDeserializationSchema<S::Record>,
 {
     let (plan, schema) = source.plan();
+    let plan = plan.map(Arc::new).map_err(|problem| error_chain(&problem));
     if let Err(problem) = &plan {
-        let (operator, remedy) = ("Kafka Source".to_owned(), "see `KafkaSource`".to_owned());
-        env.fail(JobError::Operator { operator, problem: problem.to_string(), remedy });
+        let (operator, remedy) = ("Kafka Source".to_owned(), "correct the settings of the source".to_owned());
+        env.fail(JobError::Operator { operator, problem: problem.clone(), remedy });
     }
-    let plan = plan.map(Arc::new).map_err(|problem| problem.to_string());
     let is_bounded = plan.as_ref().is_ok_and(|plan| plan.bounded);
     let records = env.add_source("Kafka Source", move |_| {
         Ok::<_, UserError>(KafkaReader::new(plan.clone()?, schema.clone(), sort.clone()))
@@ -121,8 +122,8 @@ impl<T: Record> KafkaSinks<T> for DataStream<T> {
         let plan = match plan {
             Ok(plan) => Arc::new(plan),
             Err(problem) => {
-                let (operator, remedy) = ("Kafka Sink".to_owned(), "see `KafkaSink`".to_owned());
-                env.fail(JobError::Operator { operator, problem: problem.to_string(), remedy });
+                let (operator, remedy) = ("Kafka Sink".to_owned(), "correct the settings of the sink".to_owned());
+                env.fail(JobError::Operator { operator, problem: error_chain(&problem), remedy });
                 return self.discard();
             }
         };

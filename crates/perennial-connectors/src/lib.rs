@@ -44,6 +44,9 @@ mod http;
 mod iceberg;
 #[cfg(feature = "kafka")]
 mod kafka;
+#[cfg(any(feature = "elasticsearch", feature = "mysql", feature = "postgres"))]
+#[cfg_attr(not(all(feature = "mysql", feature = "postgres")), allow(dead_code, reason = "no store has all limits"))]
+mod limits;
 mod lines;
 mod migrate;
 #[cfg(feature = "mysql")]
@@ -53,13 +56,18 @@ pub mod mysql;
 mod pauses;
 #[cfg(feature = "postgres")]
 mod postgres;
+#[cfg(any(feature = "iceberg", feature = "mysql", feature = "postgres"))]
+mod recheck;
+mod record_check;
 mod resumable;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod retries;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod rounding;
 mod socket;
 mod sort;
 mod start;
-#[cfg(any(feature = "http", feature = "mysql", feature = "postgres"))]
+#[cfg(any(feature = "http", feature = "mysql"))]
 mod tls;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod transactional;
@@ -95,9 +103,11 @@ pub use perennial_types::CsvField;
 pub use postgres::cdc::{PostgresCdcSource, PostgresCdcSources};
 #[cfg(feature = "postgres")]
 pub use postgres::{
-    PostgresError, PostgresLookup, PostgresSink, PostgresSinks, execute_in_postgres, is_postgres_table_name,
-    postgres_table_has_rows,
+    PostgresError, PostgresLookup, PostgresRowCheck, PostgresSink, PostgresSinks, execute_in_postgres,
+    is_postgres_table_name, postgres_table_has_rows,
 };
+#[doc(hidden)]
+pub use record_check::{OpenRecordCheck, RecordCheck};
 pub use socket::{SocketError, SocketSource, SocketSources};
 
 /// What a job usually needs: `use perennial_connectors::prelude::*`.

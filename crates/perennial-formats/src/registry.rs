@@ -4,11 +4,13 @@ mod client;
 
 use std::collections::HashMap;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use perennial_security::StoreFile;
 use serde::{Deserialize, Serialize};
 
 use self::client::{Cause, Client};
@@ -17,7 +19,8 @@ use crate::FormatError;
 /// A schema registry with Confluent's API. Apicurio, Karapace and Redpanda have it too.
 ///
 /// Clones share what they have learnt, so a schema is asked for once in each process. A registry that does not answer is asked again for some seconds, then
-/// the task fails. `https` trusts the certificates of the machine, or those in the file that the environment variable `SSL_CERT_FILE` names.
+/// the task fails. Without a [truststore](Self::with_truststore), `https` trusts the certificates of the machine, or those in the file that
+/// the environment variable `SSL_CERT_FILE` names.
 #[derive(Clone)]
 pub struct SchemaRegistry {
     client: Client,
@@ -53,9 +56,45 @@ struct SchemaId {
 }
 
 impl SchemaRegistry {
-    /// The registry at this address, such as `http://registry:8081`.
+    /// The registry at this address, such as `http://registry:8081`. Commas separate the addresses of its servers, if it has several: a
+    /// request goes to the next server when one does not answer.
     pub fn new(url: &str) -> Self {
         Self { client: Client::new(url), schemas: Arc::default() }
+    }
+
+    /// Fails if an address is malformed, as the first request would.
+    pub fn validate(&self) -> Result<(), FormatError> {
+        Ok(self.client.validate()?)
+    }
+
+    /// Trusts only the CAs and the server certificates in this file, which every TaskManager needs. Only PKCS#12 has a password.
+    #[must_use]
+    pub fn with_truststore(mut self, path: impl Into<PathBuf>, password: Option<&str>) -> Self {
+        let file = StoreFile { path: path.into(), password: password.map(str::to_owned) };
+        self.client.change_tls(|tls| tls.truststore = Some(file));
+        self
+    }
+
+    /// Presents the certificate in this file, which also has its key.
+    #[must_use]
+    pub fn with_keystore(mut self, path: impl Into<PathBuf>, password: Option<&str>) -> Self {
+        let file = StoreFile { path: path.into(), password: password.map(str::to_owned) };
+        self.client.change_tls(|tls| tls.keystore = Some(file));
+        self
+    }
+
+    /// Accepts a trusted certificate whatever host it names.
+    #[must_use]
+    pub fn without_host_name_verification(mut self) -> Self {
+        self.client.change_tls(|tls| tls.any_name = true);
+        self
+    }
+
+    /// Sends this token instead of a user and a password.
+    #[must_use]
+    pub fn with_bearer_token(mut self, token: &str) -> Self {
+        self.client.authorization = Some(format!("Bearer {token}"));
+        self
     }
 
     /// Says who asks.
@@ -116,7 +155,7 @@ impl SchemaRegistry {
 /// Without the password.
 impl fmt::Debug for SchemaRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("SchemaRegistry").field(&self.client.address()).finish()
+        f.debug_tuple("SchemaRegistry").field(&self.client.addresses()).finish()
     }
 }
 

@@ -306,6 +306,8 @@ impl Cluster {
         for address in known {
             match self.links.get(&address) {
                 Ok(_) => return self.links.get(&address),
+                // The next broker would accept the connection, and close it at the first request.
+                Err(error @ Error::GiveUp(Failure::LoginRequired { .. })) => return Err(error),
                 Err(error) => last = error,
             }
         }

@@ -40,6 +40,8 @@ pub struct Connection {
     next_correlation: i32,
     request_timeout: Duration,
     broken: bool,
+    /// Whether the broker has answered a request other than ApiVersions, which needs no login.
+    has_served: bool,
     /// Requests whose answers were not taken yet.
     outstanding: usize,
     /// The broker ends the connection some time after this, and expects another one.
@@ -71,6 +73,11 @@ impl Connection {
         let now = Instant::now();
         let is_stale = || self.renew_at.is_some_and(|at| now >= at) || now - self.used_at >= self.idle_max;
         self.broken || self.outstanding == 0 && is_stale()
+    }
+
+    /// Whether it broke at the first request that may need a login.
+    pub(crate) fn broke_at_once(&self) -> bool {
+        self.broken && !self.has_served
     }
 
     pub(crate) fn clone_socket(&self) -> io::Result<std::net::TcpStream> {
@@ -176,6 +183,7 @@ impl Connection {
         self.used_at = Instant::now();
         let answer = self.decode(frame, pending);
         self.broken |= answer.is_err();
+        self.has_served |= R::KEY != ApiKey::ApiVersions;
         answer
     }
 

@@ -174,6 +174,11 @@ impl Consumer {
     pub fn wait(&self, timeout: Duration) -> Result<Option<Event>, Error> {
         self.shared.next(timeout)
     }
+
+    /// The last error after which the consumer has tried again, for a caller that gives up waiting.
+    pub fn take_stall(&self) -> Option<Error> {
+        self.shared.take_stall()
+    }
 }
 
 impl Drop for Consumer {

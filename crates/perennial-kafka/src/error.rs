@@ -131,6 +131,19 @@ pub enum Failure {
         /// Why.
         reason: &'static str,
     },
+    /// The broker serves only clients that log in, and this client does not.
+    #[error(
+        "the Kafka broker {broker} requires a SASL login on this port; set security.protocol to {protocol}, \
+         sasl.mechanism to one of {mechanisms}, and sasl.jaas.config"
+    )]
+    LoginRequired {
+        /// Its address.
+        broker: String,
+        /// The value of `security.protocol` for this port.
+        protocol: &'static str,
+        /// The mechanisms that it offers.
+        mechanisms: String,
+    },
     /// The file with the token for OAUTHBEARER cannot be read.
     #[error("cannot read the token for Kafka (OAUTHBEARER) from the file {}", path.display())]
     Token {

@@ -145,7 +145,7 @@ fn describe(error: &Error) -> String {
 }
 
 /// The time between two moments, in a unit that tells clock skew from a forgotten renewal.
-fn between(earlier: UnixTime, later: UnixTime) -> String {
+pub(crate) fn between(earlier: UnixTime, later: UnixTime) -> String {
     match later.as_secs().saturating_sub(earlier.as_secs()) {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ 120..7200 => format!("{} minutes", seconds / 60),

@@ -190,9 +190,9 @@ fn dialler(identity: &Identity, roots: Arc<RootCertStore>) -> Result<ClientConfi
 
 /// Believes every certificate of the cluster's CA, whatever names are in it. Everything else is as rustls does it.
 #[derive(Debug)]
-pub(crate) struct OfTheCluster {
-    pub(crate) roots: Arc<RootCertStore>,
-    pub(crate) provider: Arc<CryptoProvider>,
+struct OfTheCluster {
+    roots: Arc<RootCertStore>,
+    provider: Arc<CryptoProvider>,
 }
 
 impl ServerCertVerifier for OfTheCluster {

@@ -16,7 +16,7 @@ pub fn is_tls(first: u8) -> bool {
 /// A connection that TLS has refused, on this side or the other, with the next step. Trying again does not help.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Refused(String);
+pub struct Refused(pub(crate) String);
 
 /// An error of a connection, in words that say what to do where TLS has refused; others stay as they are.
 pub fn explain(error: io::Error) -> io::Error {
@@ -75,7 +75,7 @@ fn meaning(error: &Error) -> Option<String> {
 }
 
 /// rustls gives a certificate's names only in their debug format, such as `DnsName("host")`.
-fn plain_name(debug: &str) -> String {
+pub(crate) fn plain_name(debug: &str) -> String {
     let name = debug.split_once('(').map_or(debug, |(_, name)| name.trim_matches(['"', ')']));
     name.parse::<IpAddr>().map_or_else(|_| name.to_owned(), |ip| ip.to_string())
 }

@@ -88,8 +88,8 @@ impl Store {
         // PKCS#12 is a sequence of ASN.1, and a keystore of Java 8 has a number of its own.
         match bytes.as_slice() {
             [0x30, ..] => pkcs12(self, &bytes).map(Content::Pkcs12),
-            [0xfe, 0xed, 0xfe, 0xed, ..] => {
-                let reason = "it is a keystore of Java 8 (JKS), which is not supported; convert it to PKCS#12: \
+            [0xfe, 0xed, 0xfe, 0xed, ..] | [0xce, 0xce, 0xce, 0xce, ..] => {
+                let reason = "it is a keystore of Java 8 (JKS or JCEKS), which is not supported; convert it to PKCS#12: \
                     keytool -importkeystore -srckeystore OLD -destkeystore NEW -deststoretype pkcs12";
                 Err(SecurityError::unusable(&self.path, reason))
             }
@@ -115,6 +115,11 @@ impl Store {
     /// Its first private key.
     pub(crate) fn key(&self) -> Result<PrivateKeyDer<'static>, SecurityError> {
         match self.read()? {
+            Content::Pem(text) if String::from_utf8_lossy(&text).lines().any(is_encryption_mark) => {
+                let reason = "its private key is encrypted, which is not supported in PEM; replace the key with the \
+                    output of: openssl pkey -in FILE";
+                Err(SecurityError::unusable(&self.path, reason))
+            }
             Content::Pem(text) => PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
                 let reason = format!("the file has no private key (-----BEGIN PRIVATE KEY-----): {error}");
                 SecurityError::unusable(&self.path, reason)
@@ -135,6 +140,11 @@ impl Store {
             _ => Ok(roots),
         }
     }
+}
+
+/// The label of PKCS#8, or a header of OpenSSL's older formats.
+fn is_encryption_mark(line: &str) -> bool {
+    matches!(line.trim(), "-----BEGIN ENCRYPTED PRIVATE KEY-----" | "Proc-Type: 4,ENCRYPTED")
 }
 
 #[cfg(feature = "pkcs12")]

@@ -15,6 +15,7 @@ mod credentials;
 mod elliptic;
 mod explain;
 mod files;
+#[cfg(feature = "services")]
 mod service;
 mod session;
 #[cfg(feature = "dates")]
@@ -30,7 +31,10 @@ pub use credentials::{Members, RestServer, RestTrust, is_https, is_mutual_tls, w
 pub use explain::{Refused, explain, is_tls};
 pub use files::SecurityError;
 pub use rustls;
-pub use service::{ServiceTls, StoreFile};
+#[cfg(feature = "https")]
+pub use service::{HttpsConnection, HttpsConnector};
+#[cfg(feature = "services")]
+pub use service::{ServiceTls, StoreFile, TlsAdvice};
 pub use session::TlsSession;
 #[cfg(feature = "dates")]
 pub use shown::ShownCertificates;

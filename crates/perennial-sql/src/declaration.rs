@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use perennial_sql_expr::DataType;
+use perennial_sql_expr::{DataType, Expr, ExprKind, Value};
 use perennial_sql_planner::physical::{Lookup, Operator, Source, Usage};
 use perennial_sql_planner::secrets;
 use perennial_sql_planner::table::{ColumnKind, Table, TableOption};
-use perennial_types::layout::{DefinitionPart, TableDeclaration};
+use perennial_types::layout::{DefinitionPart, TableDeclaration, WatermarkDeclaration};
 
 use crate::connect::{is_iceberg_table, option_spec};
 use crate::definition::IDENTITY;
+use crate::operators::lineage::Lineage;
 use crate::options::matches;
 
 /// The keys, without the prefix of their format, of the options that change no row which was read or written before. One `*` stands
@@ -40,6 +41,8 @@ const HARMLESS: &[&str] = &[
     "rest.*",
     "header.*",
     "basic-auth.*",
+    "bearer-auth.*",
+    "ssl.*",
     "jdbc.properties.*",
     "properties.*",
     // The connector checks these against its stored position.
@@ -72,6 +75,7 @@ const HARMLESS: &[&str] = &[
     "decode.json-parser.enabled",
     // The rows so far had no such error, or they were read under the old setting on purpose.
     "scan.cascading-foreign-keys",
+    "scan.cdc-events-duplicate",
     "ignore-parse-errors",
     "fail-on-missing-field",
     // Each file or message describes its own encoding.
@@ -118,6 +122,7 @@ pub(crate) fn of(operator: &Operator) -> Option<TableDeclaration> {
     });
     declaration.options = options.chain(in_url(table)).collect();
     if let Operator::Source(Source { usage, .. }) = operator {
+        declaration.watermark = table.watermark.as_ref().map(|watermark| describe_watermark(table, &watermark.expr));
         for (index, column) in
             table.columns.iter().enumerate().filter(|(_, it)| !matches!(it.kind, ColumnKind::Computed(_)))
         {
@@ -125,6 +130,20 @@ pub(crate) fn of(operator: &Operator) -> Option<TableDeclaration> {
         }
     }
     Some(declaration)
+}
+
+fn describe_watermark(table: &Table, expr: &Expr) -> WatermarkDeclaration {
+    let (time, delay_ms) = match (&expr.kind, expr.operands()) {
+        (
+            ExprKind::Call("-", _),
+            [time, Expr { kind: ExprKind::Literal(Value::Int(delay)), ty: DataType::IntervalMillis }],
+        ) => (time, *delay),
+        _ => (expr, 0),
+    };
+    let mut declaration = WatermarkDeclaration::default();
+    declaration.expression = secrets::extract(&Lineage::of_columns(table.fields()).describe(time)).0;
+    declaration.delay_ms = delay_ms;
+    declaration
 }
 
 fn is_harmless(key: &str) -> bool {
@@ -197,6 +216,19 @@ mod tests {
         scan.startup.timestamp-millis schema schema-include source.charset timestamp-format.standard timestamp.time.unit
         timestamp_mapping.legacy utc-timezone value.fields-include warehouse
         write-bigdecimal-in-scientific-notation write-format";
+
+    #[test]
+    fn the_watermark_of_a_table_keeps_its_text() {
+        let script = "
+            CREATE TABLE t (ms BIGINT, ts AS TO_TIMESTAMP_LTZ(ms, 3), WATERMARK FOR ts AS ts - INTERVAL '5' SECOND)
+            WITH ('connector' = 'datagen');
+            CREATE TABLE o (ms BIGINT) WITH ('connector' = 'blackhole');
+            INSERT INTO o SELECT ms FROM t";
+        let plan =
+            crate::job::only_insert(&mut perennial_sql_planner::Session::new(), "test.sql", script).unwrap().plan;
+        let text = serde_json::to_string(&of(&plan.steps[0].operator)).unwrap();
+        assert!(text.contains(r#""watermark":{"expression":"TO_TIMESTAMP_LTZ(ms, 3)","delay_ms":5000}"#), "{text}");
+    }
 
     #[test]
     fn each_option_is_harmless_or_known_to_count() {

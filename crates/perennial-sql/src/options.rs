@@ -49,6 +49,11 @@ impl<'a> Options<'a> {
         self.table.options.iter().find(|option| option.key.strip_prefix(&self.prefix) == Some(key))
     }
 
+    /// The keys that are set, without the prefix.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+        self.table.options.iter().filter_map(|option| option.key.strip_prefix(&self.prefix))
+    }
+
     /// The value as it is written.
     pub(crate) fn text(&self, key: &str) -> Option<&'a str> {
         self.find(key).map(|option| option.value.as_str())

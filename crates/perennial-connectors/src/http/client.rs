@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use perennial::{Counter, Lease, RuntimeContext, UserError, WriteMode};
 use ureq::Agent;
 use ureq::http::{HeaderMap, Request, Uri, header};
-use ureq::tls::{RootCerts, TlsConfig};
+use ureq::tls::TlsConfig;
 
 use super::answer::{Next, next};
 use super::error::HttpError;
@@ -55,16 +55,14 @@ pub(crate) enum Certificates {
 
 /// A connection pool. `timeout` limits a request with its response.
 pub(crate) fn agent(timeout: Duration, certificates: Certificates) -> Agent {
-    let tls = TlsConfig::builder()
-        .root_certs(RootCerts::PlatformVerifier)
-        .disable_verification(certificates != Certificates::Verified);
+    let tls = TlsConfig::builder().disable_verification(certificates != Certificates::Verified);
     let config = Agent::config_builder()
         .timeout_global(Some(timeout))
         .http_status_as_error(false)
         // To follow one is to ask again without the records.
         .max_redirects(0)
         .tls_config(tls.unversioned_rustls_crypto_provider(provider()).build());
-    config.build().into()
+    transport::unleased(config.build())
 }
 
 pub(crate) fn parse_url(text: &str) -> Option<Uri> {
@@ -125,6 +123,16 @@ impl Client {
         // Read to its end, the answer leaves a connection for the next request.
         let answer = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
         Ok((next, status.as_u16(), answer))
+    }
+
+    /// The status and the body of the answer to one `GET`.
+    #[cfg(feature = "elasticsearch")]
+    pub(super) fn get(&self) -> Result<(u16, Vec<u8>), ureq::Error> {
+        let mut request = Request::get(&self.uri).body(())?;
+        request.headers_mut().extend(self.headers.clone());
+        let mut response = self.agent.run(request)?;
+        let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?;
+        Ok((response.status().as_u16(), body))
     }
 
     /// The address without user, password and query.

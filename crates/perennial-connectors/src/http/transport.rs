@@ -8,18 +8,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial::Lease;
+use perennial_security::{HttpsConnector, ServiceTls, TlsAdvice};
+use ureq::config::Config;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
     Buffers, ConnectProxyConnector, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, RustlsConnector,
-    Transport,
+    TcpConnector, Transport,
 };
 use ureq::{Agent, Error};
 
 /// A new connection pool with the settings of `agent`.
 pub(super) fn leased(agent: &Agent, lease: Arc<Lease>) -> Agent {
-    let connector =
-        ().chain(ConnectProxyConnector::default()).chain(LeasedConnector(lease)).chain(RustlsConnector::default());
-    Agent::with_parts(agent.config().clone(), connector, DefaultResolver::default())
+    with_tls(agent.config().clone(), ().chain(ConnectProxyConnector::default()).chain(LeasedConnector(lease)))
+}
+
+/// A connection pool that sends at any time.
+pub(super) fn unleased(config: Config) -> Agent {
+    with_tls(config, ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default()))
+}
+
+/// ureq's own TLS takes the connections that are not to be verified.
+fn with_tls(config: Config, tcp: impl Connector) -> Agent {
+    let verified = HttpsConnector::new(ServiceTls::default(), TlsAdvice::SYSTEM);
+    Agent::with_parts(config, tcp.chain(verified).chain(RustlsConnector::default()), DefaultResolver::default())
 }
 
 #[derive(Clone)]

@@ -211,7 +211,9 @@ impl<D, S> KafkaReader<D, S> {
                 None => break,
             }
         }
-        Err(format!("no broker has reported the partitions of {:?}", self.plan.topics).into())
+        let stall = self.consumer.as_ref().and_then(|consumer| consumer.take_stall());
+        let cause = stall.map(|error| format!(": {}", perennial_types::error_chain(&error))).unwrap_or_default();
+        Err(format!("no broker has reported the partitions of {:?}{cause}", self.plan.topics).into())
     }
 
     /// Fails a backfill that would replace the results of all records with those of the retained ones.

@@ -4,9 +4,11 @@ use std::io;
 
 use mysql_async::{DriverError, Error, IoError};
 use perennial::{SuppressRestarts, UserError};
+use perennial_security::TlsAdvice;
 
 use super::Address;
 use crate::fence::FenceError;
+use crate::limits::SERVER_ONLY;
 use crate::transactional::Obstacle;
 use crate::upsert_key::{COLLISION_REMEDY, collision};
 
@@ -27,12 +29,9 @@ pub(super) enum Failure {
     /// With the transient failure of each host.
     #[error("no host can be used ({})", .0.join("; "))]
     NoHost(Vec<String>),
-    #[error("{message} (error {code})")]
+    #[error("{message} (error {code}){}", advice(*code, state))]
     Refused { code: u16, state: String, message: String },
-    #[error(
-        "TLS failed: {0}; add the server's CA certificate to the system's trust store, name its file in \
-        SSL_CERT_FILE, or change `sslMode`"
-    )]
+    #[error("TLS failed, which `sslMode` asks for: {0}")]
     Tls(String),
     #[error("{0}")]
     Client(String),
@@ -45,6 +44,12 @@ pub(super) enum Failure {
     /// The table, a value or a setting of the server does not suit the job.
     #[error("{problem}; {remedy}")]
     Unsuitable { problem: String, remedy: String },
+}
+
+/// Invalid data, a violated constraint, and the signal of a trigger blame the record.
+fn advice(code: u16, state: &str) -> &'static str {
+    let blames_record = matches!(code, 1265 | 1366 | 3819) || matches!(state.get(..2), Some("22" | "23" | "45"));
+    if blames_record { SERVER_ONLY } else { "" }
 }
 
 impl From<Error> for Failure {
@@ -61,9 +66,9 @@ impl From<Error> for Failure {
                 Some(keys) => Self::KeyCollision(keys),
                 None => Self::Refused { code: error.code, state: error.state, message: error.message },
             },
-            Error::Io(IoError::Tls(error)) => Self::Tls(error.to_string()),
+            Error::Io(IoError::Tls(error)) => Self::tls(&error),
             Error::Io(IoError::Io(error)) if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) => {
-                Self::Tls(error.to_string())
+                Self::tls(&error)
             }
             Error::Io(IoError::Io(error)) => Self::Unavailable(error.to_string()),
             // A server that closes an idle connection sends a last packet out of order.
@@ -85,6 +90,13 @@ impl From<io::Error> for Failure {
 }
 
 impl Failure {
+    fn tls(error: &(dyn std::error::Error + 'static)) -> Self {
+        // The MySQL client takes no verifier of ours.
+        let mut advice = TlsAdvice::SYSTEM;
+        advice.accepts_listed = false;
+        Self::Tls(advice.explain(error).map_or_else(|| error.to_string(), |refused| refused.to_string()))
+    }
+
     pub(super) fn unsuitable(problem: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self::Unsuitable { problem: problem.into(), remedy: remedy.into() }
     }

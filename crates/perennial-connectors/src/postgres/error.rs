@@ -4,9 +4,11 @@ use std::error::Error;
 use std::io;
 
 use perennial::{SuppressRestarts, UserError};
+use perennial_security::TlsAdvice;
 use tokio_postgres::error::{DbError, SqlState};
 
 use crate::fence::FenceError;
+use crate::limits::SERVER_ONLY;
 use crate::upsert_key::{COLLISION_REMEDY, collision};
 
 /// Why a sink could not write to PostgreSQL.
@@ -22,7 +24,7 @@ pub enum PostgresError {
         source: UserError,
     },
     /// The server refuses a record or the statement.
-    #[error("PostgreSQL at {server} refuses {what}: {message} (SQLSTATE {state})")]
+    #[error("PostgreSQL at {server} refuses {what}: {message} (SQLSTATE {state}){}", advice(state))]
     Refused {
         /// Host, port and database.
         server: String,
@@ -68,6 +70,14 @@ impl Failure {
         error.as_db_error().filter(|error| !passes(error.code()))
     }
 
+    /// As the source of another error, with what TLS has refused in words.
+    pub(super) fn into_cause(self) -> UserError {
+        match TlsAdvice::SYSTEM.explain(&self) {
+            Some(refused) => format!("{self}: {refused}").into(),
+            None => self.into(),
+        }
+    }
+
     /// Whether the next attempt may do better: the server is in trouble, or the connection is. It is no use to ask again with an address that
     /// says too little, or a server whose certificate nobody trusts.
     pub(super) fn passes(&self) -> bool {
@@ -109,6 +119,11 @@ impl PostgresError {
             _ => self.into(),
         }
     }
+}
+
+/// Invalid data, a violated constraint, and the exception of a trigger blame the record.
+fn advice(state: &str) -> &'static str {
+    if matches!(state.get(..2), Some("22" | "23" | "P0")) { SERVER_ONLY } else { "" }
 }
 
 /// Whether the cause of a refusal goes away by itself: a server that starts, stops or is a replica, a lock, a full disk.

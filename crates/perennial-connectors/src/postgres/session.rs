@@ -1,13 +1,12 @@
 //! A connection to the server, and what is done when it breaks.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use perennial::RuntimeContext;
-use rustls::{ClientConfig, RootCertStore};
-use rustls_platform_verifier::BuilderVerifierExt;
+use perennial_security::{SecurityError, ServiceTls};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
-use tokio_postgres::config::Host;
 use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
 use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -17,7 +16,6 @@ use super::error::{Failure, PostgresError};
 use super::fencing::NewConnection;
 use crate::fence::Fence;
 use crate::retries::Retries;
-use crate::tls::provider;
 
 /// Longest wait for one host, after which the next is tried. `connect_timeout` in the address says otherwise.
 const HOST_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -60,7 +58,7 @@ impl Session {
     /// Connects later, when there is something to do.
     pub(super) fn new(config: &Config) -> Result<Self, PostgresError> {
         let runtime = Builder::new_current_thread().enable_all().build().map_err(PostgresError::system)?;
-        let tls = tls(config).map_err(PostgresError::system)?;
+        let tls = tls().map_err(PostgresError::system)?;
         let mut config = config.clone();
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(HOST_WAIT_MAX);
@@ -131,7 +129,7 @@ impl Session {
                     return Err(refused);
                 }
             } else if !(failure.passes() && self.retries.back_off(attempt, &server, &failure)) {
-                return Err(PostgresError::Unavailable { server: self.server(), source: failure.into() });
+                return Err(PostgresError::Unavailable { server: self.server(), source: failure.into_cause() });
             }
             attempt += 1;
         }
@@ -230,16 +228,7 @@ async fn answer<R>(request: impl Future<Output = Result<R, tokio_postgres::Error
     Ok(timeout(ANSWER_WAIT_MAX, request).await.map_err(|_| Failure::Silent)??)
 }
 
-/// Trusts whom the machine trusts. A machine without certificates trusts nobody, and still uses servers without TLS. Those behind a socket of the
-/// machine have none, and to read its certificates takes longer than to connect.
-pub(super) fn tls(server: &Config) -> Result<MakeRustlsConnect, rustls::Error> {
-    let config = || ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-    let is_near =
-        server.get_hostaddrs().is_empty() && server.get_hosts().iter().all(|host| matches!(host, Host::Unix(_)));
-    let trusting = if is_near { None } else { config()?.with_platform_verifier().ok() };
-    let config = match trusting {
-        Some(trusting) => trusting,
-        None => config()?.with_root_certificates(RootCertStore::empty()),
-    };
-    Ok(MakeRustlsConnect::new(config.with_no_client_auth()))
+/// Trusts whom the machine trusts. A machine without certificates trusts nobody, and still uses servers without TLS.
+pub(super) fn tls() -> Result<MakeRustlsConnect, SecurityError> {
+    Ok(MakeRustlsConnect::new(Arc::unwrap_or_clone(ServiceTls::default().client()?)))
 }

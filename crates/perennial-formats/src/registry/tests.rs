@@ -2,11 +2,14 @@
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
+use perennial_security::ServiceTls;
+use perennial_security::rustls::server::WebPkiClientVerifier;
+use perennial_security::rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
 use super::*;
@@ -38,10 +41,13 @@ impl FakeRegistry {
         (SchemaRegistry::new(&format!("http://{address}/")).with_basic_auth("job", "secret"), fake)
     }
 
-    fn serve(&self, mut connection: TcpStream) {
-        let mut reader = BufReader::new(connection.try_clone().unwrap());
+    fn serve(&self, connection: impl Read + Write) {
+        let mut reader = BufReader::new(connection);
         let (mut line, mut headers) = (String::new(), HashMap::new());
-        reader.read_line(&mut line).unwrap();
+        if reader.read_line(&mut line).is_err() {
+            // TLS has refused.
+            return;
+        }
         loop {
             let mut header = String::new();
             reader.read_line(&mut header).unwrap();
@@ -53,7 +59,10 @@ impl FakeRegistry {
         self.requests.fetch_add(1, Ordering::Relaxed);
         let (status, answer) = if count_down(&self.failures) {
             (503, json!({}))
-        } else if headers.get("authorization").is_none_or(|who| who != "Basic am9iOnNlY3JldA==") {
+        } else if headers
+            .get("authorization")
+            .is_none_or(|who| who != "Basic am9iOnNlY3JldA==" && who != "Bearer token")
+        {
             (401, json!({"error_code": 401, "message": "User cannot access the resource."}))
         } else {
             let mut request = line.split(' ');
@@ -61,8 +70,11 @@ impl FakeRegistry {
         };
         let answer = answer.to_string();
         let length = answer.len();
-        write!(connection, "HTTP/1.1 {status} -\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{answer}")
-            .unwrap();
+        write!(
+            reader.get_mut(),
+            "HTTP/1.1 {status} -\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{answer}"
+        )
+        .unwrap();
     }
 
     fn answer(&self, method: &str, path: &str, schema: Option<Value>) -> (u16, Value) {
@@ -150,4 +162,75 @@ fn only_what_the_registry_does_not_know_is_a_bad_record() {
 fn a_password_is_not_shown() {
     let registry = SchemaRegistry::new("http://job:secret@registry:8081").with_basic_auth("job", "secret");
     assert_eq!(format!("{registry:?}"), "SchemaRegistry(\"registry:8081\")");
+}
+
+#[test]
+fn addresses_are_split_and_validated_without_showing_a_password() {
+    for (list, expected) in [
+        ("http://a:1/, https://b/sr ,", Ok("http://a:1,https://b/sr")),
+        ("http://job:se,cret@a:1,http://job:secret@[::1]:2", Ok("a:1,[::1]:2")),
+        ("http://a:1,b:2", Err("address 2")),
+        ("http://a:1,,http://b", Err("address 2")),
+        ("http://job:secret@a:port", Err("address 1")),
+        ("ftp://a", Err("address 1")),
+        ("", Err("address 1")),
+    ] {
+        let registry = SchemaRegistry::new(list);
+        match (registry.validate().map_err(|error| error.to_string()), expected) {
+            (Ok(()), Ok(addresses)) => assert_eq!(registry.client.addresses(), addresses),
+            (Err(error), Err(part)) => assert!(error.contains(part) && !error.contains("cret"), "{error}"),
+            other => panic!("{list}: {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn the_server_that_has_answered_is_asked_first() {
+    let [(first, troubled), (second, well)] = [usize::MAX, 0].map(FakeRegistry::start);
+    let list = format!("{},{}", first.client.addresses(), second.client.addresses());
+    let registry = SchemaRegistry::new(&list).with_bearer_token("token");
+    assert_eq!(register(&registry, "orders").unwrap(), 1);
+    assert_eq!(&*registry.clone().schema(1).unwrap(), "\"string\"");
+    assert_eq!([troubled.requests(), well.requests()], [1, 3]);
+    troubled.failures.store(0, Ordering::Relaxed);
+    well.failures.store(usize::MAX, Ordering::Relaxed);
+    assert_eq!(register(&registry, "orders").unwrap(), 1);
+    assert_eq!([troubled.requests(), well.requests()], [2, 1]);
+}
+
+/// The registry's certificate is for `registry`, is self-signed, and is also the only one that it accepts from clients.
+#[test]
+fn tls_follows_the_truststore_and_the_keystore_and_names_what_is_missing() {
+    let own = rcgen::generate_simple_self_signed(["registry".to_owned()]).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), own.cert.pem() + &own.signing_key.serialize_pem()).unwrap();
+    let provider = ServiceTls::default().client().unwrap().crypto_provider().clone();
+    let mut clients = RootCertStore::empty();
+    clients.add(own.cert.der().clone()).unwrap();
+    let clients = WebPkiClientVerifier::builder_with_provider(clients.into(), provider.clone()).build().unwrap();
+    let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+    let key = own.signing_key.serialize_der().try_into().unwrap();
+    let config = config.with_client_cert_verifier(clients).with_single_cert(vec![own.cert.der().clone()], key);
+    let (config, listener) = (Arc::new(config.unwrap()), TcpListener::bind("127.0.0.1:0").unwrap());
+    let registry = SchemaRegistry::new(&format!("https://{}", listener.local_addr().unwrap()));
+    thread::spawn(move || {
+        let fake = FakeRegistry::default();
+        for mut socket in listener.incoming().flatten() {
+            fake.serve(StreamOwned::new(ServerConnection::new(config.clone()).unwrap(), &socket));
+            // To close a socket with unread bytes could discard the last alert.
+            _ = socket.read_to_end(&mut Vec::new());
+        }
+    });
+    let refuses = |registry: &SchemaRegistry, expected: &str| {
+        let Err(FormatError::Unavailable(error)) = register(registry, "orders") else { panic!("{expected}") };
+        assert!(error.to_string().contains(expected), "{error}");
+    };
+    let registry = registry.with_bearer_token("token");
+    refuses(&registry, "ssl.truststore.location");
+    refuses(&registry.clone().with_truststore("/no/such.pem", None), "cannot read /no/such.pem: No such file");
+    let registry = registry.with_truststore(file.path(), None);
+    refuses(&registry, "not valid for 127.0.0.1, but for registry");
+    let registry = registry.without_host_name_verification();
+    refuses(&registry, "ssl.keystore.location");
+    assert_eq!(register(&registry.with_keystore(file.path(), None), "orders").unwrap(), 1);
 }

@@ -73,7 +73,14 @@ impl Links {
             }
             backoff = (*last * 2).min(RECONNECT_BACKOFF_MAX);
         }
-        Connection::open(address, &self.dial).map(|connection| Link::Open(Box::new(connection))).inspect_err(|error| {
+        let broke_at_once = matches!(self.links.get(address), Some(Link::Open(last)) if last.broke_at_once());
+        let open = || {
+            if broke_at_once && self.dial.sasl.is_none() {
+                Connection::open(address, &self.dial)?.check_no_login_required(&self.dial)?;
+            }
+            Connection::open(address, &self.dial)
+        };
+        open().map(|connection| Link::Open(Box::new(connection))).inspect_err(|error| {
             let (kind, reason) = match error.failure() {
                 Failure::Connect { source, .. } | Failure::Lost { source, .. } => (source.kind(), source.to_string()),
                 other => (io::ErrorKind::Other, other.to_string()),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, SaslHandshakeRequest};
 use kafka_protocol::protocol::{StrBytes, VersionRange};
 use perennial_security::rustls::ClientConfig;
 
@@ -101,6 +101,7 @@ impl Connection {
             next_correlation: 0,
             request_timeout: dial.request_timeout,
             broken: false,
+            has_served: false,
             outstanding: 0,
             renew_at: None,
             used_at: Instant::now(),
@@ -111,6 +112,23 @@ impl Connection {
             connection.renew_at = connection.authenticate(sasl)?;
         }
         Ok(connection)
+    }
+
+    /// Fails if the port needs a login. Such a port closes a connection without one silently, but names its mechanisms to a client
+    /// that proposes an unknown one.
+    pub(crate) fn check_no_login_required(mut self, dial: &Dial) -> Result<(), Error> {
+        let answer = self.call(&SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("NONE")));
+        match answer {
+            Ok(answer)
+                if answer.error_code == ResponseError::UnsupportedSaslMechanism.code()
+                    && !answer.mechanisms.is_empty() =>
+            {
+                let mechanisms = answer.mechanisms.iter().map(StrBytes::as_str).collect::<Vec<_>>().join(", ");
+                let protocol = if dial.tls.is_some() { "SASL_SSL" } else { "SASL_PLAINTEXT" };
+                Err(Error::GiveUp(Failure::LoginRequired { broker: self.broker, protocol, mechanisms }))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Asks again which features are switched on. Administrators may change them while the connection is open.

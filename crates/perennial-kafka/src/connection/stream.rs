@@ -4,13 +4,16 @@ use std::io::{self, BufReader, IoSlice, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
+use perennial_security::TlsAdvice;
 use perennial_security::rustls::pki_types::ServerName;
-use perennial_security::rustls::{AlertDescription, CertificateError, ClientConfig, ClientConnection, Error};
+use perennial_security::rustls::{ClientConfig, ClientConnection};
 
 use super::readable::is_readable;
 
 /// Bytes of ciphertext that are asked of the socket at once.
 const CHUNK_BYTES: usize = 128 << 10;
+
+const ADVICE: TlsAdvice = TlsAdvice::options("the file of ssl.truststore.location", "ssl.keystore.location");
 
 /// A socket whose time-outs are set.
 #[derive(Debug)]
@@ -25,7 +28,7 @@ impl Stream {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let mut session = ClientConnection::new(config, name).map_err(io::Error::other)?;
         while session.is_handshaking() {
-            session.complete_io(&mut socket).map_err(hint)?;
+            session.complete_io(&mut socket).map_err(handshake_failure)?;
         }
         Ok(Self::Tls { session: Box::new(session), socket: BufReader::with_capacity(CHUNK_BYTES, socket) })
     }
@@ -87,7 +90,7 @@ impl Stream {
                 }
                 session
                     .process_new_packets()
-                    .map_err(|error| hint(io::Error::new(io::ErrorKind::InvalidData, error)))?;
+                    .map_err(|error| ADVICE.explain_io(io::Error::new(io::ErrorKind::InvalidData, error)))?;
                 while session.wants_write() {
                     session.write_tls(&mut socket.get_ref())?;
                 }
@@ -97,17 +100,12 @@ impl Stream {
     }
 }
 
-/// Says which option helps where a certificate is the problem.
-fn hint(error: io::Error) -> io::Error {
-    let text = match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
-        Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            "the broker's certificate is signed by an untrusted CA; set ssl.truststore.location to a file with that CA"
-        }
-        Some(Error::AlertReceived(AlertDescription::CertificateRequired | AlertDescription::BadCertificate)) => {
-            "the broker requires a client certificate; set ssl.keystore.location to a file with the \
-             certificate and its key"
-        }
-        _ => return error,
-    };
-    io::Error::new(io::ErrorKind::InvalidData, text)
+/// A broker without TLS takes the handshake for an oversized request, and closes the connection. So does a broker that stops.
+fn handshake_failure(error: io::Error) -> io::Error {
+    if !matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
+        return ADVICE.explain_io(error);
+    }
+    let text = "the broker closed the connection during the TLS handshake; if this port has no TLS, set \
+        security.protocol to PLAINTEXT or SASL_PLAINTEXT";
+    io::Error::new(error.kind(), text)
 }

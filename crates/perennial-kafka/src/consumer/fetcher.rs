@@ -136,13 +136,14 @@ impl Fetcher {
             return Err(error);
         }
         let now = Instant::now();
-        let error = &error as &dyn std::error::Error;
+        let cause = &error as &dyn std::error::Error;
         if now >= self.warn_at {
-            tracing::warn!(error, "reading from Kafka is stalled; retrying");
+            tracing::warn!(error = cause, "reading from Kafka is stalled; retrying");
             self.warn_at = now + WARNING_INTERVAL;
         } else {
-            tracing::debug!(error, "reading from Kafka is stalled; retrying");
+            tracing::debug!(error = cause, "reading from Kafka is stalled; retrying");
         }
+        self.shared.note_stall(error);
         self.retry_at = now + PAUSE;
         Ok(())
     }

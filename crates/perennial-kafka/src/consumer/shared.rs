@@ -31,6 +31,8 @@ struct State {
     /// Partitions for which the brokers had no further records at the last fetch.
     caught_up: BTreeSet<TopicPartition>,
     failure: Option<Error>,
+    /// The last error after which the thread has tried again.
+    stall: Option<Error>,
     orders: Orders,
     /// The thread fetches nothing until `events` have become fewer.
     is_full: bool,
@@ -108,6 +110,14 @@ impl Shared {
     pub(super) fn order(&self, give: impl FnOnce(&mut Orders)) {
         give(&mut self.lock().orders);
         self.wake_thread();
+    }
+
+    pub(super) fn note_stall(&self, error: Error) {
+        self.lock().stall = Some(error);
+    }
+
+    pub(super) fn take_stall(&self) -> Option<Error> {
+        self.lock().stall.take()
     }
 
     /// Takes all orders.

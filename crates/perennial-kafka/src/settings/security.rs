@@ -92,7 +92,7 @@ impl Security {
     /// What a connection needs.
     pub(super) fn finish(mut self) -> Result<(Option<Arc<ClientConfig>>, Option<Sasl>), SettingsError> {
         let sasl = if self.has_sasl { Some(self.sasl()?) } else { None };
-        let (truststore, keystore) = (self.truststore.file(), self.keystore.file());
+        let (truststore, keystore) = (self.truststore.file().or(Some(StoreFile::of_system())), self.keystore.file());
         let tls = ServiceTls { truststore, keystore, any_name: self.any_name, versions: self.versions };
         let tls = self.has_tls.then(|| tls.client().map_err(SettingsError::Certificates)).transpose()?;
         Ok((tls, sasl))

@@ -7,16 +7,20 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use perennial_kafka::kafka_protocol::messages::MetadataRequest;
 use perennial_kafka::settings::Settings;
-use perennial_kafka::{Connection, Error};
+use perennial_kafka::{Connection, Consumer, Error};
 use perennial_test_servers::kafka::broker;
 
 /// The options of a client for one of the broker's ports, with some of them changed.
-fn open(port: &str, changes: &[(&str, &str)]) -> Result<Connection, Error> {
+fn settings(port: &str, changes: &[(&str, &str)]) -> Settings {
     let path = broker().dir.join(format!("{port}.properties"));
     let text = fs::read_to_string(path).unwrap();
     let options = text.lines().map(|line| line.split_once('=').unwrap());
     let kept = options.filter(|(key, _)| !changes.iter().any(|(changed, _)| changed == key));
-    let settings = Settings::new(kept.chain(changes.iter().copied()).filter(|(_, value)| !value.is_empty())).unwrap();
+    Settings::new(kept.chain(changes.iter().copied()).filter(|(_, value)| !value.is_empty())).unwrap()
+}
+
+fn open(port: &str, changes: &[(&str, &str)]) -> Result<Connection, Error> {
+    let settings = settings(port, changes);
     Connection::open(&settings.bootstrap[0], &settings.dial)
 }
 
@@ -72,5 +76,21 @@ fn strangers_are_told_what_is_missing() {
         let text = format!("{error}: {cause}");
         assert!(matches!(error, Error::GiveUp(_)) && text.contains(expected), "{key}: {text}");
         assert!(!text.contains("looking-glass"));
+    }
+}
+
+/// The broker closes such a connection without a word, at the first request after ApiVersions.
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn a_client_without_a_login_is_told_that_the_port_needs_one() {
+    for (port, protocol, expected) in
+        [("sasl_ssl", "SSL", "SASL_SSL"), ("sasl_plaintext", "PLAINTEXT", "SASL_PLAINTEXT")]
+    {
+        let mut settings = settings(port, &[("security.protocol", protocol)]);
+        settings.bootstrap.push(settings.bootstrap[0].replace("localhost", "127.0.0.1"));
+        let consumer =
+            Consumer::new(settings.bootstrap, settings.dial, vec!["orders".to_owned()], settings.consumer, || {});
+        let error = consumer.unwrap().wait(Duration::from_secs(60)).unwrap_err().to_string();
+        assert!(error.contains(&format!("set security.protocol to {expected}")) && error.contains("SCRAM"), "{error}");
     }
 }

@@ -2,4 +2,5 @@
 
 mod check;
 mod keystores;
+mod services;
 mod shown;

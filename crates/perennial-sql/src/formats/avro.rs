@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use perennial_formats::{Avro, AvroConfluent, AvroFile, FormatError, SchemaRegistry};
+use perennial_formats::{Avro, AvroConfluent, AvroFile, FormatError};
 use perennial_sql_expr::{DataType, Field};
 use perennial_sql_planner::SqlError;
 use serde_json::{Value as Json, json};
 
-use super::{Format, FormatSpec, Kind};
+use super::{Format, FormatSpec, Kind, registry};
 use crate::options::OptionSpec;
 
 pub(super) const SPEC: FormatSpec = FormatSpec {
@@ -30,7 +30,22 @@ pub(super) const SPEC: FormatSpec = FormatSpec {
 pub(super) const CONFLUENT_SPEC: FormatSpec = FormatSpec {
     name: "avro-confluent",
     description: "Avro messages whose schemas are in a Confluent schema registry.",
-    options: &[URL, SUBJECT, SCHEMA, CREDENTIALS, USER_INFO, OLD_URL, OLD_SUBJECT],
+    options: &[
+        registry::URL,
+        SUBJECT,
+        SCHEMA,
+        registry::CREDENTIALS,
+        registry::USER_INFO,
+        registry::TOKEN_SOURCE,
+        registry::TOKEN,
+        registry::TRUSTSTORE,
+        registry::TRUSTSTORE_PASSWORD,
+        registry::KEYSTORE,
+        registry::KEYSTORE_PASSWORD,
+        registry::PROPERTIES,
+        registry::OLD_URL,
+        OLD_SUBJECT,
+    ],
     kind: Kind::AvroConfluent,
 };
 
@@ -49,7 +64,6 @@ const LEGACY_TIMESTAMPS: OptionSpec = OptionSpec::new(
     "true",
     "Maps `TIMESTAMP` to the Avro type `timestamp-*` rather than `local-timestamp-*`.",
 );
-const URL: OptionSpec = OptionSpec::new("url", "", "The address of the schema registry. Required.");
 const SUBJECT: OptionSpec = OptionSpec::new(
     "subject",
     "",
@@ -60,13 +74,6 @@ const SCHEMA: OptionSpec = OptionSpec::new(
     "",
     "The Avro schema that a source reads with and a sink registers, instead of the one derived from the table.",
 );
-const CREDENTIALS: OptionSpec = OptionSpec::new(
-    "basic-auth.credentials-source",
-    "USER_INFO",
-    "The source of the schema registry credentials. Only `USER_INFO` is supported.",
-);
-const USER_INFO: OptionSpec = OptionSpec::new("basic-auth.user-info", "", "`user:password` for the schema registry.");
-const OLD_URL: OptionSpec = OptionSpec::new("schema-registry.url", "", "The former name of `url`.");
 const OLD_SUBJECT: OptionSpec = OptionSpec::new("schema-registry.subject", "", "The former name of `subject`.");
 
 /// A registry compares record names, so a subject that Flink has written needs the same one.
@@ -101,14 +108,7 @@ pub(super) fn confluent_writer(
 }
 
 fn confluent(format: &Format<'_>) -> Result<AvroConfluent<()>, SqlError> {
-    let options = &format.options;
-    let url = options.text(URL.key).or(options.text(OLD_URL.key)).ok_or_else(|| options.missing(URL.key))?;
-    options.choice(CREDENTIALS.key, &[(CREDENTIALS.default, ())])?;
-    let mut registry = SchemaRegistry::new(url);
-    if let Some((user, password)) = options.parse(USER_INFO.key, "`user:password`", |text| text.split_once(':'))? {
-        registry = registry.with_basic_auth(user, password);
-    }
-    Ok(AvroConfluent::new(registry))
+    Ok(AvroConfluent::new(registry::client(&format.options)?))
 }
 
 /// Calls `build` with the declared schema, or else with the derived one.

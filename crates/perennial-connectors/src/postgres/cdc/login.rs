@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use perennial_security::TlsAdvice;
 use postgres_protocol::authentication::{md5_hash, sasl};
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -91,21 +92,14 @@ async fn open(config: &Config) -> Result<Connection, CdcError> {
     socket.write_all(&request).await?;
     match socket.read_u8().await? {
         b'S' => {
-            let mut tls = tls(config).map_err(CdcError::unavailable)?;
+            let mut tls = tls().map_err(CdcError::unavailable)?;
             let connector =
                 MakeTlsConnect::<TcpStream>::make_tls_connect(&mut tls, name).map_err(CdcError::unavailable)?;
-            match connector.connect(socket).await {
-                Err(error) if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) => {
-                    Err(CdcError::Refused(
-                        format!(
-                            "{error}; add the server's CA certificate to the system's trust store, \
-                        or name its file in SSL_CERT_FILE"
-                        )
-                        .into(),
-                    ))
-                }
-                result => Ok(Connection::new(result?)),
-            }
+            let stream = connector.connect(socket).await.map_err(|error| match TlsAdvice::SYSTEM.explain(&error) {
+                Some(refused) => CdcError::Refused(refused.to_string().into()),
+                None => error.into(),
+            })?;
+            Ok(Connection::new(stream))
         }
         b'N' if config.get_ssl_mode() == SslMode::Prefer => Ok(Connection::new(socket)),
         b'N' => Err(CdcError::Refused("the server does not support TLS".into())),
