@@ -28,7 +28,9 @@ use crate::{Partition, dates, field_names, target};
 
 pub(crate) use misfit::Misfit;
 #[cfg(any(feature = "avro", feature = "parquet"))]
-pub(crate) use scalar::{Scalar, text_of};
+pub use scalar::Exact;
+#[cfg(any(feature = "avro", feature = "parquet"))]
+pub(crate) use scalar::{EXACT, Scalar, text_of};
 #[cfg(any(feature = "avro", feature = "parquet"))]
 pub(crate) use table::ColumnMapping;
 #[cfg(any(feature = "avro", feature = "parquet"))]

@@ -1,11 +1,13 @@
 //! How the values of a column are written in statements and read from results.
 
+use std::borrow::Cow;
 use std::fmt::Write;
 
 use perennial::Record;
+use perennial_formats::Precision;
 
 use super::table::quote;
-use crate::upsert_key::Precision;
+use crate::rounding::Rounded;
 
 /// A value for the server, which converts it to the type of its column. Staged batches store its encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Record)]
@@ -50,6 +52,10 @@ pub(super) struct Column {
     pub(super) collation: String,
     /// The declared length of a `VARCHAR`, which keeps trailing spaces up to that length.
     varchar_length: Option<usize>,
+    /// Empty if the column stores each value that it accepts, apart from padding.
+    precisions: Vec<Precision>,
+    /// Those labels of an `ENUM` or `SET` that are numbers. The server takes any other number as a position.
+    numeric_labels: Vec<String>,
 }
 
 impl Column {
@@ -72,9 +78,31 @@ impl Column {
         };
         let has_scale =
             matches!(kind, Kind::Decimal | Kind::DateTime | Kind::Timestamp | Kind::Time) || ty.starts_with("binary");
-        let scale = ty.rsplit(['(', ',', ')']).nth(1).filter(|_| has_scale).and_then(|it| it.parse().ok()).unwrap_or(0);
+        let scale: u8 =
+            ty.rsplit(['(', ',', ')']).nth(1).filter(|_| has_scale).and_then(|it| it.parse().ok()).unwrap_or(0);
         let varchar_length = ty.strip_prefix("varchar(").and_then(|rest| rest.split(')').next()?.parse().ok());
-        Self { name, kind, scale, collation, varchar_length }
+        let mut precisions = Vec::from_iter(match kind {
+            Kind::Integer if ty.starts_with("year") => Some(Precision::Year),
+            Kind::Integer if ty.starts_with("bit") => Some(Precision::Bits),
+            Kind::Integer | Kind::Decimal => Some(Precision::Digits(i32::from(scale))),
+            Kind::DateTime | Kind::Timestamp => Some(Precision::Timestamp(usize::from(scale))),
+            Kind::Time => Some(Precision::Time(usize::from(scale))),
+            Kind::Date => Some(Precision::Days),
+            Kind::Float => Some(Precision::Float),
+            Kind::Double => Some(Precision::Double),
+            Kind::Json => Some(Precision::JsonNumbers),
+            Kind::Text if ty == "tinytext" || ty == "text" => {
+                let length = if ty == "text" { usize::from(u16::MAX) } else { usize::from(u8::MAX) };
+                Some(if collation.starts_with("utf8") { Precision::Bytes(length) } else { Precision::Chars(length) })
+            }
+            Kind::Text => varchar_length.map(Precision::Chars),
+            Kind::Enum | Kind::Binary => None,
+        });
+        // `FLOAT(M, D)` also rounds to D digits.
+        let digits = ty.split([',', ')']).nth(1).filter(|_| matches!(kind, Kind::Float | Kind::Double));
+        precisions.extend(digits.and_then(|digits| digits.parse().ok()).map(Precision::Digits));
+        let numeric_labels = ty.split('\'').filter(|label| is_number(label)).map(str::to_owned).collect();
+        Self { name, kind, scale, collation, varchar_length, precisions, numeric_labels }
     }
 
     /// The expression that reads the column. Without the addition, the server pads `ZEROFILL` columns, sends `BIT` as bytes and rounds
@@ -108,17 +136,20 @@ impl Column {
         matches!(self.kind, Kind::Date | Kind::DateTime | Kind::Timestamp) && text.starts_with("0000-00-00")
     }
 
-    /// `None` if the column stores each value that it accepts, apart from padding.
-    pub(super) fn precision(&self) -> Option<Precision> {
-        match self.kind {
-            Kind::Integer | Kind::Decimal => Some(Precision::Digits(self.scale.into())),
-            Kind::DateTime | Kind::Timestamp | Kind::Time => Some(Precision::Seconds(self.scale.into())),
-            Kind::Date => Some(Precision::Days),
-            Kind::Float => Some(Precision::Float),
-            Kind::Double => Some(Precision::Double),
-            Kind::Text => self.varchar_length.map(Precision::Chars),
-            Kind::Json | Kind::Enum | Kind::Binary => None,
+    /// Refuses a value that the server would change without an error, even in strict mode.
+    pub(super) fn check(&self, value: &Value, is_key: bool) -> Result<(), Rounded> {
+        let text = match value {
+            Value::Text(text) | Value::Timestamp { local: text, .. } => Cow::Borrowed(text.as_str()),
+            Value::Bytes(bytes) if !matches!(self.kind, Kind::Binary | Kind::Integer) => String::from_utf8_lossy(bytes),
+            Value::Bytes(_) | Value::Null => return Ok(()),
+        };
+        let is_position = self.kind == Kind::Enum
+            && is_number(text.trim_ascii().trim_start_matches('+'))
+            && !self.numeric_labels.iter().any(|label| *label == text);
+        if is_position || !self.precisions.iter().all(|precision| precision.keeps(&text)) {
+            return Err(Rounded::new(&self.name, &text, is_key));
         }
+        Ok(())
     }
 
     /// Appends a condition for the row that was written with this key, which the server may have padded.
@@ -193,6 +224,23 @@ pub(super) fn write_string(text: &str, out: &mut String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_that_the_server_would_change_is_refused() {
+        for (ty, kept, changed) in [
+            ("decimal(5,1) unsigned", "1.20", "1.26"),
+            ("double(5,1)", "1.2", "1.25"),
+            ("float", "1.25", "16777217"),
+            ("datetime", "2025-01-01 10:00:00.000", "2025-01-01 10:00:00.600"),
+            ("year", "2025", "25"),
+            ("enum('a','7')", "7", "1"),
+            ("varchar(2)", "a ", "ab "),
+        ] {
+            let column = Column::new(["c", ty, "utf8mb4_bin"].map(str::to_owned));
+            let is_kept = |text: &str| column.check(&Value::Text(text.to_owned()), false).is_ok();
+            assert!(is_kept(kept) && !is_kept(changed), "{ty}");
+        }
+    }
 
     #[test]
     fn only_numbers_for_numeric_columns_are_not_quoted() {

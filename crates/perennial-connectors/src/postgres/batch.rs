@@ -3,7 +3,6 @@
 use std::mem;
 
 use super::row::FieldMapping;
-use crate::upsert_key::Precision;
 
 /// Records as a JSON array that grows.
 #[derive(Debug, Default)]
@@ -16,8 +15,8 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub(super) fn new(precisions: Vec<(usize, Precision)>, refuses_deletions: bool) -> Self {
-        Self { mapping: FieldMapping::checking(precisions), refuses_deletions, ..Self::default() }
+    pub(super) fn new(mapping: FieldMapping, refuses_deletions: bool) -> Self {
+        Self { mapping, refuses_deletions, ..Self::default() }
     }
 
     /// Adds the JSON of a record.

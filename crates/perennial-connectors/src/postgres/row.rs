@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use perennial_formats::names::{AmbiguousName, match_columns};
 use serde_json::value::{RawValue, to_raw_value};
 
+use super::precision::NarrowColumn;
 use super::statement::DELETED;
-use crate::upsert_key::{KeyError, Precision};
+use crate::rounding::Rounded;
 
 /// Levels of nesting whose keys are sorted.
 const DEPTH_MAX: u8 = 128;
@@ -24,7 +25,7 @@ pub(super) enum RowError {
     #[error("the value for the column `{0}` does not fit its type")]
     Value(String, #[source] serde_json::Error),
     #[error(transparent)]
-    Key(#[from] KeyError),
+    Rounded(#[from] Rounded),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
 }
@@ -41,13 +42,15 @@ pub(super) struct FieldMapping {
     fields: Vec<String>,
     /// For each field, the index of its column.
     columns: Vec<Option<usize>>,
-    /// The key columns that round values, by their index.
-    precisions: Vec<(usize, Precision)>,
+    /// The columns whose values are checked.
+    narrow: Vec<NarrowColumn>,
+    /// Whether a value that is a JSON array is a pair: its text, and its spelling as a document.
+    has_pairs: bool,
 }
 
 impl FieldMapping {
-    pub(super) fn checking(precisions: Vec<(usize, Precision)>) -> Self {
-        Self { precisions, ..Self::default() }
+    pub(super) fn new(narrow: Vec<NarrowColumn>, has_pairs: bool) -> Self {
+        Self { narrow, has_pairs, ..Self::default() }
     }
 
     /// Fields of a struct are found by name, those of a tuple by position.
@@ -58,7 +61,7 @@ impl FieldMapping {
         types: &ColumnTypes,
         deleted: bool,
     ) -> Result<String, RowError> {
-        let values = match record.as_bytes().first() {
+        let mut values: Vec<&RawValue> = match record.as_bytes().first() {
             Some(b'{') => self.select(&serde_json::from_str(record)?, columns)?,
             Some(b'[') => serde_json::from_str(record)?,
             _ => vec![serde_json::from_str(record)?],
@@ -66,11 +69,17 @@ impl FieldMapping {
         if values.len() != columns.len() {
             return Err(RowError::Count(values.len(), columns.len()));
         }
-        for (index, precision) in &self.precisions {
-            if let Some((column, value)) = columns.get(*index).zip(values.get(*index)) {
-                // A string with escapes keeps its quotes, and is neither a number nor a time.
-                let text = value.get();
-                precision.check(column, if text.contains('\\') { text } else { text.trim_matches('"') })?;
+        for (column, value) in columns.iter().zip(&mut values) {
+            if self.has_pairs && value.get().starts_with('[') {
+                let (text, document) = serde_json::from_str(RawValue::get(*value))?;
+                *value = if types.get(column).is_some_and(|ty| ty == DOCUMENT_TEXT) { document } else { text };
+            }
+        }
+        for narrow in self.narrow.iter().filter(|narrow| narrow.is_key || !deleted) {
+            if let Some((column, value)) = columns.get(narrow.index).zip(values.get(narrow.index))
+                && !narrow.keeps(value.get())
+            {
+                return Err(Rounded::new(column, value.get().trim_matches('"'), narrow.is_key).into());
             }
         }
         let mut row = BTreeMap::from_iter(deleted.then_some((DELETED, Cow::Borrowed(RawValue::TRUE))));
@@ -217,6 +226,13 @@ mod tests {
         }
         let error = row(r#"{"unitPrice":1,"unit_price":2}"#).unwrap_err().to_string();
         assert_eq!(error, "the fields `unitPrice` and `unit_price` both match the column `Unit price`");
+    }
+
+    #[test]
+    fn a_pair_has_a_spelling_for_documents() {
+        let (columns, types) = (["a", "b"].map(str::to_owned), [("a".to_owned(), DOCUMENT_TEXT.to_owned())].into());
+        let row = FieldMapping::new(Vec::new(), true).row(r#"[["{1}","[1]"],["{1}","[1]"]]"#, &columns, &types, false);
+        assert_eq!(row.unwrap(), r#"{"a":"[1]","b":"{1}"}"#);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use serde::ser::{Error, Serialize, Serializer};
 use super::compound::{Items, MapOrRecord, Record};
 use super::scalar::{self, stored_as, write_long};
 use super::types::Types;
-use crate::value::{Misfit, Scalar};
+use crate::value::{EXACT, Misfit, Scalar};
 
 const VARIANT_ORDER: &str = "the variants of an enum must be in the same order as the branches of its Avro union";
 
@@ -24,18 +24,28 @@ pub(super) struct Encoder<'a> {
     siblings: &'a [Schema],
     /// The value is part of a schema's default, which has bytes as Latin-1 text and takes the first branch that fits.
     pub(super) is_default: bool,
+    /// The value is inside [`Exact`](crate::Exact).
+    is_exact: bool,
 }
 
 impl<'a> Encoder<'a> {
     pub(super) fn new(types: &'a Types, out: &'a mut Vec<u8>) -> Self {
-        Self { types, schema: &types.schema, out, is_some: false, siblings: &[], is_default: false }
+        Self { types, schema: &types.schema, out, is_some: false, siblings: &[], is_default: false, is_exact: false }
     }
 
     /// An encoder for a part of this value.
     #[inline]
     pub(super) fn part<'b>(&'b mut self, schema: &'b Schema) -> Encoder<'b> {
         let schema = self.types.definition(schema);
-        Encoder { types: self.types, schema, out: self.out, is_some: false, siblings: &[], is_default: self.is_default }
+        Encoder {
+            types: self.types,
+            schema,
+            out: self.out,
+            is_some: false,
+            siblings: &[],
+            is_default: self.is_default,
+            is_exact: false,
+        }
     }
 
     /// The types that the value may have: the branches of a union, or else the schema itself.
@@ -83,6 +93,11 @@ impl<'a> Encoder<'a> {
 
     /// Writes a single value. In a union, branches that are stored as `preferred` are tried first.
     pub(super) fn scalar(&mut self, value: Scalar<'_>, preferred: SchemaKind) -> Result<(), Misfit> {
+        let is_exact = self.is_exact;
+        let write = |schema: &Schema, out: &mut Vec<u8>| match scalar::precision(schema) {
+            Some(precision) if is_exact && !value.is_kept_by(precision) => None,
+            _ => scalar::write(value, schema, out),
+        };
         let written = if matches!(self.schema, Schema::Union(_)) {
             let start = self.out.len();
             let is_default = self.is_default;
@@ -95,12 +110,12 @@ impl<'a> Encoder<'a> {
             first.chain(second).chain(third).chain(self.branches()).find_map(|(index, schema)| {
                 self.out.truncate(start);
                 write_long(index as i64, self.out);
-                scalar::write(value, schema, self.out)
+                write(schema, self.out)
             })
         } else if self.siblings.iter().any(|other| SchemaKind::from(other) == preferred) && self.converts(preferred) {
             return Err(Misfit::custom(VARIANT_ORDER));
         } else {
-            scalar::write(value, self.schema, self.out)
+            write(self.schema, self.out)
         };
         written.ok_or_else(|| self.unfit(&format!("`{:.80}`", value.text().unwrap_or("bytes".into()))))
     }
@@ -221,7 +236,9 @@ impl<'a> Serializer for Encoder<'a> {
     }
 
     fn serialize_newtype_struct<T: ?Sized + Serialize>(mut self, name: &'static str, value: &T) -> Result<(), Misfit> {
-        if self.select_record(|record| is_named(record, name, 1)) {
+        if name == EXACT {
+            value.serialize(Self { is_exact: true, ..self })
+        } else if self.select_record(|record| is_named(record, name, 1)) {
             self.only_field(value)
         } else {
             value.serialize(self)

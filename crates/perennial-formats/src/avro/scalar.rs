@@ -4,6 +4,7 @@ use apache_avro::schema::{DecimalSchema, FixedSchema, InnerDecimalSchema, Schema
 use apache_avro::{BigDecimal, Uuid};
 
 use super::value::{RUST, ZEROS_MAX};
+use crate::Precision;
 use crate::value::Scalar;
 
 /// Appends a zigzag varint.
@@ -41,6 +42,20 @@ pub(super) fn stored_as(schema: &Schema) -> SchemaKind {
         }
         other => other.into(),
     }
+}
+
+/// `None` for a type that rounds no value.
+#[inline]
+pub(super) fn precision(schema: &Schema) -> Option<Precision> {
+    Some(match schema {
+        Schema::Float => Precision::Float,
+        Schema::Double => Precision::Double,
+        Schema::TimeMillis => Precision::Time(3),
+        Schema::TimeMicros => Precision::Time(6),
+        Schema::TimestampMillis | Schema::LocalTimestampMillis => Precision::Timestamp(3),
+        Schema::TimestampMicros | Schema::LocalTimestampMicros => Precision::Timestamp(6),
+        _ => return None,
+    })
 }
 
 /// Appends a value. `None` if it does not fit the schema.

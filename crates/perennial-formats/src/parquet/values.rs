@@ -7,6 +7,7 @@ use parquet::data_type::{AsBytes, ByteArray, DataType, FixedLenByteArray};
 use parquet::errors::ParquetError;
 use parquet::schema::types::ColumnDescPtr;
 
+use crate::Precision;
 use crate::value::Scalar;
 
 /// Memory that a column takes at a time for its texts and bytes.
@@ -53,6 +54,18 @@ impl Column {
     pub(super) fn push_null(&mut self, definition: i16, repetition: i16) {
         self.definitions.push(definition);
         self.repetitions.push(repetition);
+    }
+
+    /// Whether the column stores the value without rounding it.
+    #[inline]
+    pub(super) fn keeps(&self, value: Scalar<'_>) -> bool {
+        value.is_kept_by(match (&self.values, self.of.logical_type_ref()) {
+            (Values::Float(_), _) => Precision::Float,
+            (Values::Double(_), _) => Precision::Double,
+            (_, Some(LogicalType::Timestamp(of))) => Precision::Timestamp(fraction_digits(of.unit) as usize),
+            (_, Some(LogicalType::Time(of))) => Precision::Time(fraction_digits(of.unit) as usize),
+            _ => return true,
+        })
     }
 
     /// Adds a value. `None` if it is none of this column.

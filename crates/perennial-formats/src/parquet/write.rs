@@ -16,12 +16,12 @@ use serde::ser::{Impossible, Serialize, Serializer};
 use super::tree::{Kind, Node};
 use super::values::Column;
 use crate::names::loose_matches;
-use crate::value::{Misfit, Scalar, text_of};
+use crate::value::{EXACT, Misfit, Scalar, text_of};
 use crate::{ColumnError, FormatError};
 
 /// What the files of a format are.
 pub(super) struct Table {
-    schema: TypePtr,
+    pub(super) schema: TypePtr,
     record: Node,
     properties: WriterPropertiesPtr,
 }
@@ -85,8 +85,12 @@ pub(super) fn write<T: ?Sized + Serialize>(
     columns: &mut [Column],
 ) -> Result<(), Misfit> {
     let mut loose = Vec::new();
-    value.serialize(Field { of, repetition, columns, loose: &mut loose })?;
-    if loose.is_empty() { Ok(()) } else { value.serialize(Field { of, repetition, columns, loose: &mut loose }) }
+    value.serialize(Field { of, repetition, columns, loose: &mut loose, is_exact: false })?;
+    if loose.is_empty() {
+        Ok(())
+    } else {
+        value.serialize(Field { of, repetition, columns, loose: &mut loose, is_exact: false })
+    }
 }
 
 /// Where the next value of a record goes.
@@ -96,12 +100,15 @@ struct Field<'a> {
     columns: &'a mut [Column],
     /// The fields for the second pass, with their indexes in the node. Empty during the first.
     loose: &'a mut Vec<(String, usize)>,
+    /// The value is inside [`Exact`](crate::Exact).
+    is_exact: bool,
 }
 
 impl<'a> Field<'a> {
     #[inline]
     fn push(self, value: Scalar<'_>) -> Result<(), Misfit> {
         let column = self.columns.get_mut(self.of.columns.start).filter(|_| matches!(self.of.kind, Kind::Value));
+        let column = column.filter(|column| !self.is_exact || column.keeps(value));
         let pushed = column.and_then(|column| column.push(value, self.repetition));
         pushed.ok_or_else(|| Misfit::custom(format_args!("the column `{}` cannot store {value:?}", self.of.name)))
     }
@@ -184,8 +191,8 @@ impl<'a> Serializer for Field<'a> {
         self.push(Scalar::Text(variant))
     }
 
-    fn serialize_newtype_struct<T: ?Sized + Serialize>(self, _: &'static str, value: &T) -> Result<(), Misfit> {
-        value.serialize(self)
+    fn serialize_newtype_struct<T: ?Sized + Serialize>(self, name: &'static str, value: &T) -> Result<(), Misfit> {
+        value.serialize(Self { is_exact: name == EXACT, ..self })
     }
 
     fn serialize_newtype_variant<T: ?Sized + Serialize>(

@@ -5,9 +5,22 @@ use std::fmt::{self, Write};
 
 use chrono::{DateTime, FixedOffset, NaiveDate, NaiveDateTime, NaiveTime, Timelike};
 use perennial_types::spelling;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
-use crate::dates;
+use crate::{Precision, dates};
+
+/// The name by which the writers recognize [`Exact`].
+pub(crate) const EXACT: &str = "$perennial::Exact";
+
+/// A single value that the Avro and Parquet writers refuse if its column would round it.
+pub struct Exact<T>(pub T);
+
+impl<T: Serialize> Serialize for Exact<T> {
+    #[inline]
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_newtype_struct(EXACT, &self.0)
+    }
+}
 
 /// A value as serde passes it. Each conversion is `None` if the value does not fit.
 #[derive(Debug, Clone, Copy)]
@@ -68,6 +81,17 @@ impl<'a> Scalar<'a> {
             Self::Single(number) => number.to_string().into(),
             Self::Fraction(number) => number.to_string().into(),
         })
+    }
+
+    /// A number counts the units of a column of times, so it is never rounded there.
+    #[inline]
+    pub(crate) fn is_kept_by(self, precision: Precision) -> bool {
+        match (self, precision) {
+            (Self::Text(text), _) => precision.keeps(text),
+            (Self::Whole(number), Precision::Float | Precision::Double) => precision.keeps(&number.to_string()),
+            (Self::Fraction(number), Precision::Float) => precision.keeps(&format!("{number:e}")),
+            _ => true,
+        }
     }
 
     /// Days since 1970.

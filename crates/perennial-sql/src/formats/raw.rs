@@ -27,6 +27,7 @@ pub(super) struct Raw {
     width_bytes: usize,
     is_latin1: bool,
     is_big_endian: bool,
+    is_line: bool,
 }
 
 impl Raw {
@@ -50,7 +51,8 @@ impl Raw {
         let is_latin1 = options.choice(CHARSET.key, &[("UTF-8", false), ("ISO-8859-1", true)])?.unwrap_or(false);
         let is_big_endian =
             options.choice(ENDIANNESS.key, &[("big-endian", true), ("little-endian", false)])?.unwrap_or(true);
-        Ok(Self { name: column.name.clone(), ty: column.ty.clone(), width_bytes, is_latin1, is_big_endian })
+        let is_line = format.transport == Transport::Files;
+        Ok(Self { name: column.name.clone(), ty: column.ty.clone(), width_bytes, is_latin1, is_big_endian, is_line })
     }
 
     pub(super) fn read(&self, message: &[u8]) -> Result<Value, RowError> {
@@ -74,6 +76,7 @@ impl Raw {
     }
 
     pub(super) fn write(&self, value: &Value, out: &mut Vec<u8>) -> Result<(), RowError> {
+        let start = out.len();
         match value {
             Value::Bytes(bytes) => out.extend_from_slice(bytes),
             Value::String(text) if self.is_latin1 => {
@@ -88,6 +91,10 @@ impl Raw {
             }
             Value::Float(number) => self.write_bits(number.to_bits(), out),
             _ => return Err(RowError::from(Problem::RawNull).within(&self.name)),
+        }
+        // A reader takes it for a part of the line break.
+        if self.is_line && out.len() > start && out.ends_with(b"\r") {
+            return Err(RowError::from(Problem::CarriageReturn).within(&self.name));
         }
         Ok(())
     }

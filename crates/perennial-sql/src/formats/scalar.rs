@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use perennial_formats::Precision;
 use perennial_sql_expr::{DataType, Timestamp, Value, Zone, decimal, text};
 
 use super::error::RowError;
@@ -59,6 +60,9 @@ pub(super) fn invalid(input: &str, ty: &DataType) -> RowError {
         DataType::Timestamp(_) | DataType::TimestampLtz(_) | DataType::Date => {
             error.hint("for other patterns, declare a STRING and convert it with TO_DATE or TO_TIMESTAMP")
         }
+        DataType::Time(4..) if text::parse(input, &DataType::Time(3), &Zone::default()).is_some() => {
+            error.hint("a TIME holds only milliseconds: declare TIME(3) to drop further digits, or STRING to keep them")
+        }
         DataType::Bytes => error.hint("expected Base64"),
         _ if ty.is_integer() && input.trim_ascii().parse::<f64>().is_ok_and(|number| number.fract().abs() > 0.0) => {
             error.hint("declare the column as DOUBLE or DECIMAL to read a number with a fraction")
@@ -90,10 +94,7 @@ pub(super) fn integer(number: i64, ty: &DataType) -> Option<Value> {
 /// Such as `3.0` and `1e3`.
 #[cold]
 fn whole_number(input: &str) -> Option<i64> {
-    const SCALE: u8 = 19;
-    let one = 10_i128.pow(SCALE.into());
-    let number = decimal::parse(input, 38, SCALE).filter(|number| number % one == 0)?;
-    (number / one).try_into().ok()
+    decimal::parse(input, 38, 0).filter(|_| Precision::Digits(0).keeps(input))?.try_into().ok()
 }
 
 /// Rejects digits that overflow to infinity.

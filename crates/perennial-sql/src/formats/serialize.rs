@@ -1,5 +1,6 @@
 //! Rows as input for the Avro and Parquet writers.
 
+use perennial_formats::Exact;
 use perennial_sql_expr::{DataType, Row, Value};
 use perennial_sql_planner::table::Column;
 use serde::ser::{Error, Serialize, Serializer};
@@ -42,13 +43,13 @@ impl Serialize for Nested<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match *self {
             Self(Value::Null, _) => serializer.serialize_none(),
-            Self(value, Node::Scalar(ty)) => Scalar(value, ty).serialize(serializer),
+            Self(value, Node::Scalar(ty)) => Exact(Scalar(value, ty)).serialize(serializer),
             Self(Value::List(values), Node::Row(members)) => RowView::new(members, values).serialize(serializer),
             Self(Value::List(values), Node::Array(node)) => {
                 serializer.collect_seq(values.iter().map(|value| Self(value, node)))
             }
             Self(Value::Map(entries), Node::Map(ty, node)) => {
-                serializer.collect_map(entries.iter().map(|(key, value)| (Scalar(key, ty), Self(value, node))))
+                serializer.collect_map(entries.iter().map(|(key, value)| (Exact(Scalar(key, ty)), Self(value, node))))
             }
             Self(value, node) => Err(S::Error::custom(RowError::invalid(&format!("{value:?}"), node))),
         }

@@ -1,6 +1,8 @@
 //! Values go to PostgreSQL as text and come back as JSON, so the server converts between its types and the declared ones.
 
+use perennial::Record;
 use perennial_sql_expr::{DataType, Timestamp, Value, Zone, text};
+use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 pub(crate) fn is_supported(ty: &DataType) -> bool {
@@ -12,6 +14,48 @@ pub(crate) fn is_supported(ty: &DataType) -> bool {
         | DataType::IntervalMillis
         | DataType::IntervalMonths => false,
         _ => true,
+    }
+}
+
+/// A value for the sink, which knows the type of its column.
+#[derive(Clone, Record)]
+pub(super) enum Spelling {
+    Null,
+    Text(String),
+    /// A column of `json` or `jsonb` takes `json`, and any other column takes `text`.
+    Pair {
+        text: String,
+        json: String,
+    },
+}
+
+impl Serialize for Spelling {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Null => serializer.serialize_none(),
+            Self::Text(text) => serializer.serialize_str(text),
+            Self::Pair { text, json } => (text, json).serialize(serializer),
+        }
+    }
+}
+
+pub(super) fn spell(value: &Value, ty: &DataType, zone: &Zone) -> Spelling {
+    match (write(value, ty, zone), value) {
+        (None, _) => Spelling::Null,
+        (Some(text), Value::Bool(_) | Value::List(_)) => Spelling::Pair { text, json: json(value, ty, zone) },
+        (Some(text), _) => Spelling::Text(text),
+    }
+}
+
+fn json(value: &Value, ty: &DataType, zone: &Zone) -> String {
+    match (value, ty) {
+        (Value::Bool(flag), _) => flag.to_string(),
+        (Value::List(items), DataType::Array(element)) => {
+            format!("[{}]", Vec::from_iter(items.iter().map(|item| json(item, element, zone))).join(","))
+        }
+        (Value::Float(number), _) if number.is_finite() => text::format(value, ty, zone),
+        (Value::Int(_) | Value::Decimal(_), _) if ty.is_numeric() => text::format(value, ty, zone),
+        _ => serde_json::Value::from(write(value, ty, zone)).to_string(),
     }
 }
 
@@ -78,6 +122,15 @@ pub(crate) fn read_text(text: &str, ty: &DataType, zone: &Zone) -> Option<Value>
             };
             Some(Value::Timestamp(Timestamp { millis, ..local }))
         }
+        // A cast would take the number 12 for a year or an hour, and ignore an era after the date.
+        DataType::Date if text.matches('-').nth(1).is_none() || text.len() > 10 && split_timestamp(text).is_none() => {
+            None
+        }
+        DataType::Time(_) if !text.contains(':') => None,
+        // A cast would make infinity of a number that is too large.
+        DataType::Float | DataType::Double => text::parse(text, ty, zone).filter(|value| {
+            !matches!(value, Value::Float(number) if number.is_infinite()) || text.ends_with("Infinity")
+        }),
         // A cast would drop the fraction.
         _ if ty.is_integer()
             && text.split_once('.').is_some_and(|(_, fraction)| fraction.contains(|digit| digit != '0')) =>
