@@ -44,8 +44,9 @@ postgres18=postgresql=18
 mysql=(mysql-server=8.4 mysql-client=8.4)
 # Nor has it OpenSearch, which needs a newer Java than Debian 12 has.
 opensearch=(opensearch=3.5.0 openjdk=21)
-# From the Python package index. The version of the Iceberg catalog is in tests/servers/iceberg/pom.xml.
-pyiceberg=(pyiceberg==0.12.0 pyiceberg-core==0.10.1 pyarrow==27.0.0)
+# From the Python package index. The version of the Iceberg catalog is in tests/servers/iceberg/pom.xml. tests/values also reads
+# Avro and Kafka in this environment.
+pyiceberg=(pyiceberg==0.12.0 pyiceberg-core==0.10.1 pyarrow==27.0.0 fastavro==1.13.1 confluent-kafka==2.16.1)
 # From there too, because conda-forge lacks the Iceberg extension. DuckDB checks the signature of each extension that it loads.
 duckdb=({duckdb,duckdb-extension-avro,duckdb-extension-iceberg}"==1.5.5")
 # From there too. The adapter needs dbt 1.3, and that an older Python than Debian 12 has, which comes from conda-forge.

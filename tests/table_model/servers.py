@@ -1,82 +1,23 @@
-"""PostgreSQL, Kafka and a cluster on loopback, each ended with the test."""
+"""A cluster on loopback, which ends with the test."""
 
-import contextlib
-import glob
 import json
-import os
-import shutil
 import signal
-import socket
 import subprocess
 import sys
-import tempfile
 import time
 import urllib.error
 import urllib.request
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "crates/perennial-cluster"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "servers"))
 from local_cluster import LocalCluster
+from local_servers import Postgres, kill, start_kafka
 
-ROOT = Path(__file__).resolve().parents[2]
+__all__ = ["Cluster", "Postgres", "start_kafka"]
+
 START_SECONDS = 120
 STATEMENT_SECONDS = 400
-
-
-def free_port():
-    """Below the range of outgoing connections, which could take the port before the server starts."""
-    while True:
-        port = 20000 + int.from_bytes(os.urandom(2), "little") % 10000
-        with socket.socket() as probe, contextlib.suppress(OSError):
-            probe.bind(("127.0.0.1", port))
-            return port
-
-
-def kill(pid):
-    with contextlib.suppress(ProcessLookupError):
-        os.kill(pid, signal.SIGKILL)
-
-
-def start_kafka(directory, cleanup):
-    """Returns the broker's address."""
-    cleanup.callback(lambda: [kill(int(file.read_text())) for file in directory.glob("pid")])
-    environment = os.environ | {"KAFKA_OPTS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"}
-    return subprocess.run(
-        [ROOT / "deploy/kafka/start", directory], env=environment, stdout=subprocess.PIPE, text=True, check=True
-    ).stdout.split()[-1]
-
-
-class Postgres:
-    """Every role but `postgres` needs its password."""
-
-    def __init__(self, cleanup):
-        self.programs, self.port = Path(max(glob.glob("/usr/lib/postgresql/*/bin"))), free_port()
-        data = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
-        as_owner = []
-        if os.getuid() == 0:
-            shutil.chown(data, "postgres")
-            as_owner = ["setpriv", "--reuid", "postgres", "--regid", "postgres", "--clear-groups"]
-
-        def run(program, *arguments):
-            subprocess.run([*as_owner, self.programs / program, "-D", data, *arguments], cwd="/", stdout=subprocess.DEVNULL, check=True)
-
-        run("initdb", "-N", "-U", "postgres", "-A", "trust", "--locale=C.UTF-8")
-        (data / "pg_hba.conf").write_text("host all postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\n")
-        settings = (
-            f"-p {self.port} -h 127.0.0.1 -k {data} -c fsync=off -c wal_level=logical "
-            "-c max_connections=300 -c max_replication_slots=128 -c max_wal_senders=128"
-        )
-        run("pg_ctl", "-w", "-o", settings, "-l", data / "log", "start")
-        cleanup.callback(run, "pg_ctl", "-m", "immediate", "stop")
-
-    def command(self, sql, database):
-        return [self.programs / "psql", f"postgresql://postgres@127.0.0.1:{self.port}/{database}", "-Atqc", sql]
-
-    def run(self, sql, database="postgres"):
-        return subprocess.run(self.command(sql, database), stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()
-
-    def start(self, sql):
-        return subprocess.Popen(self.command(sql, "postgres"), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
 class Cluster(LocalCluster):
