@@ -82,6 +82,11 @@ impl Date {
     }
 }
 
+/// The days since 1970 that arithmetic may reach. Formats store 32 bits, and no function saturates within them.
+pub(crate) fn is_in_range(days: i64) -> bool {
+    i32::try_from(days).is_ok()
+}
+
 /// Keeps the day of the month, or takes the last day of a shorter month.
 pub(crate) fn add_months(millis: i64, months: i64) -> i64 {
     /// More than separate any two timestamps.

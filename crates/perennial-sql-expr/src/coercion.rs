@@ -2,7 +2,7 @@
 
 use crate::DataType as T;
 use crate::decimal::PRECISION_MAX;
-use crate::{DataType, Expr, ExprKind, Field, TypeError, Value, Zone};
+use crate::{DataType, EvalContext, Expr, ExprKind, Field, TypeError, Value};
 
 /// `CAST(operand AS to)`. A cast to the operand's own type is the operand.
 pub fn cast(operand: Expr, to: &DataType) -> Result<Expr, TypeError> {
@@ -42,7 +42,7 @@ pub(crate) fn wrap(name: &'static str, operand: Expr, to: &DataType) -> Expr {
 pub(crate) fn coerce(operand: Expr, to: &DataType) -> Expr {
     if let ExprKind::Literal(value) = &operand.kind
         && operand.ty.is_numeric()
-        && let Ok(value) = crate::convert::convert(value, &operand.ty, to, &Zone::default())
+        && let Ok(value) = crate::convert::convert(value, &operand.ty, to, &EvalContext::default())
     {
         return Expr::literal(value, to.clone());
     }
@@ -119,7 +119,7 @@ pub(crate) fn is_unchanged(from: &DataType, to: &DataType) -> bool {
     }
 }
 
-/// Whether a valid cast succeeds for every value.
+/// Whether a valid cast succeeds for every value that is in the range of the new type.
 pub(crate) fn is_infallible(from: &DataType, to: &DataType) -> bool {
     match (from, to) {
         (_, T::String | T::Bytes) => true,

@@ -46,6 +46,9 @@ impl TypeError {
             Self::Cast(from, to) | Self::Assign(from, to) if from.is_timestamp() && to.is_numeric() => {
                 Some("to get epoch seconds, use `UNIX_TIMESTAMP(CAST(… AS STRING))`".into())
             }
+            Self::Assign(from, to) if from.is_numeric() && to.is_numeric() => {
+                Some(format!("write `CAST(… AS {to})`, which is an error for a value that does not fit"))
+            }
             Self::Assign(from, to) if crate::coercion::is_castable(from, to) => {
                 Some(format!("write `CAST(… AS {to})`"))
             }
@@ -63,6 +66,9 @@ pub enum EvalError {
     /// This value has no equivalent in this type.
     #[error("cannot cast '{}' to {}; use `TRY_CAST` to get NULL instead", .0.0, .0.1)]
     Cast(Box<(String, DataType)>),
+    /// A number or a time is outside the range of its type. The text names the value and the remedies.
+    #[error("{0}")]
+    Overflow(Box<str>),
     /// A string would exceed the size limit.
     #[error("the result of a string function would be larger than {} MiB, which is the limit", STRING_BYTES_MAX >> 20)]
     TooLarge,

@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 pub use self::shared::Scope;
-use crate::{EvalError, Expr, ExprKind, Value, Zone, functions};
+use crate::{EvalContext, EvalError, Expr, ExprKind, Value, functions};
 
 /// A compiled expression. Cheap to clone.
 #[derive(Clone)]
@@ -15,8 +15,8 @@ pub struct Evaluator(Arc<Node>);
 
 impl Evaluator {
     /// Compiles an expression. A constant part that fails does so only when it is evaluated.
-    pub fn new(expr: &Expr, zone: &Zone) -> Self {
-        Self(Arc::new(Node::compile(expr, zone)))
+    pub fn new(expr: &Expr, context: impl Into<EvalContext>) -> Self {
+        Self(Arc::new(Node::compile(expr, &context.into())))
     }
 
     /// The value for a row, where there is no watermark.
@@ -76,15 +76,15 @@ pub(crate) enum Node {
 }
 
 impl Node {
-    pub(crate) fn compile(expr: &Expr, zone: &Zone) -> Self {
-        Self::compile_sharing(expr, zone, &[])
+    pub(crate) fn compile(expr: &Expr, context: &EvalContext) -> Self {
+        Self::compile_sharing(expr, context, &[])
     }
 
-    fn compile_sharing(expr: &Expr, zone: &Zone, shared: &[Expr]) -> Self {
+    fn compile_sharing(expr: &Expr, context: &EvalContext, shared: &[Expr]) -> Self {
         match &expr.kind {
             ExprKind::Column(index) => Self::Column(*index),
             ExprKind::Literal(value) => Self::Literal(value.clone()),
-            ExprKind::Field(row, index) => match Self::compile_sharing(row, zone, shared) {
+            ExprKind::Field(row, index) => match Self::compile_sharing(row, context, shared) {
                 row @ Self::Literal(_) => Self::Field(Box::new(row), *index).fold(),
                 Self::Column(column) => Self::ColumnField(column, *index),
                 row => Self::Field(Box::new(row), *index),
@@ -92,9 +92,9 @@ impl Node {
             ExprKind::Call(name, arguments) => {
                 let mut nodes = Vec::with_capacity(arguments.len());
                 for argument in arguments {
-                    nodes.push(Self::compile_sharing(argument, zone, shared));
+                    nodes.push(Self::compile_sharing(argument, context, shared));
                 }
-                let node = functions::compile(name, expr, nodes, zone);
+                let node = functions::compile(name, expr, nodes, context);
                 match shared.iter().position(|other| other == expr) {
                     Some(index) => Self::Shared(index, Box::new(node)),
                     None => node,

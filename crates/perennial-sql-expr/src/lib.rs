@@ -2,6 +2,7 @@
 
 mod calendar;
 mod coercion;
+mod context;
 mod convert;
 pub mod decimal;
 mod display;
@@ -11,6 +12,7 @@ mod evaluator;
 mod expr;
 pub mod functions;
 mod key;
+pub mod overflow;
 mod pattern;
 mod row;
 pub mod text;
@@ -18,6 +20,7 @@ mod types;
 mod value;
 mod zone;
 
+pub use context::{EvalContext, INTEGER_OVERFLOW};
 pub use error::{EvalError, TypeError};
 pub use evaluator::{Evaluator, Scope};
 pub use expr::{Expr, ExprKind};

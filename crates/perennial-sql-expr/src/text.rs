@@ -1,6 +1,7 @@
 //! Values as text, in the forms of Flink's casts from and to `STRING`.
 
 use std::fmt::{Debug, LowerExp, Write};
+use std::str::FromStr;
 
 use crate::calendar::{DAY, Date, HOUR, MINUTE, SECOND};
 use crate::{DataType, Timestamp, Value, Zone, decimal};
@@ -160,11 +161,14 @@ pub fn parse(text: &str, ty: &DataType, zone: &Zone) -> Option<Value> {
         DataType::String => Value::String(text.into()),
         DataType::Bytes => Value::Bytes(text.into()),
         DataType::Boolean => Value::Bool(parse_boolean(text)?),
-        DataType::Float => Value::Float(float_syntax(trimmed)?.parse::<f32>().ok()?.into()),
-        DataType::Double => Value::Float(float_syntax(trimmed)?.parse().ok()?),
+        DataType::Float => Value::Float(parse_float::<f32>(trimmed)?),
+        DataType::Double => Value::Float(parse_float::<f64>(trimmed)?),
         DataType::Decimal(precision, scale) => Value::Decimal(decimal::parse(trimmed, *precision, *scale)?),
         DataType::Date => Value::Int(parse_date(trimmed)?),
-        DataType::Time(digits) => Value::Int(parse_time(trimmed)?.truncate(*digits).millis),
+        DataType::Time(digits) => {
+            // A `TIME` holds only milliseconds, even if its type promises more digits.
+            Value::Int(Some(parse_time(trimmed)?.truncate(*digits)).filter(|time| time.nanos == 0)?.millis)
+        }
         DataType::Timestamp(digits) => Value::Timestamp(parse_timestamp(trimmed)?.truncate(*digits)),
         DataType::TimestampLtz(digits) => {
             let local = parse_timestamp(trimmed)?.truncate(*digits);
@@ -193,6 +197,12 @@ fn parse_integer(text: &str) -> Option<i64> {
         }
         if matches!(whole, "" | "-" | "+") && !fraction.is_empty() { Some(0) } else { whole.parse().ok() }
     })
+}
+
+/// Rejects digits that overflow to infinity.
+fn parse_float<F: FromStr + Into<f64>>(text: &str) -> Option<f64> {
+    let text = float_syntax(text)?;
+    Some(text.parse::<F>().ok()?.into()).filter(|number: &f64| !number.is_infinite() || text.ends_with("Infinity"))
 }
 
 /// Unlike Rust, Java accepts a type suffix, and neither `inf` nor `nan`.

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use super::{Evaluator, Input, Node};
-use crate::{DataType, EvalError, Expr, ExprKind, Value, Zone, functions};
+use crate::{DataType, EvalContext, EvalError, Expr, ExprKind, Value, functions};
 
 /// Bounds the comparisons for huge expressions.
 const CANDIDATES_MAX: usize = 256;
@@ -35,8 +35,8 @@ impl Scope {
     }
 
     /// Compiles one of the expressions.
-    pub fn compile(&self, expr: &Expr, zone: &Zone) -> Evaluator {
-        Evaluator(Arc::new(Node::compile_sharing(expr, zone, &self.shared)))
+    pub fn compile(&self, expr: &Expr, context: impl Into<EvalContext>) -> Evaluator {
+        Evaluator(Arc::new(Node::compile_sharing(expr, &context.into(), &self.shared)))
     }
 
     /// Begins a row. A watermark of `i64::MIN` means that there is none yet.
@@ -89,7 +89,7 @@ mod tests {
         let random = call("RAND_INTEGER", &[&x]);
         let mut scope = Scope::new([&guarded, &random, &random]);
         assert_eq!(*scope.shared, [quotient]);
-        let evaluator = scope.compile(&guarded, &Zone::default());
+        let evaluator = scope.compile(&guarded, EvalContext::default());
         for (x, expected) in [(3, 8), (0, 0), (4, 6)] {
             scope.next_row(i64::MIN);
             assert_eq!(scope.eval(&evaluator, &[Value::Int(x)]), Ok(Value::Int(expected)));

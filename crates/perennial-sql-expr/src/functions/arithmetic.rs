@@ -2,27 +2,36 @@
 
 use super::signature::Parameter::{Any, Number};
 use super::{Arguments, Call, Checked, Compiled, Evaluated, Function, Signature, compiled, rewritten, strict};
-use crate::calendar::{DAY, add_months};
+use crate::calendar::{DAY, add_months, is_in_range};
 use crate::coercion::{common_type, exact, has_date, is_interval, is_temporal};
-use crate::convert::from_float;
+use crate::convert::{from_float, from_whole};
 use crate::decimal::{self, PRECISION_MAX};
 use crate::evaluator::Node;
-use crate::{DataType, EvalError, Expr, Timestamp, Value};
+use crate::{DataType, EvalError, Expr, Timestamp, Value, overflow};
 
 pub(super) fn table() -> Vec<Function> {
     vec![
-        compiled("a + b", "Adds numbers, or an interval to a time. Integers wrap around.", check_sum, add).named("+"),
-        compiled("a - b", "Subtracts numbers, or an interval from a time.", check_sum, subtract).named("-"),
-        compiled("a * b", "Multiplies numbers, or an interval by a number.", check_product, multiply).named("*"),
+        compiled("a + b", "Adds numbers, or an interval to a time.", check_sum, add).named("+").overflowing(),
+        compiled("a - b", "Subtracts numbers, or an interval from a time.", check_sum, subtract).named("-").overflowing(),
+        compiled("a * b", "Multiplies numbers, or an interval by a number.", check_product, multiply).named("*").overflowing(),
         compiled("a / b", "Divides. The quotient of integers is an integer.", check_product, divide)
             .named("/")
+.overflowing()
             .fallible_if(can_divide_by_zero),
         compiled("a % b", "The remainder, with the sign of `a`.", check_numbers, remainder)
             .named("%")
             .fallible_if(can_divide_by_zero),
         rewritten("MOD(a, b)", "The same as `a % b`.", |s| s.means("%")),
-        strict("-x", "Negates a number or an interval.", check_signed, negate).named("NEGATE"),
-        strict("ABS(x)", "The absolute value of a number or an interval.", check_signed, abs),
+        strict("-x", "Negates a number or an interval.", check_signed, negate).named("NEGATE").overflowing(),
+        strict("ABS(x)", "The absolute value of a number or an interval.", check_signed, abs).overflowing(),
+        compiled(
+            "SUM(x), AVG(x), …",
+            "The result of an aggregate is an error if it does not fit its type. Intermediate sums of integers and decimals may be larger.",
+            |s| s.takes(&[Number])?.returns_first(),
+            check_result,
+        )
+        .named(overflow::CHECK_FUNCTION)
+        .overflowing(),
     ]
 }
 
@@ -89,34 +98,34 @@ fn add(call: Call) -> Compiled {
     if is_temporal(call.ty(0)) {
         return shift(call, 1);
     }
-    numeric(call, |a, b| Some(a.wrapping_add(b)), |a, b| a + b, decimal::add)
+    numeric(call, |a, b| Some(a.overflowing_add(b)), |a, b| a + b, decimal::add)
 }
 
 fn subtract(call: Call) -> Compiled {
     if is_temporal(call.ty(0)) {
         return shift(call, -1);
     }
-    numeric(call, |a, b| Some(a.wrapping_sub(b)), |a, b| a - b, decimal::subtract)
+    numeric(call, |a, b| Some(a.overflowing_sub(b)), |a, b| a - b, decimal::subtract)
 }
 
 fn multiply(call: Call) -> Compiled {
-    numeric(call, |a, b| Some(a.wrapping_mul(b)), |a, b| a * b, decimal::multiply)
+    numeric(call, |a, b| Some(a.overflowing_mul(b)), |a, b| a * b, decimal::multiply)
 }
 
 fn divide(call: Call) -> Compiled {
-    numeric(call, |a, b| (b != 0).then(|| a.wrapping_div(b)), |a, b| a / b, decimal::divide)
+    numeric(call, |a, b| (b != 0).then(|| a.overflowing_div(b)), |a, b| a / b, decimal::divide)
 }
 
 fn remainder(call: Call) -> Compiled {
-    numeric(call, |a, b| (b != 0).then(|| a.wrapping_rem(b)), |a, b| a % b, decimal::remainder)
+    numeric(call, |a, b| (b != 0).then(|| (a.wrapping_rem(b), false)), |a, b| a % b, decimal::remainder)
 }
 
 type DecimalOperator = fn(i128, u8, i128, u8, u8, u8) -> Option<i128>;
 
-/// `integer` returns `None` for a division by zero.
+/// `integer` returns the wrapped result and whether it has overflowed, or `None` for a division by zero.
 fn numeric(
     mut call: Call,
-    integer: impl Fn(i64, i64) -> Option<i64> + Send + Sync + 'static,
+    integer: impl Fn(i64, i64) -> Option<(i64, bool)> + Send + Sync + 'static,
     float: impl Fn(f64, f64) -> f64 + Send + Sync + 'static,
     decimal: DecimalOperator,
 ) -> Compiled {
@@ -124,32 +133,48 @@ fn numeric(
     if matches!((call.ty(0), call.ty(1)), (DataType::Decimal(..), _) | (_, DataType::Decimal(..))) {
         return decimals(call, decimal, divides);
     }
-    let ty = call.expr.ty.clone();
+    let (ty, overflow) = (call.expr.ty.clone(), overflow_error(&call));
+    let wraps = call.context.wraps_integers && ty.is_integer();
     let [a, b] = call.take();
     let apply = move |a: &Value, b: &Value| match (a, b) {
-        (Value::Int(a), Value::Int(b)) => match integer(*a, *b) {
-            Some(result) => Ok(Value::Int(ty.wrap(result))),
+        (Value::Int(x), Value::Int(y)) => match integer(*x, *y) {
+            Some((result, false)) if ty.wrap(result) == result => Ok(Value::Int(result)),
+            Some((result, _)) if wraps => Ok(Value::Int(ty.wrap(result))),
+            Some(_) => Err(overflow(a, b)),
             None => Err(EvalError::DivisionByZero),
         },
-        (Value::Float(a), Value::Float(b)) => Ok(from_float(float(*a, *b), &ty)),
+        (Value::Float(x), Value::Float(y)) => {
+            let result = float(*x, *y);
+            let overflows = result.is_infinite() && x.is_finite() && y.is_finite() && *y != 0.0;
+            from_float(result, &ty).filter(|_| !overflows).ok_or_else(|| overflow(a, b))
+        }
         (Value::Int(_), Value::Float(0.0)) if divides => Err(EvalError::DivisionByZero),
-        (Value::Int(interval), Value::Float(factor)) => Ok(Value::Int(float(*interval as f64, *factor) as i64)),
+        (Value::Int(interval), Value::Float(factor)) => {
+            from_float(float(*interval as f64, *factor), &ty).ok_or_else(|| overflow(a, b))
+        }
         _ => Ok(Value::Null),
     };
     Ok(Node::function(move |row| a.with(row, |a| b.with(row, |b| apply(a, b)))))
 }
 
+/// Gives the error of an operator for its operands.
+fn overflow_error(call: &Call) -> impl Fn(&Value, &Value) -> EvalError + Send + Sync + use<> {
+    let (name, types, result) = (call.name(), [0, 1].map(|index| call.ty(index).clone()), call.expr.ty.clone());
+    move |a, b| overflow::of_call(name, &[a, b], &types, &result)
+}
+
 fn decimals(call: Call, operator: DecimalOperator, divides: bool) -> Compiled {
     // An interval is computed with a fraction that is then cut off.
-    let (precision, scale) = exact(&call.expr.ty).unwrap_or((24, 6));
+    let (precision, scale) = exact(&call.expr.ty).unwrap_or((25, 6));
     call.strict(move |arguments| {
         let (a, a_scale) = arguments.exact(0);
         let (b, b_scale) = arguments.exact(1);
         match (operator(a, a_scale, b, b_scale, precision, scale), arguments.result) {
             (Some(result), DataType::Decimal(..)) => Ok(Value::Decimal(result)),
-            (Some(result), _) => Ok(Value::Int((result / decimal::power(scale)) as i64)),
             (None, _) if divides && b == 0 => Err(EvalError::DivisionByZero),
-            (None, _) => Ok(Value::Null),
+            (result, ty) => {
+                arguments.or_overflow(result.and_then(|it| from_whole(it / decimal::power(scale), ty, false)))
+            }
         }
     })
 }
@@ -158,31 +183,47 @@ fn decimals(call: Call, operator: DecimalOperator, divides: bool) -> Compiled {
 fn shift(mut call: Call, sign: i64) -> Compiled {
     let is_date = *call.ty(0) == DataType::Date;
     let in_months = *call.ty(1) == DataType::IntervalMonths;
+    let overflow = overflow_error(&call);
     let [time, interval] = call.take();
     Ok(Node::function(move |row| {
-        let Some(length) = interval.eval(row)?.as_int() else { return Ok(Value::Null) };
-        let length = length.saturating_mul(sign);
-        Ok(match *time.eval(row)? {
-            Value::Timestamp(time) if in_months => {
-                Value::Timestamp(Timestamp { millis: add_months(time.millis, length), ..time })
-            }
+        let Some(written) = interval.eval(row)?.as_int() else { return Ok(Value::Null) };
+        let length = written.saturating_mul(sign);
+        let time = time.eval(row)?;
+        let shifted = match *time {
             Value::Timestamp(time) => {
-                Value::Timestamp(Timestamp { millis: time.millis.saturating_add(length), ..time })
+                let millis =
+                    if in_months { add_months(time.millis, length) } else { time.millis.saturating_add(length) };
+                // The last watermark is the end of time, and stays out of range.
+                (is_in_range(millis / DAY) || !is_in_range(time.millis / DAY))
+                    .then_some(Value::Timestamp(Timestamp { millis, ..time }))
             }
-            Value::Int(days) if in_months => Value::Int(add_months(days.saturating_mul(DAY), length) / DAY),
-            Value::Int(days) if is_date => Value::Int(days.saturating_add(length / DAY)),
-            Value::Int(millis) => Value::Int(millis.saturating_add(length % DAY).rem_euclid(DAY)),
-            _ => Value::Null,
-        })
+            Value::Int(days) if is_date => {
+                let days = if in_months {
+                    add_months(days.saturating_mul(DAY), length) / DAY
+                } else {
+                    days.saturating_add(length / DAY)
+                };
+                is_in_range(days).then_some(Value::Int(days))
+            }
+            Value::Int(millis) => Some(Value::Int(millis.saturating_add(length % DAY).rem_euclid(DAY))),
+            _ => Some(Value::Null),
+        };
+        shifted.ok_or_else(|| overflow(&time, &Value::Int(written)))
     }))
 }
 
+fn check_result(mut call: Call) -> Compiled {
+    let (ty, context) = (call.expr.ty.clone(), call.context.clone());
+    let [result] = call.take();
+    Ok(Node::function(move |row| overflow::check(result.owned(row)?, &ty, &context)))
+}
+
 fn negate(a: &Arguments) -> Evaluated {
-    Ok(match a.value(0) {
-        Value::Float(number) => Value::Float(-number),
-        Value::Decimal(number) => Value::Decimal(number.wrapping_neg()),
-        _ => Value::Int(a.result.wrap(a.int(0).wrapping_neg())),
-    })
+    match a.value(0) {
+        Value::Float(number) => Ok(Value::Float(-number)),
+        Value::Decimal(number) => Ok(Value::Decimal(number.wrapping_neg())),
+        _ => a.whole(-i128::from(a.int(0))),
+    }
 }
 
 fn abs(a: &Arguments) -> Evaluated {

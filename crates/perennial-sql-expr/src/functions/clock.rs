@@ -1,4 +1,4 @@
-//! The current time, which a streaming job reads anew for each row.
+//! The current time, which a streaming job reads anew for each row, and a batch query once.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -7,17 +7,33 @@ use super::{Arguments, Call, Checked, Compiled, Evaluated, Function, Signature, 
 use crate::calendar::SECOND;
 use crate::convert::convert;
 use crate::evaluator::Node;
-use crate::{DataType, Value};
+use crate::{DataType, EvalError, Expr, ExprKind, Value};
 
 /// `UNIX_TIMESTAMP` without arguments is a row of its own, because only this form is not deterministic.
 pub(super) const UNIX_NOW: &str = "CURRENT UNIX_TIMESTAMP";
+
+/// The deterministic form of the functions that a batch query evaluates once.
+const QUERY_TIME: &str = "QUERY TIME";
+
+const ONCE_PER_QUERY: [&str; 6] =
+    ["CURRENT_TIMESTAMP", "NOW", "LOCALTIMESTAMP", "CURRENT_DATE", "CURRENT_TIME", "LOCALTIME"];
 
 pub(super) fn table() -> Vec<Function> {
     let rows = [
         strict("CURRENT_TIMESTAMP", "The current instant.", instant, now),
         strict("NOW()", "The current instant.", instant, now),
-        strict("CURRENT_ROW_TIMESTAMP()", "The current instant.", instant, now),
-        strict("PROCTIME()", "The current instant, as a processing-time attribute.", |s| instant(s.takes(&[])?), now),
+        strict(
+            "CURRENT_ROW_TIMESTAMP()",
+            "The current instant, read for each row also in batch mode.",
+            instant,
+            row_time,
+        ),
+        strict(
+            "PROCTIME()",
+            "The current instant, as a processing-time attribute.",
+            |s| instant(s.takes(&[])?),
+            row_time,
+        ),
         strict(
             "LOCALTIMESTAMP",
             "The date and time in the session time zone.",
@@ -41,7 +57,22 @@ pub(super) fn table() -> Vec<Function> {
             watermark,
         ),
     ];
-    rows.into_iter().map(Function::volatile).collect()
+    let of_batch = strict(
+        "NOW(), … in batch mode",
+        "`CURRENT_TIMESTAMP`, `NOW()`, `LOCALTIMESTAMP`, `CURRENT_DATE`, `CURRENT_TIME` and `LOCALTIME` are the time at \
+         which the query was submitted.",
+        |s| instant(s.takes(&[])?),
+        query_time,
+    );
+    rows.into_iter().map(Function::volatile).chain([of_batch.named(QUERY_TIME)]).collect()
+}
+
+/// The expression of a batch query, in which the planner may treat the current time as a constant.
+pub fn with_query_time(expr: &Expr) -> Expr {
+    expr.replace(&mut |part| {
+        let reads_clock = matches!(part.kind, ExprKind::Call(name, _) if ONCE_PER_QUERY.contains(&name));
+        reads_clock.then(|| Expr { kind: ExprKind::Call(QUERY_TIME, Vec::new()), ty: part.ty.clone() })
+    })
 }
 
 fn instant(s: Signature) -> Checked {
@@ -62,8 +93,21 @@ fn millis() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |elapsed| elapsed.as_millis() as i64)
 }
 
+fn time_at(instant_ms: i64, a: &Arguments) -> Evaluated {
+    convert(&Value::timestamp(instant_ms), &DataType::TimestampLtz(3), a.result, a.context)
+}
+
 fn now(a: &Arguments) -> Evaluated {
-    convert(&Value::timestamp(millis()), &DataType::TimestampLtz(3), a.result, a.zone)
+    time_at(a.context.query_time_ms.unwrap_or_else(millis), a)
+}
+
+fn row_time(a: &Arguments) -> Evaluated {
+    time_at(millis(), a)
+}
+
+/// It fails while the query is planned, so that no plan depends on the time.
+fn query_time(a: &Arguments) -> Evaluated {
+    time_at(a.context.query_time_ms.ok_or_else(|| EvalError::Argument("the query has not started".into()))?, a)
 }
 
 fn check_watermark(s: Signature) -> Checked {

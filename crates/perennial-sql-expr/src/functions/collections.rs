@@ -21,7 +21,8 @@ pub(super) fn table() -> Vec<Function> {
             item,
         )
         .named("ITEM"),
-        strict("CARDINALITY(collection)", "The number of elements or entries.", check_cardinality, cardinality),
+        strict("CARDINALITY(collection)", "The number of elements or entries.", check_cardinality, cardinality)
+            .overflowing_if(|call| call.operands().iter().any(|it| matches!(it.ty, DataType::Multiset(_)))),
         strict(
             "ELEMENT(array)",
             "The array's only element, or null if it is empty. Several elements fail the job.",
@@ -309,7 +310,7 @@ fn cardinality(a: &Arguments) -> Evaluated {
     match a.ty(0) {
         DataType::Multiset(_) => {
             let counts = a.entries(0).iter().filter_map(|(_, count)| count.as_int());
-            Ok(Value::Int(a.result.wrap(counts.fold(0, i64::wrapping_add))))
+            a.whole(counts.map(i128::from).sum())
         }
         DataType::Map(..) => int(a.entries(0).len()),
         _ => int(a.list(0).len()),

@@ -8,7 +8,7 @@ use crate::coercion::{coerce, common_type, exact, is_temporal, wrap};
 use crate::convert::convert;
 use crate::decimal::{self, PRECISION_MAX};
 use crate::evaluator::Node;
-use crate::{DataType, Expr, TypeError, Value};
+use crate::{DataType, EvalError, Expr, TypeError, Value};
 
 pub(super) fn table() -> Vec<Function> {
     vec![
@@ -45,7 +45,7 @@ pub(super) fn table() -> Vec<Function> {
             "time = string",
             "Compares a time with a string. `=` and `<>` return null if the string is not a valid time.",
             |s| Err(s.mismatch()),
-            |a| Ok(convert(a.value(0), a.ty(0), a.result, a.zone).unwrap_or_default()),
+            |a| Ok(convert(a.value(0), a.ty(0), a.result, a.context).unwrap_or_default()),
         )
         .named("AS TIME")
         // Stored signatures depend on where the planner puts it, and release 0.1.3 had a `CAST` here.
@@ -201,10 +201,13 @@ fn is_in(mut call: Call) -> Compiled {
 
 fn null_if(call: Call) -> Compiled {
     call.strict_in_first(|a| {
-        let is_equal = if a.ty(0) == a.ty(1) {
-            equals(a.value(0), a.value(1))
-        } else {
-            !a.value(1).is_null() && equals(&convert(a.value(0), a.ty(0), a.ty(1), a.zone)?, a.value(1))
+        let is_equal = match a.value(1) {
+            other if a.ty(0) == a.ty(1) => equals(a.value(0), other),
+            Value::Null => false,
+            other => match convert(a.value(0), a.ty(0), a.ty(1), a.context) {
+                Err(EvalError::Overflow(_)) => false,
+                converted => equals(&converted?, other),
+            },
         };
         Ok(if is_equal { Value::Null } else { a.value(0).clone() })
     })

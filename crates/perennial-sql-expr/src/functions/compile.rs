@@ -7,19 +7,23 @@ use compact_str::CompactString;
 
 use super::{Compiled, Evaluated};
 use crate::evaluator::Node;
-use crate::{DataType, EvalError, Expr, Timestamp, Value, Zone, coercion, convert};
+use crate::{DataType, EvalContext, EvalError, Expr, ExprKind, Timestamp, Value, Zone, coercion, convert, overflow};
 
 /// A call that is being compiled.
 pub(super) struct Call<'a> {
     pub(super) expr: &'a Expr,
     /// Its compiled arguments.
     pub(super) nodes: Vec<Node>,
-    pub(super) zone: &'a Zone,
+    pub(super) context: &'a EvalContext,
 }
 
 type StrictBody = Box<dyn Fn(&Arguments) -> Evaluated + Send + Sync>;
 
 impl<'a> Call<'a> {
+    pub(super) fn name(&self) -> &'static str {
+        if let ExprKind::Call(name, _) = self.expr.kind { name } else { "" }
+    }
+
     pub(super) fn ty(&self, index: usize) -> &'a DataType {
         self.expr.operands().get(index).map_or(&DataType::Null, |argument| &argument.ty)
     }
@@ -51,12 +55,12 @@ impl<'a> Call<'a> {
     fn eager(mut self, non_null: usize, body: StrictBody) -> Node {
         let types: Vec<DataType> = self.expr.operands().iter().map(|argument| argument.ty.clone()).collect();
         let result = self.expr.ty.clone();
-        let zone = self.zone.clone();
+        let (name, context) = (self.name(), self.context.clone());
         let apply = move |values: &[&Value]| {
             if values.iter().take(non_null).any(|value| value.is_null()) {
                 return Ok(Value::Null);
             }
-            body(&Arguments { values, types: &types, result: &result, zone: &zone })
+            body(&Arguments { name, values, types: &types, result: &result, zone: &context.zone, context: &context })
         };
         let count = self.nodes.len();
         let [a, b, c, d] = self.take();
@@ -129,13 +133,26 @@ impl<T> Prepared<T> {
 
 /// The values of a call's arguments. The type rule has ensured their types; a missing one reads as zero or empty.
 pub(super) struct Arguments<'a> {
+    name: &'static str,
     values: &'a [&'a Value],
     types: &'a [DataType],
     pub(super) result: &'a DataType,
     pub(super) zone: &'a Zone,
+    pub(super) context: &'a EvalContext,
 }
 
 impl Arguments<'_> {
+    /// The result, or the error that it does not fit its type.
+    #[inline]
+    pub(super) fn or_overflow(&self, result: Option<Value>) -> Evaluated {
+        result.ok_or_else(|| overflow::of_call(self.name, self.values, self.types, self.result))
+    }
+
+    /// An integer or interval as the result.
+    pub(super) fn whole(&self, number: i128) -> Evaluated {
+        self.or_overflow(convert::from_whole(number, self.result, self.context.wraps_integers))
+    }
+
     #[inline]
     pub(super) fn value(&self, index: usize) -> &Value {
         self.values.get(index).copied().unwrap_or(&Value::Null)

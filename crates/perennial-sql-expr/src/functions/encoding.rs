@@ -57,21 +57,23 @@ pub(super) fn table() -> Vec<Function> {
             |a| Ok(from_hex(a.bytes(0)).map_or(Value::Null, Value::Bytes)),
         ),
         strict("TO_BASE64(string)", "Encodes the string in Base64.", binary, to_base64),
-        strict("FROM_BASE64(string)", "Decodes a Base64 string.", binary, from_base64).fallible(),
+        strict("FROM_BASE64(string)", "Decodes a Base64 string, whose content must be UTF-8.", binary, from_base64).fallible(),
         compiled(
             "ENCODE(string, charset)",
-            "Encodes the string as bytes in UTF-8, UTF-16, UTF-16BE, UTF-16LE, ISO-8859-1 or US-ASCII.",
+            "Encodes the string as bytes in UTF-8, UTF-16, UTF-16BE, UTF-16LE, ISO-8859-1 or US-ASCII. A character that the charset lacks is an error.",
             |s| s.takes(&[Text, Text])?.compiles_to(DataType::Bytes),
-            |c| c.with_pattern(Charset::parse, |a, charset| Ok(Value::Bytes(charset.encode(a.str(0))))),
+            |c| c.with_pattern(Charset::parse, encode),
         )
-        .with_pattern(),
+        .with_pattern()
+        .overflowing(),
         compiled(
             "DECODE(bytes, charset)",
-            "The inverse of `ENCODE`.",
+            "The inverse of `ENCODE`. Invalid bytes are an error.",
             |s| s.takes(&[Binary, Text])?.compiles_to(DataType::String),
-            |c| c.with_pattern(Charset::parse, |a, charset| string(charset.decode(a.bytes(0)))),
+            |c| c.with_pattern(Charset::parse, decode),
         )
-        .with_pattern(),
+        .with_pattern()
+        .overflowing(),
         strict(
             "PARSE_URL(url, part[, key])",
             "Extracts a part of a URL: PROTOCOL, AUTHORITY, USERINFO, HOST, FILE, PATH, QUERY or REF. With `key`, \
@@ -93,8 +95,12 @@ pub(super) fn table() -> Vec<Function> {
         ),
         strict("URL_ENCODE(string)", "URL-encodes the string, as in HTML forms.", binary, url_encode),
         strict("URL_DECODE(string)", "The inverse of `URL_ENCODE`; null if invalid.", binary, |a| {
-            url_decode(a.bytes(0)).map_or(Ok(Value::Null), |bytes| string(String::from_utf8_lossy(&bytes)))
-        }),
+            match url_decode(a.bytes(0)) {
+                Some(bytes) if a.context.has_legacy_functions => string(String::from_utf8_lossy(&bytes)),
+                bytes => string_or_null(bytes.as_deref().and_then(|bytes| str::from_utf8(bytes).ok())),
+            }
+        })
+        .with_legacy_form(),
     ]
 }
 
@@ -207,8 +213,25 @@ fn to_base64(a: &Arguments) -> Evaluated {
 }
 
 fn from_base64(a: &Arguments) -> Evaluated {
-    let invalid = |_| EvalError::argument("string", &String::from_utf8_lossy(a.bytes(0)), "it is not Base64");
-    string(String::from_utf8_lossy(&BASE64.decode(a.bytes(0)).map_err(invalid)?))
+    let invalid = |reason| EvalError::argument("string", &String::from_utf8_lossy(a.bytes(0)), reason);
+    let bytes = BASE64.decode(a.bytes(0)).map_err(|_| invalid("it is not Base64"))?;
+    string(
+        String::from_utf8(bytes)
+            .map_err(|_| invalid("its content is not UTF-8, and `FROM_BASE64` returns a STRING"))?,
+    )
+}
+
+fn encode(a: &Arguments, charset: &Charset) -> Evaluated {
+    let lacking = || EvalError::argument("string", a.str(0), &format!("{} lacks one of its characters", a.str(1)));
+    charset.encode(a.str(0)).map(Value::Bytes).ok_or_else(lacking)
+}
+
+fn decode(a: &Arguments, charset: &Charset) -> Evaluated {
+    let invalid = || {
+        let bytes = a.bytes(0).escape_ascii().to_string();
+        EvalError::argument("bytes", &bytes, &format!("they are not valid {}", a.str(1)))
+    };
+    string(charset.decode(a.bytes(0)).ok_or_else(invalid)?)
 }
 
 #[derive(Clone, Copy)]
@@ -235,32 +258,29 @@ impl Charset {
         })
     }
 
-    fn encode(self, text: &str) -> Vec<u8> {
+    fn encode(self, text: &str) -> Option<Vec<u8>> {
         match self {
-            Self::Utf8 => text.into(),
+            Self::Utf8 => Some(text.into()),
             Self::Utf16 if !text.is_empty() => Self::Utf16Be.encode(&format!("\u{feff}{text}")),
-            Self::Utf16 | Self::Utf16Be => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            Self::Utf16Le => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            Self::SingleByte(last) => {
-                text.chars().map(|c| if c <= char::from(last) { c as u8 } else { b'?' }).collect()
-            }
+            Self::Utf16 | Self::Utf16Be => Some(text.encode_utf16().flat_map(u16::to_be_bytes).collect()),
+            Self::Utf16Le => Some(text.encode_utf16().flat_map(u16::to_le_bytes).collect()),
+            Self::SingleByte(last) => text.chars().map(|c| (c <= char::from(last)).then_some(c as u8)).collect(),
         }
     }
 
-    fn decode(self, bytes: &[u8]) -> String {
+    fn decode(self, bytes: &[u8]) -> Option<String> {
         let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-            String::from_utf16_lossy(
-                &bytes.chunks(2).map(|pair| pair.try_into().map_or(0xfffd, unit)).collect::<Vec<_>>(),
-            )
+            let units = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit));
+            String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
         };
         match (self, bytes) {
-            (Self::Utf8, _) => String::from_utf8_lossy(bytes).into_owned(),
+            (Self::Utf8, _) => str::from_utf8(bytes).ok().map(str::to_owned),
             (Self::Utf16, [0xff, 0xfe, bytes @ ..]) | (Self::Utf16Le, bytes) => utf16(bytes, u16::from_le_bytes),
             (Self::Utf16, [0xfe, 0xff, bytes @ ..] | bytes) | (Self::Utf16Be, bytes) => {
                 utf16(bytes, u16::from_be_bytes)
             }
             (Self::SingleByte(last), _) => {
-                bytes.iter().map(|byte| if *byte <= last { char::from(*byte) } else { '\u{fffd}' }).collect()
+                bytes.iter().map(|byte| (*byte <= last).then(|| char::from(*byte))).collect()
             }
         }
     }

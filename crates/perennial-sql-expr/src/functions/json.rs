@@ -128,7 +128,7 @@ fn value(mut call: Call) -> Compiled {
     let on_empty = (call.keyword(3) == "DEFAULT").then_some(on_empty);
     let on_error = (call.keyword(5) == "DEFAULT").then_some(on_error);
     let ty = call.expr.ty.clone();
-    let zone = call.zone.clone();
+    let zone = call.context.zone.clone();
     Ok(Node::function(move |row| {
         let Value::String(document) = &*document.eval(row)? else { return Ok(Value::Null) };
         let Value::String(source) = &*path.eval(row)? else { return Ok(Value::Null) };

@@ -18,13 +18,15 @@ pub(super) fn table() -> Vec<Function> {
         compiled("FLOOR(x [TO unit])", "Rounds a number or a time down.", check_whole, |c| whole(c, Direction::Down)),
         compiled("CEIL(x [TO unit])", "Rounds a number or a time up.", check_whole, |c| whole(c, Direction::Up)),
         rewritten("CEILING(x [TO unit])", "The same as `CEIL`.", |s| s.means("CEIL")),
-        strict("ROUND(x[, digits])", "Rounds half away from zero.", check_round, |a| round(a, half_up)),
+        strict("ROUND(x[, digits])", "Rounds half away from zero.", check_round, |a| round(a, half_up)).overflowing(),
         strict("TRUNCATE(x[, digits])", "Rounds toward zero.", check_round, |a| round(a, |number, unit| number / unit)),
-        strict("SIGN(x)", "The sign of the number: -1, 0 or 1.", |s| s.takes(&[Number])?.returns_first(), sign),
-        strict("POWER(x, y)", "`x` to the power of `y`.", binary, |a| double(a.float(0).powf(a.float(1)))),
+        strict("SIGN(x)", "The sign of the number: -1, 0 or 1.", |s| s.takes(&[Number])?.returns_first(), sign)
+            .overflowing_if(|call| matches!(call.ty, DataType::Decimal(precision, scale) if precision == scale)),
+        strict("POWER(x, y)", "`x` to the power of `y`.", binary, |a| growing(a, a.float(0).powf(a.float(1))))
+            .overflowing(),
         rewritten("POW(x, y)", "The same as `POWER`.", |s| s.means("POWER")),
         strict("SQRT(x)", "The square root.", unary, |a| double(a.float(0).sqrt())),
-        strict("EXP(x)", "e to the power of `x`.", unary, |a| double(a.float(0).exp())),
+        strict("EXP(x)", "e to the power of `x`.", unary, |a| growing(a, a.float(0).exp())).overflowing(),
         strict("LN(x)", "The natural logarithm.", unary, |a| double(a.float(0).ln())),
         strict(
             "LOG([base, ]x)",
@@ -37,7 +39,7 @@ pub(super) fn table() -> Vec<Function> {
         strict("SIN(x)", "The sine.", unary, |a| double(a.float(0).sin())),
         strict("COS(x)", "The cosine.", unary, |a| double(a.float(0).cos())),
         strict("TAN(x)", "The tangent.", unary, |a| double(a.float(0).tan())),
-        strict("COT(x)", "The cotangent.", unary, |a| double(a.float(0).tan().recip())),
+        strict("COT(x)", "The cotangent.", unary, |a| growing(a, a.float(0).tan().recip())).overflowing(),
         strict("ASIN(x)", "The arc sine.", unary, |a| double(a.float(0).asin())),
         strict("ACOS(x)", "The arc cosine.", unary, |a| double(a.float(0).acos())),
         strict("ATAN(x)", "The arc tangent.", unary, |a| double(a.float(0).atan())),
@@ -48,10 +50,11 @@ pub(super) fn table() -> Vec<Function> {
             binary,
             |a| double(a.float(0).atan2(a.float(1))),
         ),
-        strict("SINH(x)", "The hyperbolic sine.", unary, |a| double(a.float(0).sinh())),
-        strict("COSH(x)", "The hyperbolic cosine.", unary, |a| double(a.float(0).cosh())),
+        strict("SINH(x)", "The hyperbolic sine.", unary, |a| growing(a, a.float(0).sinh())).overflowing(),
+        strict("COSH(x)", "The hyperbolic cosine.", unary, |a| growing(a, a.float(0).cosh())).overflowing(),
         strict("TANH(x)", "The hyperbolic tangent.", unary, |a| double(a.float(0).tanh())),
-        strict("DEGREES(x)", "Converts radians to degrees.", unary, |a| double(a.float(0).to_degrees())),
+        strict("DEGREES(x)", "Converts radians to degrees.", unary, |a| growing(a, a.float(0).to_degrees()))
+            .overflowing(),
         strict("RADIANS(x)", "Converts degrees to radians.", unary, |a| double(a.float(0).to_radians())),
         strict("PI()", "The number π.", nullary, |_| double(PI)),
         strict("E()", "The number e.", nullary, |_| double(E)),
@@ -92,6 +95,12 @@ fn check_log(s: Signature) -> Checked {
 
 fn double(number: f64) -> Evaluated {
     Ok(Value::Float(number))
+}
+
+/// The result of a function that can exceed a `DOUBLE`. Its pole at zero is an infinity, like a division by zero.
+fn growing(a: &Arguments, result: f64) -> Evaluated {
+    let overflows = result.is_infinite() && a.float(0) != 0.0 && a.float(0).is_finite() && a.float(1).is_finite();
+    a.or_overflow((!overflows).then_some(Value::Float(result)))
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -161,10 +170,12 @@ fn round(a: &Arguments, divide: fn(i128, i128) -> i128) -> Evaluated {
         _ => 0,
     };
     if exact(a.result).is_none() {
-        return Ok(from_float(format_compact!("{kept}e{}", -digits).parse().unwrap_or(f64::NAN), a.result));
+        let rounded = format_compact!("{kept}e{}", -digits).parse::<f64>().ok().filter(|number| number.is_finite());
+        return a.or_overflow(rounded.and_then(|number| from_float(number, a.result)));
     }
     let zeros = (-digits).clamp(0, 39) as u8;
-    Ok(from_decimal(kept.saturating_mul(decimal::power(zeros)), digits.max(0) as u8, a.result))
+    let rounded = kept.saturating_mul(decimal::power(zeros));
+    a.or_overflow(from_decimal(rounded, digits.max(0) as u8, a.result, a.context.wraps_integers))
 }
 
 /// The digits and scale of a finite number as it is printed. Java rounds these, so that 1.005 becomes 1.01.
@@ -177,7 +188,7 @@ fn shortest_decimal(number: f64) -> Option<(i128, i64)> {
 fn sign(a: &Arguments) -> Evaluated {
     match *a.value(0) {
         Value::Float(number) => double(if number == 0.0 { number } else { number.signum() }),
-        _ => Ok(from_decimal(a.exact(0).0.signum(), 0, a.result)),
+        _ => a.or_overflow(from_decimal(a.exact(0).0.signum(), 0, a.result, false)),
     }
 }
 

@@ -23,12 +23,13 @@ pub mod user;
 
 use std::sync::LazyLock;
 
+pub use self::clock::with_query_time;
 use self::compile::{Arguments, Call};
 pub use self::json::json_text;
 use self::signature::Signature;
 pub use crate::coercion::{assign, cast, common_type, try_cast};
 use crate::evaluator::Node;
-use crate::{EvalError, Expr, ExprKind, TypeError, Value, Zone};
+use crate::{EvalContext, EvalError, Expr, ExprKind, TypeError, Value};
 
 type Checked = Result<Expr, TypeError>;
 type Evaluated = Result<Value, EvalError>;
@@ -49,6 +50,8 @@ pub struct Function {
     body: Body,
     is_deterministic: bool,
     can_fail: fn(&Expr) -> bool,
+    can_overflow: fn(&Expr) -> bool,
+    has_legacy_form: fn(&Expr) -> bool,
 }
 
 #[derive(Debug)]
@@ -72,6 +75,8 @@ fn rewritten(syntax: &'static str, description: &'static str, check: fn(Signatur
         body: Body::Rewritten,
         is_deterministic: true,
         can_fail: |_| false,
+        can_overflow: |_| false,
+        has_legacy_form: |_| false,
     }
 }
 
@@ -112,6 +117,23 @@ impl Function {
 
     fn fallible_if(self, can_fail: fn(&Expr) -> bool) -> Self {
         Self { can_fail, ..self }
+    }
+
+    /// Its result may have no representation in its type.
+    fn overflowing(self) -> Self {
+        self.overflowing_if(|_| true)
+    }
+
+    fn overflowing_if(self, can_overflow: fn(&Expr) -> bool) -> Self {
+        Self { can_overflow, ..self }
+    }
+
+    fn with_legacy_form(self) -> Self {
+        self.with_legacy_form_if(|_| true)
+    }
+
+    fn with_legacy_form_if(self, has_legacy_form: fn(&Expr) -> bool) -> Self {
+        Self { has_legacy_form, ..self }
     }
 
     /// Its second argument is a pattern, which has been validated if it is a literal.
@@ -165,9 +187,20 @@ pub fn is_deterministic(expr: &Expr) -> bool {
     !any_call(expr, |function, _| !function.is_deterministic)
 }
 
-/// Whether some row can make the expression fail, other than by the size limit of strings.
+/// Whether the planner must keep the expression behind the conditions that guard it. Stored plans depend on this, so results that do
+/// not fit their types do not count.
 pub fn can_fail(expr: &Expr) -> bool {
     any_call(expr, |function, call| (function.can_fail)(call))
+}
+
+/// Whether some row can make the expression fail, other than by the size limit of strings.
+pub fn can_fail_or_overflow(expr: &Expr) -> bool {
+    any_call(expr, |function, call| (function.can_fail)(call) || (function.can_overflow)(call))
+}
+
+/// Whether [`EvalContext::has_legacy_functions`] can change the value of the expression.
+pub fn has_legacy_form(expr: &Expr) -> bool {
+    any_call(expr, |function, call| (function.has_legacy_form)(call))
 }
 
 fn any_call(expr: &Expr, test: fn(&Function, &Expr) -> bool) -> bool {
@@ -179,14 +212,14 @@ fn any_call(expr: &Expr, test: fn(&Function, &Expr) -> bool) -> bool {
 fn constant(expr: &Expr) -> Option<Value> {
     let mut varies = false;
     expr.visit(&mut |part| varies |= part.as_column().is_some());
-    if varies { None } else { Node::compile(expr, &Zone::default()).constant().cloned() }
+    if varies { None } else { Node::compile(expr, &EvalContext::default()).constant().cloned() }
 }
 
-pub(crate) fn compile(name: &str, expr: &Expr, nodes: Vec<Node>, zone: &Zone) -> Node {
+pub(crate) fn compile(name: &str, expr: &Expr, nodes: Vec<Node>, context: &EvalContext) -> Node {
     let function = find(name);
     let is_constant = function.is_some_and(|function| function.is_deterministic)
         && nodes.iter().all(|node| node.constant().is_some());
-    let call = Call { expr, nodes, zone };
+    let call = Call { expr, nodes, context };
     let node = match function.map(|function| &function.body) {
         Some(Body::Strict(body)) => call.strict(*body),
         Some(Body::Compiled(body)) => body(call),

@@ -12,7 +12,7 @@ const WIDTH_MAX: usize = 1 << 20;
 
 pub(super) fn compile(mut call: Call) -> Compiled {
     let types = Vec::from_iter(call.expr.operands().iter().skip(1).map(|argument| argument.ty.clone()));
-    let zone = call.zone.clone();
+    let zone = call.context.zone.clone();
     let [format] = call.take();
     let nodes = call.nodes;
     Ok(Node::function(move |row| {

@@ -3,7 +3,7 @@
 use super::{Body, Call, Checked, Function};
 use crate::coercion::{coerce, common_type, is_temporal};
 use crate::evaluator::Node;
-use crate::{DataType, Expr, ExprKind, TypeError, Value, Zone};
+use crate::{DataType, EvalContext, Expr, ExprKind, TypeError, Value};
 
 /// What a function accepts as an argument, besides `NULL`.
 #[derive(Clone, Copy)]
@@ -146,13 +146,12 @@ impl Signature {
         let function = self.function;
         let expr = self.returns(ty)?;
         if let Body::Compiled(body) = function.body {
-            let zone = Zone::default();
             let nodes = expr
                 .operands()
                 .iter()
                 .map(|operand| super::constant(operand).map_or(Node::Column(0), Node::Literal))
                 .collect();
-            body(Call { expr: &expr, nodes, zone: &zone })?;
+            body(Call { expr: &expr, nodes, context: &EvalContext::default() })?;
         }
         Ok(expr)
     }

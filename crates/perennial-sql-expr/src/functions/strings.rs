@@ -76,7 +76,8 @@ pub(super) fn table() -> Vec<Function> {
             "Replaces a substring.",
             |s| s.takes_optional(&[Text, Text, Integer], &[Integer])?.returns_first(),
             overlay,
-        ),
+        )
+        .with_legacy_form(),
         strict(
             "POSITION(part IN string [FROM start])",
             "The position of the first `part` in the string, or 0 if there is none.",
@@ -369,8 +370,8 @@ fn overlay(a: &Arguments) -> Evaluated {
         return string(a.str(0));
     }
     let length = if a.value(3).is_null() { a.str(1).chars().count() } else { a.count(3) };
-    // Flink drops the rest if the length is not positive.
-    string([before, a.str(1), if length == 0 { "" } else { split_at(rest, length).1 }].concat())
+    let drops_rest = length == 0 && a.context.has_legacy_functions;
+    string([before, a.str(1), if drops_rest { "" } else { split_at(rest, length).1 }].concat())
 }
 
 fn position(a: &Arguments) -> Evaluated {

@@ -6,7 +6,7 @@ use perennial_test_seeds::seed_or;
 use super::signature::string_literal;
 use super::*;
 use crate::DataType as T;
-use crate::{DataType, Evaluator, Field, Timestamp, decimal, text};
+use crate::{DataType, Evaluator, Field, Timestamp, Zone, decimal, text};
 
 const STRINGS: &[&str] = &[
     "",
@@ -80,7 +80,8 @@ fn any_value(rng: &mut Rng, ty: &DataType) -> Value {
     match ty {
         _ if *ty == T::Null || rng.u8(..12) == 0 => Value::Null,
         T::Boolean => Value::Bool(rng.bool()),
-        T::Float | T::Double => crate::convert::from_float(pick(rng, FLOATS), ty),
+        T::Float => Value::Float((pick(rng, FLOATS) as f32).into()),
+        T::Double => Value::Float(pick(rng, FLOATS)),
         T::Decimal(precision, _) => {
             Value::Decimal(pick(rng, &[1, 5, decimal::power(*precision) - 1]) * rng.i128(-1..=1))
         }
@@ -105,7 +106,7 @@ fn has_type(value: &Value, ty: &DataType) -> bool {
         | (Value::Bytes(_), T::Bytes) => true,
         (Value::Int(_), T::Date | T::Time(_) | T::IntervalMonths | T::IntervalMillis) => true,
         (Value::Int(number), _) => ty.is_integer() && ty.wrap(*number) == *number,
-        (Value::Float(number), T::Float | T::Double) => crate::convert::from_float(*number, ty) == *value,
+        (Value::Float(number), T::Float | T::Double) => crate::convert::from_float(*number, ty).as_ref() == Some(value),
         (Value::Decimal(number), T::Decimal(precision, _)) => number.abs() < decimal::power(*precision),
         (Value::Timestamp(time), _) => ty.is_timestamp() && time.nanos < 1_000_000,
         (Value::List(items), T::Array(ty)) => items.iter().all(|item| has_type(item, ty)),
@@ -155,20 +156,21 @@ fn any_call_of(rng: &mut Rng, name: &str) -> Option<(Expr, Vec<DataType>)> {
 #[ignore = "slow: takes several CPU-seconds"]
 fn extreme_values_give_the_declared_type_or_a_declared_failure() {
     let zone = Zone::parse("Australia/Lord_Howe").unwrap();
+    let context = EvalContext { zone, query_time_ms: Some(0), ..EvalContext::default() };
     for function in all() {
         let mut rng = Rng::with_seed(seed_or(1));
         let count = if matches!(function.category, "Casts" | "Arithmetic" | "Comparison") { 1000 } else { 100 };
         let calls: Vec<_> = (0..30_000).filter_map(|_| any_call_of(&mut rng, function.name)).take(count).collect();
         assert!(!calls.is_empty(), "no call of {} was valid", function.name);
         for (expr, types) in calls {
-            let evaluator = Evaluator::new(&expr, &zone);
+            let evaluator = Evaluator::new(&expr, context.clone());
             let sql = expr.display(&[]);
             for _ in 0..15 {
                 let row: Vec<Value> = types.iter().map(|ty| any_value(&mut rng, ty)).collect();
                 let result = evaluator.eval(&row);
                 let is_declared = match &result {
                     Ok(value) => has_type(value, &expr.ty),
-                    Err(error) => *error == EvalError::TooLarge || can_fail(&expr),
+                    Err(error) => *error == EvalError::TooLarge || can_fail_or_overflow(&expr),
                 };
                 assert!(is_declared, "{sql} of {types:?} {row:?} is {result:?}");
             }
@@ -221,5 +223,78 @@ fn widening_a_column_keeps_the_displayed_text() {
         let condition = call("<", vec![remainder, Expr::column(1, T::BigInt)]).unwrap();
         assert_eq!(condition.display(&columns), "(n % 7) < `upper limit`");
         assert!(!can_fail(&condition));
+    }
+}
+
+fn evaluate(expr: &Expr, context: &EvalContext, row: &[Value]) -> Evaluated {
+    Evaluator::new(expr, context.clone()).eval(row)
+}
+
+/// Arithmetic on 128 bits is the reference.
+#[test]
+fn an_integer_result_is_exact_or_an_overflow_unless_it_may_wrap() {
+    type Reference = fn(i128, i128) -> Option<i128>;
+    let operators: [(&str, usize, Reference); 7] = [
+        ("+", 2, i128::checked_add),
+        ("-", 2, i128::checked_sub),
+        ("*", 2, i128::checked_mul),
+        ("/", 2, i128::checked_div),
+        ("%", 2, i128::checked_rem),
+        ("NEGATE", 1, |a, _| Some(-a)),
+        ("ABS", 1, |a, _| Some(a.abs())),
+    ];
+    let wrapping = EvalContext { wraps_integers: true, ..EvalContext::default() };
+    let check = |expr: &Expr, row: &[Value], exact: i128| {
+        let wrapped = expr.ty.wrap(exact as i64);
+        let result = evaluate(expr, &EvalContext::default(), row);
+        if i128::from(wrapped) == exact {
+            assert_eq!(result, Ok(Value::Int(wrapped)), "{expr:?} of {row:?}");
+        } else {
+            assert!(matches!(result, Err(EvalError::Overflow(_))), "{expr:?} of {row:?} is {result:?}");
+        }
+        assert_eq!(evaluate(expr, &wrapping, row), Ok(Value::Int(wrapped)), "{expr:?} of {row:?}");
+    };
+    for ty in [T::TinyInt, T::SmallInt, T::Int, T::BigInt] {
+        let numbers = Vec::from_iter(INTEGERS.iter().chain(&[32_767, -32_768]).filter(|it| ty.wrap(**it) == **it));
+        for (name, count, reference) in operators {
+            let expr = call(name, (0..count).map(|index| Expr::column(index, ty.clone())).collect()).unwrap();
+            for (a, b) in numbers.iter().flat_map(|a| numbers.iter().map(|b| (**a, **b))) {
+                let row = [a, b].map(Value::Int);
+                match reference(a.into(), b.into()) {
+                    Some(exact) => check(&expr, &row, exact),
+                    None => assert_eq!(evaluate(&expr, &wrapping, &row), Err(EvalError::DivisionByZero)),
+                }
+            }
+        }
+        for number in INTEGERS {
+            let exact = i128::from(*number);
+            check(&cast(Expr::column(0, T::BigInt), &ty).unwrap(), &[Value::Int(*number)], exact);
+            check(&cast(Expr::column(0, T::Decimal(38, 1)), &ty).unwrap(), &[Value::Decimal(exact * 20)], exact * 2);
+        }
+    }
+}
+
+/// Keys in the state of release 0.1.5 have these values.
+#[test]
+fn legacy_functions_keep_their_values() {
+    let legacy = EvalContext { has_legacy_functions: true, ..EvalContext::default() };
+    let with_offset = ["2026-01-01 10:00+02:00", "yyyy-MM-dd HH:mmXXX"];
+    for (name, arguments, old, new) in [
+        ("TO_TIMESTAMP", &["2026-02-30 10:00:00"][..], "2026-02-28 10:00:00.000", "NULL"),
+        ("TO_TIMESTAMP", &with_offset, "2026-01-01 10:00:00.000", "2026-01-01 08:00:00.000"),
+        ("TO_TIMESTAMP_LTZ", &with_offset, "2026-01-01 10:00:00.000", "2026-01-01 08:00:00.000"),
+        ("TO_DATE", &["20260230", "yyyyMMdd"], "2026-03-02", "NULL"),
+        ("UNIX_TIMESTAMP", &["never"], "-9223372036854775808", "NULL"),
+        ("UNIX_TIMESTAMP", &["1970-01-01 02:00:00+02:00"], "7200", "0"),
+        ("UNIX_TIMESTAMP", &["00.123456", "ss.SSSSSS"], "123", "0"),
+        ("DATE_FORMAT", &["2026-13-01 00:00:00", "yyyy"], "2027", "NULL"),
+        ("CONVERT_TZ", &["2026-07-01 12:00:00", "UTC", "PST"], "NULL", "2026-07-01 05:00:00"),
+        ("URL_DECODE", &["%ff"], "\u{fffd}", "NULL"),
+    ] {
+        let expr = call(name, (0..arguments.len()).map(|index| Expr::column(index, T::String)).collect()).unwrap();
+        let row = Vec::from_iter(arguments.iter().map(|text| Value::String((*text).into())));
+        let shown = |context| text::format(&evaluate(&expr, context, &row).unwrap(), &expr.ty, &Zone::default());
+        assert_eq!([&legacy, &EvalContext::default()].map(shown), [old, new], "{name}{arguments:?}");
+        assert!(has_legacy_form(&expr), "{name}");
     }
 }

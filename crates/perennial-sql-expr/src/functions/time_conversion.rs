@@ -7,8 +7,9 @@ use super::signature::Parameter::{Integer, Number, Temporal, Text};
 use super::{Arguments, Call, Checked, Compiled, Evaluated, Function, Signature, clock, compiled, try_cast};
 use crate::calendar::{DAY, SECOND};
 use crate::pattern::date::{DatePattern, Dialect};
-use crate::pattern::date_parser::DateParser;
-use crate::{DataType, EvalError, Timestamp, Value, Zone, decimal, text};
+use crate::pattern::date_parser::{DateParser, Parsed};
+use crate::zone::region_of_short_id;
+use crate::{DataType, EvalError, Expr, Timestamp, Value, Zone, decimal, text};
 
 const STANDARD: &str = "yyyy-MM-dd HH:mm:ss";
 /// The years 0 to 9999.
@@ -21,67 +22,89 @@ pub(super) fn table() -> Vec<Function> {
             "Formats a timestamp with a Java date pattern.",
             check_format,
             format,
-        ),
-        compiled("TO_DATE(string[, pattern])", "Parses a date; null if invalid.", check_to_date, |c| {
-            c.with_pattern(lenient_parser, |a, parser| {
-                Ok(parser.parse(a.str(0)).map_or(Value::Null, |time| {
-                    Value::Int((time.local.saturating_sub(time.offset.unwrap_or(0))).div_euclid(DAY))
-                }))
-            })
-        }),
+        )
+        .with_legacy_form_if(parses_text),
         compiled(
-            "TO_TIMESTAMP(string[, pattern])",
-            "Parses a timestamp in the given or the default format; null if invalid. Ignores a UTC offset.",
-            |s| s.takes_optional(&[Text], &[Text])?.or_default(1, STANDARD).compiles_to(DataType::Timestamp(3)),
+            "TO_DATE(string[, pattern])",
+            "Parses a date; null if it is invalid or does not exist. A time with an offset gives its date in UTC.",
+            check_to_date,
             |c| {
-                c.with_pattern(strict_parser, |a, parser| {
-                    Ok(local_time(a, parser).map_or(Value::Null, |time| Value::timestamp(time.millis)))
+                let parser = parser(&c, Dialect::SimpleDateFormat);
+                c.with_pattern(parser, |a, parser| {
+                    Ok(parser.parse(a.str(0)).map_or(Value::Null, |time| Value::Int(time.in_utc().div_euclid(DAY))))
                 })
             },
-        ),
+        )
+        .with_legacy_form(),
+        compiled(
+            "TO_TIMESTAMP(string[, pattern])",
+            "Parses a `TIMESTAMP(3)` in the given or the default format; null if it is invalid or does not exist. A time \
+             with an offset is converted to UTC.",
+            |s| s.takes_optional(&[Text], &[Text])?.or_default(1, STANDARD).compiles_to(DataType::Timestamp(3)),
+            |c| {
+                let parser = parser(&c, Dialect::DateTimeFormatter);
+                c.with_pattern(parser, |a, parser| {
+                    Ok(parse_time(a, parser).map_or(Value::Null, |time| Value::timestamp(time.in_utc())))
+                })
+            },
+        )
+        .with_legacy_form(),
         compiled(
             "TO_TIMESTAMP_LTZ(number[, digits] | string[, pattern[, zone]])",
-            "Converts epoch seconds (precision 0) or milliseconds (3), or parses a time in `zone` (default UTC). Ignores a UTC offset.",
+            "Converts epoch seconds (precision 0) or milliseconds (3); a result outside the years 0 to 9999 is an error. \
+             A string is parsed as by `TO_TIMESTAMP`, and is a time in `zone` (default UTC) unless it has an offset.",
             check_to_instant,
             to_instant,
-        ),
+        )
+        .overflowing_if(|call| !parses_text(call))
+        .with_legacy_form_if(|call| {
+            call.operands().first().is_some_and(|it| matches!(it.ty, DataType::String | DataType::Decimal(_, 1..)))
+        }),
         compiled(
             "FROM_UNIXTIME(seconds[, pattern])",
             "Formats seconds since 1970 in the session time zone.",
             check_from_unix,
             |c| {
-                c.with_pattern(legacy_pattern, |a, pattern| {
-                    format_instant(pattern, a.int(0).wrapping_mul(SECOND), a.zone)
+                c.with_pattern(legacy_pattern, |a, pattern| match a.int(0).checked_mul(SECOND) {
+                    Some(instant) => format_instant(pattern, instant, a.zone),
+                    None => Err(EvalError::argument("seconds", &a.int(0).to_string(), "no time is that far from 1970")),
                 })
             },
-        ),
+        )
+        .overflowing(),
         compiled(
             "UNIX_TIMESTAMP(string[, pattern])",
-            "Converts a time in the session time zone to epoch seconds; returns the smallest `BIGINT` if the time is \
-             invalid.",
+            "Converts a time to epoch seconds; null if it is invalid or does not exist. Without an offset, it is in the \
+             session time zone.",
             check_to_unix,
             |c| {
-                c.with_pattern(lenient_parser, |a, parser| {
-                    Ok(Value::Int(parser.parse(a.str(0)).map_or(i64::MIN, |time| time.instant(a.zone) / SECOND)))
+                let parser = parser(&c, Dialect::SimpleDateFormat);
+                c.with_pattern(parser, |a, parser| {
+                    let seconds = parser.parse(a.str(0)).map(|time| time.instant(a.zone) / SECOND);
+                    Ok(seconds.or(a.context.has_legacy_functions.then_some(i64::MIN)).map_or(Value::Null, Value::Int))
                 })
             },
-        ),
+        )
+        .with_legacy_form(),
         compiled(
             "CONVERT_TZ(string, from_zone, to_zone)",
-            "Converts a date and time from one time zone to another; null if invalid.",
+            "Converts a date and time from one time zone to another; null if the time is invalid or does not exist. An \
+             unknown zone is an error.",
             |s| s.takes(&[Text; 3])?.compiles_to(DataType::String),
             convert_zone,
-        ),
+        )
+        .with_legacy_form(),
     ];
     rows.into_iter().map(Function::with_pattern).collect()
 }
 
-fn strict_parser(pattern: &str) -> Result<DateParser, EvalError> {
-    DateParser::new(pattern, Dialect::DateTimeFormatter)
+fn parses_text(call: &Expr) -> bool {
+    call.operands().first().is_some_and(|time| time.ty == DataType::String)
 }
 
-fn lenient_parser(pattern: &str) -> Result<DateParser, EvalError> {
-    DateParser::new(pattern, Dialect::SimpleDateFormat)
+fn parser(call: &Call, dialect: Dialect) -> impl Fn(&str) -> Result<DateParser, EvalError> + Send + Sync + use<> {
+    let is_legacy = call.context.has_legacy_functions;
+    move |pattern| DateParser::new(pattern, dialect, is_legacy)
 }
 
 fn legacy_pattern(pattern: &str) -> Result<DatePattern, EvalError> {
@@ -105,11 +128,11 @@ fn check_format(s: Signature) -> Checked {
 
 fn format(call: Call) -> Compiled {
     if *call.ty(0) == DataType::String {
-        let parser = lenient_parser(STANDARD)?;
+        let parser = parser(&call, Dialect::SimpleDateFormat)(STANDARD)?;
         let pattern = call.prepare(1, legacy_pattern)?;
         return call.strict(move |a| {
             let Some(time) = parser.parse(a.str(0)) else { return Ok(Value::Null) };
-            pattern.with(a.str(1), |pattern| string(pattern.format(Timestamp { millis: time.local, nanos: 0 }, 0)))
+            pattern.with(a.str(1), |pattern| string(pattern.format(Timestamp { millis: time.in_utc(), nanos: 0 }, 0)))
         });
     }
     call.with_pattern(
@@ -130,10 +153,14 @@ fn check_to_date(s: Signature) -> Checked {
     }
 }
 
-fn local_time(a: &Arguments, parser: &DateParser) -> Option<Timestamp> {
-    let standard = || text::parse_timestamp(a.str(0).trim_ascii());
-    let by_pattern = || parser.parse(a.str(0)).map(|time| Timestamp { millis: time.local, nanos: time.nanos });
-    if a.str(1) == STANDARD { standard().or_else(by_pattern) } else { by_pattern().or_else(standard) }
+fn parse_time(a: &Arguments, parser: &DateParser) -> Option<Parsed> {
+    let standard = || {
+        let time = text::parse_timestamp(a.str(0).trim_ascii())?;
+        Some(Parsed { local: time.millis, nanos: time.nanos, offset: None })
+    };
+    let by_pattern = || parser.parse(a.str(0));
+    let time = if a.str(1) == STANDARD { standard().or_else(by_pattern) } else { by_pattern().or_else(standard) }?;
+    Some(Parsed { offset: time.offset.filter(|_| !a.context.has_legacy_functions), ..time })
 }
 
 fn check_to_instant(s: Signature) -> Checked {
@@ -163,13 +190,15 @@ fn to_instant(call: Call) -> Compiled {
     if *call.ty(0) != DataType::String {
         return call.strict(from_epoch);
     }
-    let parser = call.prepare(1, strict_parser)?;
+    let parser = call.prepare(1, parser(&call, Dialect::DateTimeFormatter))?;
     let zone = call.prepare(2, zone)?;
     call.strict(move |a| {
-        let Some(local) = parser.with(a.str(1), |parser| Ok(local_time(a, parser)))? else { return Ok(Value::Null) };
+        let Some(time) = parser.with(a.str(1), |parser| Ok(parse_time(a, parser)))? else { return Ok(Value::Null) };
         let digits = if let DataType::TimestampLtz(digits) = a.result { *digits } else { 3 };
-        let instant = |zone: &Zone| Timestamp { millis: zone.to_instant(local.millis), ..local }.truncate(digits);
-        zone.with(a.str(2), |zone| Ok(Value::Timestamp(instant(zone))))
+        zone.with(a.str(2), |zone| {
+            let millis = if time.offset.is_some() { time.in_utc() } else { zone.to_instant(time.local) };
+            Ok(Value::Timestamp(Timestamp { millis, nanos: time.nanos }.truncate(digits)))
+        })
     })
 }
 
@@ -179,18 +208,22 @@ fn from_epoch(a: &Arguments) -> Evaluated {
         (Value::Int(number), ..=3) => {
             Timestamp { millis: number.saturating_mul(decimal::power(3 - digits) as i64), nanos: 0 }
         }
-        (Value::Float(number), _) if number.is_nan() => return Ok(Value::Null),
+        (Value::Float(number), _) if number.is_nan() => return a.or_overflow(None),
         (Value::Float(number), ..=3) => {
             Timestamp { millis: (number * decimal::power(3 - digits) as f64) as i64, nanos: 0 }
         }
         (Value::Float(number), _) => from_units(*number as i128, digits),
-        _ => from_units(a.exact(0).0 / decimal::power(a.exact(0).1), digits),
-    };
-    Ok(match a.result {
-        DataType::TimestampLtz(digits) if EPOCH_MILLIS.contains(&time.millis) => {
-            Value::Timestamp(time.truncate(*digits))
+        _ if a.context.has_legacy_functions => from_units(a.exact(0).0 / decimal::power(a.exact(0).1), digits),
+        _ => {
+            let nanos = decimal::rescale(a.exact(0).0, a.exact(0).1, decimal::PRECISION_MAX, 9 - digits);
+            from_units(nanos.unwrap_or(i128::MAX), 9)
         }
-        _ => Value::Null,
+    };
+    a.or_overflow(match a.result {
+        DataType::TimestampLtz(digits) if EPOCH_MILLIS.contains(&time.millis) => {
+            Some(Value::Timestamp(time.truncate(*digits)))
+        }
+        _ => None,
     })
 }
 
@@ -216,14 +249,17 @@ fn check_to_unix(s: Signature) -> Checked {
 }
 
 fn convert_zone(call: Call) -> Compiled {
-    let parser = lenient_parser(STANDARD)?;
+    let parser = parser(&call, Dialect::SimpleDateFormat)(STANDARD)?;
     let pattern = legacy_pattern(STANDARD)?;
     let from = call.prepare(1, zone)?;
     let to = call.prepare(2, zone)?;
+    let varying = Vec::from_iter((1..=2).filter(|zone| call.constant(*zone).is_none()));
     call.strict(move |a| {
         let Some(time) = parser.parse(a.str(0)) else { return Ok(Value::Null) };
-        // An unknown zone in a row does not fail a Flink job either, where it counts as UTC.
         let instant = from.with(a.str(1), |zone| Ok(time.instant(zone)));
-        Ok(to.with(a.str(2), |zone| format_instant(&pattern, instant?, zone)).unwrap_or_default())
+        let converted = to.with(a.str(2), |zone| format_instant(&pattern, instant?, zone));
+        // The legacy form gives null for a zone in a row that is unknown or a short id.
+        let is_unknown = || converted.is_err() || varying.iter().any(|zone| region_of_short_id(a.str(*zone)).is_some());
+        if a.context.has_legacy_functions && is_unknown() { Ok(Value::Null) } else { converted }
     })
 }

@@ -2,7 +2,7 @@
 
 use super::math::Direction;
 use super::signature::Parameter::{Any, Integer, Temporal, Text};
-use super::signature::string_literal;
+use super::signature::{keyword, string_literal};
 use super::{
     Arguments, Call, Checked, Compiled, Evaluated, Function, Signature, call, compiled, constant, rewritten, strict,
 };
@@ -18,7 +18,10 @@ pub(super) fn table() -> Vec<Function> {
             "A field of a time or interval: MILLENNIUM to NANOSECOND, DOW, DOY, ISODOW, ISOYEAR or EPOCH.",
             check_extract,
             extract,
-        ),
+        )
+        .with_legacy_form_if(|call| {
+            matches!(call.operands(), [unit, time] if keyword(unit) == "EPOCH" && matches!(time.ty, DataType::TimestampLtz(_)))
+        }),
         rewritten("YEAR(time)", "The year.", |s| field(s, "YEAR")),
         rewritten("QUARTER(time)", "The quarter, 1 to 4.", |s| field(s, "QUARTER")),
         rewritten("MONTH(time)", "The month, 1 to 12.", |s| field(s, "MONTH")),
@@ -35,7 +38,8 @@ pub(super) fn table() -> Vec<Function> {
             "The difference between two times, in whole units.",
             check_difference,
             difference,
-        ),
+        )
+        .overflowing(),
         strict(
             "(to - from) DAY TO SECOND",
             "The interval between two times. The unit can also be `YEAR TO MONTH`.",
@@ -125,6 +129,9 @@ fn extract(call: Call) -> Compiled {
         ("MONTH", DataType::IntervalMonths) => |months, _| months % 12,
         (_, DataType::IntervalMonths) => return Err(missing()),
         ("DAY", DataType::IntervalMillis) => |millis, _| millis / DAY,
+        ("EPOCH", DataType::TimestampLtz(_)) if !call.context.has_legacy_functions => {
+            return call.strict(|a| Ok(Value::Int(a.value(1).as_millis().unwrap_or(0) / SECOND)));
+        }
         ("EPOCH", _) => return call.strict(|a| Ok(Value::Int(a.local(1).millis / SECOND))),
         ("HOUR", _) => |millis, _| millis / HOUR % 24,
         ("MINUTE", _) => |millis, _| millis / MINUTE % 60,
@@ -211,7 +218,7 @@ fn check_difference(s: Signature) -> Checked {
 
 fn difference(call: Call) -> Compiled {
     let unit = Unit::parse(call.keyword(0))?;
-    call.strict(move |a| Ok(Value::Int(a.result.wrap(whole_units(a, unit)))))
+    call.strict(move |a| a.whole(whole_units(a, unit).into()))
 }
 
 /// From the second argument to the third.

@@ -6,7 +6,11 @@ use crate::text::take_number;
 use crate::zone::parse_offset;
 use crate::{EvalError, Zone};
 
-pub(crate) struct DateParser(DatePattern);
+pub(crate) struct DateParser {
+    pattern: DatePattern,
+    /// As in Java, a date that does not exist becomes a nearby one, and an offset after the pattern is ignored.
+    is_legacy: bool,
+}
 
 pub(crate) struct Parsed {
     /// The time as it is written, in milliseconds.
@@ -17,6 +21,11 @@ pub(crate) struct Parsed {
 }
 
 impl Parsed {
+    /// The time in UTC if it has an offset, and otherwise as it is written.
+    pub(crate) fn in_utc(&self) -> i64 {
+        self.local.saturating_sub(self.offset.unwrap_or(0))
+    }
+
     /// The instant as `SimpleDateFormat` resolves it.
     pub(crate) fn instant(&self, zone: &Zone) -> i64 {
         self.offset.map_or_else(|| zone.to_later_instant(self.local), |offset| self.local.saturating_sub(offset))
@@ -24,20 +33,41 @@ impl Parsed {
 }
 
 impl DateParser {
-    pub(crate) fn new(text: &str, dialect: Dialect) -> Result<Self, EvalError> {
+    pub(crate) fn new(text: &str, dialect: Dialect, is_legacy: bool) -> Result<Self, EvalError> {
         let pattern = DatePattern::new(text, dialect)?;
         if !is_readable(&pattern.items) {
             let reason = "week-based years (`Y`), weeks and quarters cannot be read; the year is `yyyy`";
             return Err(EvalError::argument("date pattern", text, reason));
         }
-        Ok(Self(pattern))
+        Ok(Self { pattern, is_legacy })
     }
 
     pub(crate) fn parse(&self, text: &str) -> Option<Parsed> {
-        let is_lenient = self.0.dialect == Dialect::SimpleDateFormat;
-        let start = Reader { rest: text, is_lenient, year: 1970, month: 1, day: 1, ..Reader::default() };
-        start.read(&self.0.items)?.resolve()
+        let Self { pattern: DatePattern { items, dialect }, is_legacy } = self;
+        let (is_lenient, is_legacy) = (*dialect == Dialect::SimpleDateFormat, *is_legacy);
+        let start = Reader { rest: text, is_lenient, is_legacy, year: 1970, month: 1, day: 1, ..Reader::default() };
+        let mut read = start.read(items)?;
+        if is_lenient
+            && !is_legacy
+            && matches!(items.last(), Some(Item::Number(Number::Second | Number::Millisecond, _)))
+        {
+            read.offset = read.offset.or_else(|| trailing_offset(read.rest));
+        }
+        read.resolve()
     }
+}
+
+/// Reads a leading offset or name of UTC. Returns milliseconds and the remaining text.
+fn take_offset(text: &str) -> Option<(i64, &str)> {
+    parse_offset(text).or_else(|| ["Z", "UTC", "GMT"].iter().find_map(|name| Some((0, text.strip_prefix(name)?))))
+}
+
+/// The offset in what follows the seconds of a time, such as `.123 +02:00`.
+fn trailing_offset(rest: &str) -> Option<i64> {
+    let rest = rest
+        .strip_prefix(['.', ','])
+        .map_or(rest, |fraction| fraction.trim_start_matches(|it: char| it.is_ascii_digit()));
+    take_offset(rest.trim_ascii()).filter(|(_, rest)| rest.is_empty()).map(|(offset, _)| offset)
 }
 
 fn is_readable(items: &[Item]) -> bool {
@@ -50,8 +80,9 @@ fn is_readable(items: &[Item]) -> bool {
 #[derive(Clone, Copy, Default)]
 struct Reader<'a> {
     rest: &'a str,
-    /// Fields may have any width and roll over, and text may follow.
+    /// Fields may have any width, and text may follow.
     is_lenient: bool,
+    is_legacy: bool,
     year: i64,
     month: i64,
     day: i64,
@@ -80,8 +111,7 @@ impl Reader<'_> {
                 Item::WeekdayName(count) => self.weekday = Some(self.name(&WEEKDAYS, *count)?),
                 Item::AmPm => self.is_pm = self.name(&["AM", "PM"], 4)? == 1,
                 Item::Offset(..) => {
-                    let utc = || ["Z", "UTC", "GMT"].iter().find_map(|name| Some((0, self.rest.strip_prefix(name)?)));
-                    let (offset, rest) = parse_offset(self.rest).or_else(utc)?;
+                    let (offset, rest) = take_offset(self.rest)?;
                     self.offset = Some(offset);
                     self.rest = rest;
                 }
@@ -112,7 +142,12 @@ impl Reader<'_> {
             following.iter().map_while(|item| if let Item::Number(_, count) = item { Some(count) } else { None });
         if self.is_lenient {
             self.rest = self.rest.trim_start_matches([' ', '\t']);
-            take_number(&mut self.rest, 1, if adjacent.count() > 0 { count } else { 9 })
+            let length = self.rest.len();
+            let number = take_number(&mut self.rest, 1, if adjacent.count() > 0 { count } else { 9 })?;
+            // Java would read the microseconds in `.123456` as 123 seconds.
+            let is_fraction = field == Number::Millisecond && !self.is_legacy;
+            let excess = if is_fraction { (length - self.rest.len()).saturating_sub(3) } else { 0 };
+            Some(number / 10_i64.pow(excess as u32))
         } else if count > 1 || field == Number::Fraction {
             take_number(&mut self.rest, count, count)
         } else {
@@ -153,25 +188,20 @@ impl Reader<'_> {
         let hour = self.hour + if self.has_12_hours && self.is_pm { 12 } else { 0 };
         let time = hour * HOUR + self.minute * MINUTE + self.second * SECOND + self.millisecond;
         let first = Date::from_months(self.year * 12 + self.month - 1);
-        let date = match self.day_of_year {
-            Some(day) => Date { month: 1, day, ..first },
-            None if self.is_lenient => Date { day: self.day, ..first },
-            // `DateTimeFormatter` reads 31 April as 30 April.
-            None => Date { day: self.day.min(first.days_in_month()), ..first },
-        };
-        let is_valid = self.rest.is_empty()
-            && (1..=12).contains(&self.month)
-            && (1..=31).contains(&self.day)
+        // `DateTimeFormatter` reads 31 April as 30 April.
+        let day = if self.is_legacy && !self.is_lenient { self.day.min(first.days_in_month()) } else { self.day };
+        let date = self.day_of_year.map_or(Date { day, ..first }, |day| Date { month: 1, day, ..first });
+        let exists = (1..=12).contains(&self.month)
+            && self.day <= 31
+            && Date { day, ..first }.is_valid()
             && (self.day_of_year.is_none() || self.contains(Date::from_millis(date.millis())))
             && self.weekday.is_none_or(|weekday| weekday == date.days_since_monday())
             && self.minute < 60
-            && self.second < 60
+            // A leap second is the first second of the next minute.
+            && (self.second < 60 || self.is_lenient && self.second == 60)
             && time <= DAY;
-        (self.is_lenient || is_valid).then(|| Parsed {
-            local: date.millis().saturating_add(time),
-            nanos: self.nanos,
-            offset: self.offset,
-        })
+        let is_valid = if self.is_lenient { exists || self.is_legacy } else { exists && self.rest.is_empty() };
+        is_valid.then(|| Parsed { local: date.millis().saturating_add(time), nanos: self.nanos, offset: self.offset })
     }
 
     /// Whether a date agrees with the year, and with the month if one was read.
