@@ -22,9 +22,9 @@ use perennial_commands::args::{Global, Sql};
 use perennial_commands::{Exit, Failure, restore_settings, settings};
 use perennial_sql::{Error, read_script};
 use perennial_sql_planner::Session;
-use perennial_sql_planner::session::options::{Options, TIME_ZONE};
-use perennial_types::Configuration;
+use perennial_sql_planner::session::options::Options;
 use perennial_types::config::{Origin, options};
+use perennial_types::{Configuration, Warning};
 use runner::{Flow, Runner};
 
 pub(crate) fn run(arguments: &Sql, mut global: Global) -> Result<Exit, Failure> {
@@ -71,32 +71,16 @@ fn read(path: &Path) -> Result<(String, String), Failure> {
 /// Takes the options of SQL out of the `-D` flags, because the configuration would ignore them.
 fn session(global: &mut Global) -> Result<Session, Failure> {
     let mut session = Session::new();
-    if let Some(zone) = system_zone()
-        && session.configure(TIME_ZONE, &zone).is_err()
-    {
-        eprintln!("warning: this machine's time zone `{zone}` is unknown, so {TIME_ZONE} defaults to UTC");
-    }
     for flag in std::mem::take(&mut global.options) {
         match flag.split_once('=').filter(|(key, _)| Options::is_sql_key(key.trim())) {
             Some((key, value)) => match session.configure(key, value) {
-                Ok(warning) => warning.iter().for_each(|warning| eprintln!("warning: {warning}")),
+                Ok(warning) => warning.iter().for_each(Warning::print),
                 Err(error) => return Err(Failure::new(Exit::Usage, Error::rendered(&session, &error))),
             },
             None => global.options.push(flag),
         }
     }
     Ok(session)
-}
-
-/// As in Flink, a session starts in the time zone of its machine.
-fn system_zone() -> Option<String> {
-    let variable = std::env::var("TZ").unwrap_or_else(|_| "/etc/localtime".to_owned());
-    let name = variable.trim_start_matches(':');
-    if !name.starts_with('/') {
-        return (!name.is_empty()).then(|| name.to_owned());
-    }
-    let file = std::fs::canonicalize(name).ok()?;
-    Some(file.to_str()?.rsplit_once("zoneinfo/")?.1.to_owned())
 }
 
 /// Turns `-s` and its companions into options of the session, which `SET` can override.

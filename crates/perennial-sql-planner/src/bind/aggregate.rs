@@ -45,7 +45,10 @@ pub const AGGREGATES: &[(&str, &str)] = &[
     ),
     ("STDDEV_POP", "The population standard deviation. The result type is the same as for `AVG`."),
     ("STDDEV_SAMP", "The sample standard deviation. The result type is the same as for `AVG`. `STDDEV` is a synonym."),
-    ("SUM", "The sum. It has the type of its argument, but a decimal has 38 digits."),
+    (
+        "SUM",
+        "The sum. It has the type of its argument, but a decimal has 38 digits. Use `SUM(CAST(x AS BIGINT))` for a large sum of `INT`s.",
+    ),
     ("VAR_POP", "The population variance. The result type is the same as for `AVG`."),
     ("VAR_SAMP", "The sample variance. The result type is the same as for `AVG`. `VARIANCE` is a synonym."),
 ];
@@ -308,6 +311,6 @@ impl Binder<'_> {
 
     pub(super) fn group_by(self, input: Relation, keys: Vec<usize>, calls: Vec<AggregateCall>) -> Result<Relation> {
         let columns = keys.iter().filter_map(|key| input.columns.get(*key).cloned()).chain(results(&calls)).collect();
-        self.relation(Node::Aggregate { keys, calls, empty_sets: Vec::new() }, vec![input], columns)
+        self.relation(Node::aggregate(keys, calls), vec![input], columns)
     }
 }

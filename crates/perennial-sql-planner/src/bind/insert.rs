@@ -97,8 +97,12 @@ impl Binder<'_> {
                         "the column `{name}` of `{}` is {ty}, but the query's column `{}` is {}",
                         table.name, source.name, source.ty
                     );
-                    self.error(message)
-                        .hint(format!("columns are matched by position: reorder them, or write CAST(… AS {ty})"))
+                    let remedy = if ty.is_numeric() && source.ty.is_numeric() {
+                        format!("declare `{name}` as {}, or write CAST(… AS {ty}), which is an error for a value that does not fit", source.ty)
+                    } else {
+                        format!("or write CAST(… AS {ty})")
+                    };
+                    self.error(message).hint(format!("columns are matched by position: reorder them, {remedy}"))
                 })
             });
         values.collect()

@@ -61,6 +61,10 @@ impl Binder<'_> {
         let digits = text.rsplit_once('.').map_or(0, |(_, fraction)| fraction.len().min(9) as u8);
         let (ty, example) = match keyword.as_str() {
             "DATE" => (DataType::Date, "2025-01-31"),
+            "TIME" if text.trim_end_matches('0').rsplit_once('.').is_some_and(|(_, fraction)| fraction.len() > 3) => {
+                let error = self.at_expr(value).error(format!("'{text}' has more digits than a TIME holds"));
+                return Err(error.hint("write at most three fractional digits"));
+            }
             "TIME" => (DataType::Time(digits.min(3)), "23:59:00"),
             _ => (DataType::Timestamp(digits), "2025-01-31 23:59:00"),
         };

@@ -1,7 +1,7 @@
 //! Which ranges of a column's values no filter after a source accepts, so that their row groups need not be read.
 
-use perennial_sql_expr::{Evaluator, Expr, ExprKind, Value, Zone, functions};
-use perennial_sql_planner::physical::{Calc, Operator, Source};
+use perennial_sql_expr::{Evaluator, Expr, ExprKind, Value, functions};
+use perennial_sql_planner::physical::{Calc, Operator, Settings, Source};
 
 use crate::operators::Context;
 
@@ -25,20 +25,20 @@ impl Predicate {
         let is_source = |input: &usize| context.steps.get(*input).is_some_and(|step| std::ptr::eq(step, context.step));
         let consumers = context.steps.iter().filter(|step| step.inputs.iter().any(is_source));
         let filters = consumers.map(|step| match &step.operator {
-            Operator::Calc(Calc { filter: Some(filter), .. }) => Self::new(filter, source, &context.settings.zone),
+            Operator::Calc(Calc { filter: Some(filter), .. }) => Self::new(filter, source, context.settings),
             _ => Self::Unknown,
         });
         Self::Any(filters.collect())
     }
 
-    fn new(filter: &Expr, source: &Source, zone: &Zone) -> Self {
+    fn new(filter: &Expr, source: &Source, settings: &Settings) -> Self {
         let ExprKind::Call(name, operands) = &filter.kind else { return Self::Unknown };
-        let each = || operands.iter().map(|operand| Self::new(operand, source, zone)).collect();
+        let each = || operands.iter().map(|operand| Self::new(operand, source, settings)).collect();
         let compare = |column: &Expr, accepts, other| {
             Some(Self::Compare(
                 source.table.columns.get(uncast(column).as_column()?)?.name.clone(),
                 accepts,
-                constant(other, zone)?,
+                constant(other, settings)?,
             ))
         };
         match (*name, operands.as_slice()) {
@@ -81,8 +81,8 @@ fn uncast(expr: &Expr) -> &Expr {
     }
 }
 
-fn constant(expr: &Expr, zone: &Zone) -> Option<Value> {
+fn constant(expr: &Expr, settings: &Settings) -> Option<Value> {
     let mut is_constant = functions::is_deterministic(expr);
     expr.visit(&mut |part| is_constant &= part.as_column().is_none());
-    is_constant.then(|| Evaluator::new(expr, zone).eval(&[]).ok())?
+    is_constant.then(|| Evaluator::new(expr, settings).eval(&[]).ok())?
 }

@@ -3,9 +3,11 @@
 //! An empty line ends a case. Its first line has its kind, name and tags:
 //!
 //! - `expressions NAME from=TABLE`: each line has an expression, Flink's type and the values in the order of `id`.
+//!   With `overflow=`, each line is an error here. With `overflow=wrap`, the session option gives Flink's values.
 //! - `query NAME`: a script, `----`, whether it only `inserts` with its columns, then the final rows. It runs at parallelism 1. Unless
 //!   it is `serial`, it also runs at 3 with a tiny state budget, and at 2 in batch mode unless its answer holds only
-//!   for `streaming`. The answer of a `batch` query is from Flink's batch mode.
+//!   for `streaming`. The answer of a `batch` query is from Flink's batch mode. That of a `standard` query is the SQL standard's,
+//!   where Flink gives a wrong one.
 
 #![expect(clippy::indexing_slicing, reason = "a result with too few columns fails the test")]
 
@@ -25,13 +27,17 @@ fn tag<'a>(head: &'a str, prefix: &str) -> Option<&'a str> {
 }
 
 fn run(head: &str, settings: &str, sql: &str) -> QueryResult {
+    try_run(head, settings, sql).unwrap_or_else(|error| panic!("{head}: {error}"))
+}
+
+fn try_run(head: &str, settings: &str, sql: &str) -> Result<QueryResult, perennial_sql::Error> {
     let out = tempfile::tempdir().unwrap();
     let zone = tag(head, "zone=").unwrap_or("UTC");
     let tables = fs::read_to_string(format!("{CASES}/tables.sql")).unwrap();
     let script = format!("SET 'table.local-time-zone' = '{zone}';\n{settings}\n{tables}{sql}")
         .replace("${DATA}", &format!("{CASES}/data"))
         .replace("${OUT}", out.path().to_str().unwrap());
-    run_script(&script).unwrap_or_else(|error| panic!("{head}: {error}")).pop().unwrap()
+    Ok(run_script(&script)?.pop().unwrap())
 }
 
 /// The rows that remain after all changes, sorted.
@@ -89,7 +95,18 @@ fn matches(value: &Value, ty: &DataType, zone: &Zone, recorded: &Json) -> bool {
 fn check_expressions(head: &str, body: &str) {
     let lines: Vec<(&str, &str)> = body.lines().map(|line| line.split_once("  ==>  ").unwrap()).collect();
     let list: Vec<&str> = lines.iter().map(|(expression, _)| *expression).collect();
-    let result = run(head, "", &format!("SELECT id,\n{}\nFROM {};", list.join(",\n"), tag(head, "from=").unwrap()));
+    let select = |list: &str| format!("SELECT id,\n{list}\nFROM {};", tag(head, "from=").unwrap());
+    let overflow = tag(head, "overflow=");
+    let settings = overflow.map(|_| "SET 'table.exec.integer-overflow' = 'wrap';").unwrap_or_default();
+    for expression in list.iter().filter(|_| overflow.is_some()) {
+        let error =
+            try_run(head, if overflow == Some("wrap") { "" } else { settings }, &select(expression)).unwrap_err();
+        assert!(error.to_string().contains("overflow: "), "{expression}: {error}");
+    }
+    if overflow == Some("error") {
+        return;
+    }
+    let result = run(head, settings, &select(&list.join(",\n")));
     let rows = final_rows(head, &result);
     for ((expression, answer), column) in lines.into_iter().zip(1..) {
         let recorded = serde_json::from_str(&answer[answer.find(" [").unwrap()..]).unwrap();

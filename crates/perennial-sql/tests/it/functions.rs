@@ -24,13 +24,17 @@ fn numbers() {
         "-9 / 2 => -4
         9 / 4.0 => 2.250000
         -9.5 % 4 => -1.5
-        2147483647 + 1 => -2147483648
+        CAST(2147483647 AS BIGINT) + 1 => 2147483648
+        -9223372036854775808 % -1 => 0
+        ARRAY[TRY_CAST(3000000000 AS INT), TRY_CAST(1e10 AS INT), TRY_CAST(SQRT(-1) AS INT)] => [NULL, NULL, NULL]
+        ARRAY[TRY_CAST('1e999' AS DOUBLE), TRY_CAST(1e39 AS FLOAT), 1e0 / 0, POWER(0, -1)] => [NULL, NULL, Infinity, Infinity]
+        NULLIF(CAST('9e37' AS DECIMAL(38, 0)), 0.5) > 0 => TRUE
         CAST(1 AS DECIMAL(38, 18)) / CAST(-1.5 AS DECIMAL(38, 18)) => -0.666667
         CAST(1000 AS DECIMAL(38, 18)) * CAST(1000.5 AS DECIMAL(38, 18)) => 1000500.000000
         CAST(0.01 AS DECIMAL(38, 2)) > 0.005 => TRUE
         CAST('9e37' AS DECIMAL(38, 0)) > 0.5 => TRUE
         CAST('9e37' AS DECIMAL(38, 0)) IN (0.5, CAST('8e37' AS DECIMAL(38, 0))) => FALSE
-        CAST(99.95 AS DECIMAL(3, 1)) => NULL
+        TRY_CAST(99.95 AS DECIMAL(3, 1)) => NULL
         TRY_CAST('128' AS TINYINT) => NULL
         TRY_CAST('inf' AS DOUBLE) => NULL
         ARRAY[1e7, 9999999e0, 1e-3, 1e-4] => [1.0E7, 9999999.0, 0.001, 1.0E-4]
@@ -59,6 +63,8 @@ fn strings() {
         SUBSTRING('abc', 1, -1) => NULL
         RPAD('é', 4, 'ñx') => éñxñ
         OVERLAY('abcdef' PLACING 'X' FROM 2 FOR 3) => aXef
+        OVERLAY('abc' PLACING 'X' FROM 2 FOR 0) => aXbc
+        TRY_CAST(x'ff' AS STRING) => NULL
         POSITION('j' IN 'añejo') => 4
         INSTR('abcabcab', 'ab', -2, 2) => 1
         REPLACE('ab', '', '-') => -a-b-
@@ -105,12 +111,19 @@ fn times() {
         DATE_FORMAT('2021-03-04 05:06:07', 'yy/M') => 21/3
         TO_TIMESTAMP('2021-03-04T05:06Z', 'yyyy-MM-dd''T''HH:mm[:ss]X') => 2021-03-04 05:06:00.000
         TO_TIMESTAMP('4 Mar 21 12:30 AM', 'd MMM yy h:mm a') => 2021-03-04 00:30:00.000
-        TO_TIMESTAMP('2021-04-31 00:00:00') => 2021-04-30 00:00:00.000
+        TO_TIMESTAMP('2021-04-31 00:00:00') => NULL
         TO_TIMESTAMP('2021-13-01 00:00:00') => NULL
         CAST('2021-12-31 24:00:00' AS TIMESTAMP(0)) => 2022-01-01 00:00:00
-        TO_DATE('20210431', 'yyyyMMdd') => 2021-05-01
+        TO_DATE('20210431', 'yyyyMMdd') => NULL
         TO_TIMESTAMP_LTZ('2021-01-01 12:00:00') => 2021-01-01 07:00:00.000
-        TO_TIMESTAMP_LTZ(1636300000000, 0) => NULL
+        TO_TIMESTAMP_LTZ('2021-01-01 12:00+02:00', 'yyyy-MM-dd HH:mmXXX', 'Asia/Tokyo') => 2021-01-01 05:00:00.000
+        TO_TIMESTAMP_LTZ(1636300000.25, 0) => 2021-11-07 10:46:40.250
+        EXTRACT(EPOCH FROM TO_TIMESTAMP_LTZ(1636300000, 0)) => 1636300000
+        TO_DATE('2024-02-29 23:00:00 and more', 'yyyy-MM-dd') => 2024-02-29
+        ARRAY[UNIX_TIMESTAMP('2021-02-29 00:00:00'), UNIX_TIMESTAMP('2021-02-28 25:00:00'), UNIX_TIMESTAMP('')] => [NULL, NULL, NULL]
+        ARRAY[UNIX_TIMESTAMP('1970-01-01 00:00:01.5Z'), UNIX_TIMESTAMP('1970-01-01 00:00:01.5')] => [1, 18001]
+        CONVERT_TZ('2021-07-01 12:00:00', 'IST', 'PST') => 2021-06-30 23:30:00
+        CAST('10:00:00.123000' AS TIME(6)) = TIME '10:00:00.123000' => TRUE
         UNIX_TIMESTAMP('1970-01-01 08:01 +0800', 'yyyy-MM-dd HH:mm Z') => 60
         UNIX_TIMESTAMP() > 0 AND CURRENT_DATE <= LOCALTIMESTAMP => TRUE
         CONVERT_TZ('2021-07-01 00:00:00', 'GMT+08:00', 'Europe/London') => 2021-06-30 17:00:00",
@@ -155,6 +168,35 @@ fn errors_name_their_cause() {
         ("JSON_VALUE(UUID(), '$..a')", "JSON path"),
         ("ARRAY[1][0]", "array indexes start at 1"),
         ("1.5 / 0", "division by zero"),
+        (
+            "1500000000 * 1000",
+            "1500000000 * 1000 does not fit INT; cast an operand to BIGINT, or SET 'table.exec.integer-",
+        ),
+        ("CAST(3000000000 AS INT)", "3000000000 does not fit INT; use `TRY_CAST`"),
+        ("CAST(99.95 AS DECIMAL(3, 1))", "99.95 does not fit DECIMAL(3, 1)"),
+        ("CAST(ARRAY[300] AS ARRAY<TINYINT>)", "300 does not fit TINYINT"),
+        ("CAST(1e19 AS BIGINT)", "does not fit BIGINT"),
+        ("CAST(SQRT(-1) AS INT)", "cannot cast 'NaN'"),
+        ("CAST(MAP[1.1, 1, 1.2, 2] AS MAP<INT, INT>)", "two of its keys are equal"),
+        ("CAST('9e37' AS DECIMAL(38, 0)) * 2", "does not fit DECIMAL(38, 0)"),
+        ("CAST(3e38 AS FLOAT) * 2", "does not fit FLOAT"),
+        ("1e308 / 1e-9", "does not fit DOUBLE"),
+        ("POWER(10, 400)", "does not fit DOUBLE"),
+        ("ROUND(2147483647, -1)", "does not fit INT"),
+        ("ROUND(1.7e308, -308)", "does not fit DOUBLE"),
+        ("INTERVAL '1' DAY * 1e30", "does not fit INTERVAL"),
+        ("TIMESTAMPADD(DAY, 9000000000000, DATE '2026-01-01')", "does not fit INTERVAL"),
+        ("TIMESTAMPADD(YEAR, 2000000000, DATE '2026-01-01')", "does not fit DATE"),
+        ("TIMESTAMPADD(YEAR, 2000000000, TIMESTAMP '2026-01-01 00:00:00')", "does not fit TIMESTAMP"),
+        ("TIMESTAMPDIFF(SECOND, DATE '1950-01-01', DATE '2026-01-01')", "use a larger unit"),
+        ("TO_TIMESTAMP_LTZ(1636300000000, 0)", "3 for milliseconds"),
+        ("FROM_UNIXTIME(9223372036854775807)", "that far from 1970"),
+        ("CONVERT_TZ('2026-01-01 00:00:00', 'UTC', z) FROM (VALUES ('UTC'), ('Mars')) AS t (z)", "time zone 'Mars'"),
+        ("TIME '10:00:00.1234'", "more digits than a TIME holds"),
+        ("CAST('10:00:00.1234' AS TIME(6))", "cannot cast '10:00:00.1234'"),
+        ("FROM_BASE64('/w==')", "not UTF-8"),
+        ("ENCODE('水', 'ISO-8859-1')", "lacks one of its characters"),
+        ("DECODE(x'ff', 'UTF-8')", "not valid UTF-8"),
         ("REPEAT('ab', 2000000000)", "larger than 64 MiB"),
     ] {
         let error = run_script(&format!("SELECT {expression};")).err().unwrap().to_string();

@@ -30,6 +30,21 @@ pub(super) fn normalize_name(zone: &mut String) {
     }
 }
 
+/// The zone in the SQL signature of a key, normalized.
+pub(super) fn of_windows(key: &Layout) -> Option<String> {
+    let signature = key.types.iter().find_map(|layout| match layout {
+        TypeLayout::Struct { fields, .. } => fields.iter().find(|field| field.name.starts_with(SQL_SIGNATURE)),
+        _ => None,
+    })?;
+    let zone = SIGNATURE_CONTEXTS.iter().find_map(|(before, after)| {
+        let mut candidates = signature.name.split(before).skip(1).filter_map(|rest| Some(rest.split_once(after)?.0));
+        candidates.find(|zone| !zone.contains([' ', '(']))
+    });
+    let mut zone = zone?.to_owned();
+    normalize_name(&mut zone);
+    Some(zone)
+}
+
 /// The layout of a key, with a normalized zone in its SQL signature.
 pub(super) fn normalized_key(key: &Layout) -> Layout {
     let mut key = key.clone();
@@ -38,7 +53,9 @@ pub(super) fn normalized_key(key: &Layout) -> Layout {
         for field in fields.iter_mut().filter(|field| field.name.starts_with(SQL_SIGNATURE)) {
             for (before, after) in SIGNATURE_CONTEXTS {
                 for alias in UTC_ALIASES {
-                    field.name = field.name.replace(&[before, alias, after].concat(), &[before, UTC, after].concat());
+                    for name in std::iter::once(&mut field.name).chain(&mut field.aliases) {
+                        *name = name.replace(&[before, alias, after].concat(), &[before, UTC, after].concat());
+                    }
                 }
             }
         }

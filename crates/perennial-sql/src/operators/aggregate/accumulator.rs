@@ -32,7 +32,7 @@ pub(super) struct Accumulator {
     count: i64,
     /// The sum, the moments, the result, the cursors of percentiles, or the order columns of the last ranked row.
     pub(super) value: Value,
-    /// The carry of a sum, the arrival of a first or last value, or a rank.
+    /// The carry of a sum, the overflows of floating-point sums or moments, the arrival of a first or last value, or a rank.
     pub(super) extra: i64,
     /// Its first multiset, or 0 if it has none yet.
     first_set: i64,
@@ -50,6 +50,12 @@ impl Accumulator {
             self.first_set = sets.allocate(SET_COUNT);
         }
         self.first_set + which
+    }
+
+    /// Whether a result that is not finite is due to an overflow, and not to an infinity or a NaN among the numbers.
+    #[cold]
+    pub(super) fn has_only_finite_terms(&self) -> bool {
+        self.exact.as_ref().map_or_else(|| self.extra != 0 || numeric::is_finite(&self.value), |sums| sums.is_finite())
     }
 
     /// When the oldest remaining occurrence of a value was added.
@@ -109,7 +115,7 @@ pub(super) struct Call {
     pub(super) is_exact: bool,
 }
 
-fn is_variance(function: &Function) -> bool {
+pub(super) fn is_variance(function: &Function) -> bool {
     matches!(function, Function::VarPop | Function::VarSamp | Function::StddevPop | Function::StddevSamp)
 }
 
@@ -234,11 +240,14 @@ impl Call {
         match self.spec.function {
             // Flink rounds after each addition.
             Function::Sum if matches!(self.spec.ty, DataType::Float) => {
-                numeric::add(acc, value, count.signum());
-                acc.value = numeric::from_float(numeric::float(&acc.value), &DataType::Float);
+                numeric::add_float(acc, numeric::float(value), &DataType::Float);
             }
             Function::Sum | Function::Avg => numeric::add(acc, value, count.signum()),
-            _ if is_variance(&self.spec.function) => Moments::of(value).add_to(&mut acc.value, count),
+            _ if is_variance(&self.spec.function) => {
+                let was_finite = numeric::is_finite(&acc.value) && numeric::is_finite(value);
+                Moments::of(value).add_to(&mut acc.value, count);
+                acc.extra += i64::from(was_finite && !numeric::is_finite(&acc.value));
+            }
             _ => {}
         }
     }
@@ -266,7 +275,7 @@ impl Call {
     fn round(&self, acc: &mut Accumulator) {
         let Some(sums) = &acc.exact else { return };
         acc.value = match self.spec.function {
-            Function::Sum => numeric::from_float(sums.rounded_sum(), &self.spec.ty),
+            Function::Sum => Value::Float(numeric::rounded(sums.rounded_sum(), &self.spec.ty)),
             Function::Avg => Value::Float(sums.rounded_sum()),
             _ => sums.rounded_moments(acc.count).into_value(),
         };
@@ -315,7 +324,7 @@ impl Call {
             if self.is_exact {
                 return self.merge_exactly(acc, other.clone());
             }
-            if matches!(self.spec.function, Function::Sum | Function::Avg) {
+            if matches!(self.spec.function, Function::Sum | Function::Avg) || is_variance(&self.spec.function) {
                 acc.extra += other.extra;
             }
             return self.add(acc, &other.value, other.count, other.extra, sets);
@@ -384,10 +393,10 @@ impl Call {
             (Function::Sum, _) => numeric::quotient(acc, self.scale, 1, ty),
             (Function::Avg, _) => numeric::quotient(acc, self.scale, acc.count, ty),
             (Function::VarSamp | Function::StddevSamp, _) if acc.count == 1 => Value::Null,
-            (Function::VarPop, _) => numeric::from_float(variance(acc.count), ty),
-            (Function::VarSamp, _) => numeric::from_float(variance(acc.count - 1), ty),
-            (Function::StddevPop, _) => numeric::from_float(variance(acc.count).sqrt(), ty),
-            (Function::StddevSamp, _) => numeric::from_float(variance(acc.count - 1).sqrt(), ty),
+            (Function::VarPop, _) => numeric::from_float(variance(acc.count), acc, ty),
+            (Function::VarSamp, _) => numeric::from_float(variance(acc.count - 1), acc, ty),
+            (Function::StddevPop, _) => numeric::from_float(variance(acc.count).sqrt(), acc, ty),
+            (Function::StddevSamp, _) => numeric::from_float(variance(acc.count - 1).sqrt(), acc, ty),
             (Function::Percentile(percentages), _) => {
                 percentile::result(&acc.value, percentages, self.scale, ty, values, sets)
             }

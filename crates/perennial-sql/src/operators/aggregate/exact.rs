@@ -63,6 +63,11 @@ impl ExactSums {
         }
     }
 
+    /// Whether all terms are finite.
+    pub(super) fn is_finite(&self) -> bool {
+        self.non_finite_sum().is_none()
+    }
+
     pub(super) fn rounded_sum(&self) -> f64 {
         self.non_finite_sum().unwrap_or_else(|| self.sum.to_float())
     }

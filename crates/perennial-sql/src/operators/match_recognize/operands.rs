@@ -3,8 +3,9 @@
 use std::ops::ControlFlow::Continue;
 use std::ops::Range;
 
-use perennial_sql_expr::{EvalError, Evaluator, Field, Row, Value, Zone};
+use perennial_sql_expr::{DataType, EvalContext, EvalError, Evaluator, Field, Row, Value, overflow};
 use perennial_sql_planner::pattern::{self, OperandKind, Position};
+use perennial_sql_planner::physical::Settings;
 
 use crate::operators::aggregate::{Aggregator, Multisets, Needs};
 use crate::operators::rows::RowMap;
@@ -37,7 +38,8 @@ impl Run<'_> {
 
 enum Reader {
     Row(Position),
-    Aggregate(Aggregator),
+    /// With the type of its result.
+    Aggregate(Aggregator, DataType, EvalContext),
     MatchTime,
 }
 
@@ -51,8 +53,8 @@ struct Operand {
 pub(super) struct Operands(Vec<Operand>);
 
 impl Operands {
-    pub(super) fn new(operands: &[pattern::Operand], zone: &Zone) -> Self {
-        Self(operands.iter().map(|operand| Operand::new(operand, zone)).collect())
+    pub(super) fn new(operands: &[pattern::Operand], settings: &Settings) -> Self {
+        Self(operands.iter().map(|operand| Operand::new(operand, settings)).collect())
     }
 
     pub(super) fn append_values(&self, run: Run<'_>, values: &mut Vec<Value>) -> Result<(), EvalError> {
@@ -61,17 +63,21 @@ impl Operands {
 }
 
 impl Operand {
-    fn new(spec: &pattern::Operand, zone: &Zone) -> Self {
+    fn new(spec: &pattern::Operand, settings: &Settings) -> Self {
         let reader = match &spec.kind {
             OperandKind::Row(position) => Reader::Row(*position),
             OperandKind::Aggregate(call) => {
                 let fields = Vec::from_iter(spec.arguments.iter().map(|argument| Field::new("", argument.ty.clone())));
                 let needs = Needs { retract: false, merge: false, exact: false };
-                Reader::Aggregate(Aggregator::new(std::slice::from_ref(call), &fields, needs))
+                Reader::Aggregate(
+                    Aggregator::new(std::slice::from_ref(call), &fields, needs),
+                    call.ty.clone(),
+                    settings.into(),
+                )
             }
             OperandKind::MatchTime => Reader::MatchTime,
         };
-        let arguments = spec.arguments.iter().map(|argument| Evaluator::new(argument, zone)).collect();
+        let arguments = spec.arguments.iter().map(|argument| Evaluator::new(argument, settings)).collect();
         Self { variable: spec.variable, reader, arguments }
     }
 
@@ -84,7 +90,7 @@ impl Operand {
                 let value = row.zip(self.arguments.first()).map(|(row, argument)| argument.eval(&row.values));
                 values.push(value.transpose()?.unwrap_or_default());
             }
-            Reader::Aggregate(aggregator) => {
+            Reader::Aggregate(aggregator, ty, context) => {
                 let (mut group, mut sets) = (aggregator.group(), Multisets::default());
                 let mut arguments = Vec::new();
                 run.rows.scan::<(), EvalError>(range, |_, row| {
@@ -96,6 +102,8 @@ impl Operand {
                     Ok(Continue(()))
                 })?;
                 aggregator.append_results(&group, &sets, values);
+                let result = overflow::check(values.pop().unwrap_or_default(), ty, context)?;
+                values.push(result);
             }
         }
         Ok(())

@@ -16,7 +16,7 @@ const TABLES: &str = "
     CREATE TABLE x_inserts (k INT, n DOUBLE, t TIMESTAMP(3), WATERMARK FOR t AS t) WITH ('connector' = 'test');";
 
 const CALLS: [&str; 6] =
-    ["SUM(n)", "AVG(n)", "SUM(DISTINCT n)", "SUM(CAST(n AS FLOAT))", "VAR_POP(n)", "STDDEV_SAMP(n)"];
+    ["SUM(n)", "AVG(n)", "SUM(DISTINCT n)", "SUM(TRY_CAST(n AS FLOAT))", "VAR_POP(n)", "STDDEV_SAMP(n)"];
 
 /// Every `f64` is a whole number of units of 10 to the minus this.
 const DIGITS: usize = 1074;
@@ -61,23 +61,36 @@ fn spread(numbers: &[f64]) -> f64 {
     differences.map(|difference| difference * difference).sum()
 }
 
+/// A string marks an overflow.
 #[track_caller]
 fn assert_matches_model(results: &[Value], rows: &[Vec<Value>], seed: u64) {
     let numbers = Vec::from_iter(rows.iter().map(|row| float(&row[NUMBER])));
     let mut distinct = numbers.clone();
     distinct.sort_by_key(|number| Value::Float(*number));
     distinct.dedup_by_key(|number| Value::Float(*number));
-    let narrow = Vec::from_iter(numbers.iter().map(|number| f64::from(*number as f32)));
+    let fitting = numbers.iter().filter(|number| (**number as f32).is_finite() == number.is_finite());
+    let narrow = Vec::from_iter(fitting.map(|number| f64::from(*number as f32)));
+    let are_finite = numbers.iter().all(|number| number.is_finite());
     let count = numbers.len() as f64;
     let sums = [sum(&numbers), sum(&numbers) / count, sum(&distinct), f64::from(sum(&narrow) as f32)];
-    assert_eq!(results[..4], sums.map(Value::Float), "seed {seed}: {numbers:?}");
+    for ((result, sum), terms) in results.iter().zip(sums).zip([&numbers, &numbers, &distinct, &narrow]) {
+        let is_right = match result {
+            Value::Null => terms.is_empty(),
+            Value::String(_) => are_finite && sum.is_infinite(),
+            _ => *result == Value::Float(sum) && sum.is_finite() == are_finite && !terms.is_empty(),
+        };
+        assert!(is_right, "seed {seed}: {result:?} of {terms:?}");
+    }
 
     let spread = spread(&numbers);
     let variances = [spread / (count * count), (spread / (count * (count - 1.0))).sqrt()];
     for (result, expected) in results[4..].iter().zip(variances).take(numbers.len()) {
-        let is_close = (float(result) - expected).abs() <= 1e-13 * expected;
-        let both_overflow = !float(result).is_finite() && !expected.is_finite();
-        assert!(if expected.is_finite() { is_close } else { both_overflow }, "seed {seed}: {result:?} of {numbers:?}");
+        let is_right = match result {
+            Value::String(_) => are_finite && !expected.is_finite(),
+            _ if are_finite => expected.is_finite() && (float(result) - expected).abs() <= 1e-13 * expected,
+            _ => !float(result).is_finite(),
+        };
+        assert!(is_right, "seed {seed}: {result:?} of {numbers:?}");
     }
 }
 
