@@ -35,10 +35,13 @@ mod message;
 mod metadata;
 mod migrate;
 mod pending;
+mod progress;
 mod reason;
 mod requests;
+mod skipped_rows;
 #[cfg(test)]
 mod tests;
+mod watermarks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -58,9 +61,10 @@ pub use fit::{CannotRestore, OperatorFit, Taken, Values, adapt, check_output, co
 pub use message::{Effect, Event, Participant, Snapshot, Timer};
 pub use metadata::StoredCheckpoint;
 pub(crate) use metadata::by_vertex;
-pub use migrate::older_plan;
+pub use migrate::{check_query, older_plan};
 pub use pending::Progress;
 use pending::{Pending, Stage};
+pub use progress::StoredProgress;
 pub use reason::Reason;
 use requests::Requests;
 

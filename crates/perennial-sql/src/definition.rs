@@ -4,6 +4,8 @@
 //! conditions and branches, and how the planner has merged projections. The texts are stored, and a changed wording would refuse
 //! every savepoint: `tests/signatures.txt` records them.
 
+mod fallible;
+pub(crate) mod guards;
 mod match_recognize;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,11 +43,33 @@ pub(crate) const IDENTITY: [&str; 14] = [
 
 /// The definition of each step; `None` for those without state.
 pub(crate) fn of(plan: &Plan) -> Vec<Option<Definition>> {
+    let (mut definitions, outputs) = as_written(plan);
+    let (unguarded, unguarded_outputs) =
+        guards::remove_from_plan(plan).map(|plan| as_written(&plan)).unwrap_or_default();
+    // Two aggregates that differ only in a guard have two accumulators, but would have one description.
+    let count = |output: &Meaning| BTreeSet::from_iter(output.names()).len();
+    let merges = outputs.iter().zip(&unguarded_outputs).map(|(written, plain)| count(plain) < count(written));
+    for ((pair, merges), step) in definitions.iter_mut().zip(unguarded).zip(merges).zip(&plan.steps) {
+        if let (Some(definition), Some(unguarded)) = pair
+            && definition.parts != unguarded.parts
+            && (!merges || matches!(step.operator, Operator::Sink(_)))
+        {
+            definition.unguarded_parts = unguarded.parts;
+        }
+    }
+    for definition in definitions.iter_mut().flatten() {
+        definition.skips_errors = plan.settings.rejects.is_some() && !definition.fallible.is_empty();
+    }
+    definitions
+}
+
+/// Also returns the output of each step.
+fn as_written(plan: &Plan) -> (Vec<Option<Definition>>, Vec<Meaning>) {
     let mut meanings = Vec::new();
     let mut definitions = Vec::new();
     for step in &plan.steps {
         let inputs: Vec<&Meaning> = step.inputs.iter().filter_map(|input| meanings.get(*input)).collect();
-        let (meaning, mut parts) = describe(step, &inputs);
+        let (mut meaning, mut parts) = describe(step, &inputs);
         if meaning.depends_on_zone {
             parts.insert(Definition::TIME_ZONE.to_owned(), plan.settings.zone.name().to_owned());
         }
@@ -68,15 +92,30 @@ pub(crate) fn of(plan: &Plan) -> Vec<Option<Definition>> {
         if plan.first_version.is_some() && matches!(step.operator, Operator::Sink(_)) {
             parts.insert(DefinitionPart::PlannerVersion.to_string(), "2".to_owned());
         }
-        definitions.push((!step.operator.is_stateless()).then(|| definition(step, &inputs, parts)));
+        meaning.fallible = fallible::of_input(step, &inputs);
+        definitions.push((!step.operator.is_stateless()).then(|| {
+            let mut definition = definition(step, &inputs, parts);
+            definition.fallible = fallible::hash(&meaning.fallible, step, plan);
+            meaning.fallible = fallible::of_output(step, &meaning);
+            definition
+        }));
         meanings.push(meaning);
     }
-    for definition in definitions.iter_mut().flatten() {
+    for (definition, step) in
+        definitions.iter_mut().zip(&plan.steps).filter_map(|(it, step)| Some((it.as_mut()?, step)))
+    {
+        let has_own_zone =
+            matches!(&step.operator, Operator::Source(source) if source.table.option("server-time-zone").is_some());
+        definition.has_default_zone = plan.settings.has_default_zone && !has_own_zone;
         definition.truncates_parsed_times = plan.settings.truncates_parsed_times;
         definition.planner_version = Some(plan.version);
+        definition.differs_from_planner_2 = plan.differs_from_second_version;
+        definition.refusal = plan.refusal.as_ref().map(|error| {
+            format!("{error}{}", error.hint.as_ref().map(|hint| format!("\nhint: {hint}")).unwrap_or_default())
+        });
         definition.is_materialized = plan.settings.materialized_table.is_some();
     }
-    definitions
+    (definitions, meanings)
 }
 
 fn definition(step: &Step, inputs: &[&Meaning], parts: Parts) -> Definition {
@@ -111,6 +150,8 @@ struct Meaning {
     /// The sources and stateful steps whose own retractions it has.
     retracting_sources: BTreeSet<String>,
     depends_on_zone: bool,
+    /// What can [fail](fallible) on its updates since the previous stateful steps.
+    fallible: BTreeSet<String>,
 }
 
 impl Meaning {

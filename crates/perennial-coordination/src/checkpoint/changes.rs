@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use perennial_types::layout::{Definition, DefinitionPart};
+use perennial_types::layout::{Definition, DefinitionPart, REQUESTS};
 use perennial_types::{CheckpointMetadata, JobGraph, OperatorId, OperatorInfo};
 
 use super::fit::Taken;
-use super::{declarations, migrate};
+use super::{declarations, migrate, skipped_rows};
 
 /// The operators that have another uid than in the checkpoint, such as those of swapped branches.
 #[derive(Debug, Default)]
@@ -37,9 +37,11 @@ pub(super) fn compute_the_same(one: &OperatorInfo, other: &OperatorInfo) -> bool
         || one.definition().zip(other.definition()).is_some_and(|(one, other)| one.computes_the_same(&other))
 }
 
-/// The producer of an updating stream knows its consumers by their uids.
+/// The producer of an updating stream knows its consumers by their uids. The uid of a lookup has a hash of its input, which a guard
+/// changes; a restore refuses such a move while records wait there.
 fn can_move(operator: &OperatorInfo) -> bool {
-    is_keyed(operator) && operator.definition().is_some_and(|it| it.retracting_sources.is_empty())
+    operator.states.iter().any(|state| state.name == REQUESTS)
+        || (is_keyed(operator) && operator.definition().is_some_and(|it| it.retracting_sources.is_empty()))
 }
 
 impl Moves {
@@ -83,8 +85,8 @@ pub struct Difference {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Severity {
-    /// The results can be right, such as when the user has copied the old output.
-    Warning,
+    /// The user has asked for it, and no rows are missing.
+    Note,
     /// The user has to accept it.
     NeedsFlag,
     /// Later results would be wrong too.
@@ -102,6 +104,7 @@ pub fn differences(taken: &Taken<'_>, graph: &JobGraph) -> Vec<Difference> {
         };
         let before = moves.origin(operator.id).and_then(|id| stored.get(&id));
         if let Some(old) = before.and_then(|before| before.definition()) {
+            skipped_rows::change(&old, &now).into_iter().for_each(|text| add(text.to_owned(), Severity::NeedsFlag));
             let is_consumer = |other: Definition| other.retracting_sources.contains(&operator.uid);
             let has_consumer = || defined(graph).filter_map(OperatorInfo::definition).any(is_consumer);
             declarations::changes(&old, &now, has_consumer)

@@ -14,6 +14,7 @@ use perennial_sql_planner::table::Changes;
 
 use super::Context;
 use crate::connect::is_upsert_table;
+use crate::definition::guards;
 
 /// Marks the rows of a changelog under `table.exec.source.cdc-events-duplicate`.
 const BY_KEY: &str = " by key";
@@ -44,9 +45,36 @@ pub(super) fn tables(context: &Context) -> String {
 
 /// How some columns of an input are computed: a column that keeps its alias is still another one if its expression changes.
 pub(super) fn definitions(context: &Context, input: usize, columns: impl IntoIterator<Item = usize>) -> String {
-    let Some(lineage) = of_input(context, input) else { return String::new() };
-    let names: Vec<_> = columns.into_iter().filter_map(|column| Some(&*lineage.columns.get(column)?.name)).collect();
-    format!(" from ({})", names.join(", "))
+    of_input(context, input).map(|lineage| lineage.definitions(columns)).unwrap_or_default()
+}
+
+/// A signature with the lineage that it would have without [guards], which a hash may hide.
+pub(super) fn unguarded_signature(context: &Context, keys: &[usize], mut signature: String) -> String {
+    for (input, plain) in unguarded_inputs(context).into_iter().enumerate() {
+        let Some((written, plain)) = of_input(context, input).zip(plain) else { continue };
+        for columns in [keys.to_vec(), (0..written.columns.len()).collect()] {
+            signature = signature.replace(&written.definitions(columns.clone()), &plain.definitions(columns));
+        }
+        if !written.rows.is_empty() {
+            signature = signature.replace(&written.rows, &plain.rows);
+        }
+    }
+    signature
+}
+
+/// The identities of resolved [`calls`] without guards, where these differ.
+pub(super) fn unguarded_calls(context: &Context, calls: &[AggregateCall]) -> Vec<Option<String>> {
+    let input = unguarded_inputs(context).into_iter().next().flatten();
+    let identity = |call: &AggregateCall| {
+        let plain = input.as_ref()?.describe_call(call);
+        (plain != call.identity.trim_end_matches('\'') && plain != call.identity).then_some(plain)
+    };
+    calls.iter().map(identity).collect()
+}
+
+fn unguarded_inputs(context: &Context) -> Vec<Option<Lineage>> {
+    let steps = guards::remove(context.steps, context.settings);
+    context.step.inputs.iter().map(|input| of_step(steps.get(*input)?, &steps)).collect()
 }
 
 /// The calls, identified by the definitions of their arguments, so that aliases do not decide which accumulator they restore.
@@ -174,6 +202,11 @@ impl Lineage {
         let distinct = if call.distinct { "DISTINCT " } else { "" };
         let filter = call.filter.as_ref().and_then(name).map(|filter| format!(" FILTER {filter}"));
         format!("{function}({distinct}{}){}", arguments.join(", "), filter.unwrap_or_default())
+    }
+
+    fn definitions(&self, columns: impl IntoIterator<Item = usize>) -> String {
+        let names: Vec<_> = columns.into_iter().filter_map(|column| Some(&*self.columns.get(column)?.name)).collect();
+        format!(" from ({})", names.join(", "))
     }
 
     fn names(self) -> Vec<String> {

@@ -82,6 +82,11 @@ impl Mismatch {
         Self { path: Vec::new(), problem: problem.into() }
     }
 
+    /// The innermost field that has the problem.
+    pub(super) fn field(&self) -> Option<&str> {
+        self.path.last().map(String::as_str)
+    }
+
     fn within(mut self, field: &str) -> Self {
         self.path.insert(0, field.to_owned());
         self

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{StateLayout, TRANSACTIONS, time_zone};
+use super::{StateLayout, TRANSACTIONS, guards, time_zone};
 use crate::OperatorInfo;
 
 /// The name of the state that carries a definition. A new wording of definitions needs a new name: only equal names are compared.
@@ -35,12 +35,30 @@ pub struct Definition {
     /// The version of the SQL planner that has given it. Release 0.1.4 does not record this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub planner_version: Option<u32>,
+    /// Whether version 2 of the SQL planner gives its job another plan, or other results.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub differs_from_planner_2: bool,
+    /// Why its planner refuses the query. Such a job never runs: it only finds out whether its state is of an older planner.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
     /// The table that it reads or writes. Release 0.1.4 does not record this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table: Option<TableDeclaration>,
     /// Whether its job fills a materialized table, whose earlier rows have to stay those of its query.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_materialized: bool,
+    /// Whether its time zone is UTC only because the script sets none.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_default_zone: bool,
+    /// Its parts in a query without the guards against errors, such as `NULLIF` around a divisor. Empty if they are the same.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unguarded_parts: BTreeMap<String, String>,
+    /// A hash of the expressions and types that can fail on its updating input. Empty if it needs no matching retractions.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub fallible: String,
+    /// Whether its job, or an earlier one with the same state, continues after such a failure.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skips_errors: bool,
 }
 
 /// What decides the rows of a table, beyond the options in [`Definition::parts`].
@@ -59,6 +77,20 @@ pub struct TableDeclaration {
     /// For each column or field that a source reads, what its type does to a value.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub types: BTreeMap<String, String>,
+    /// The watermark of a source. Releases up to 0.1.5 do not record this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub watermark: Option<WatermarkDeclaration>,
+}
+
+/// How a table computes the watermark of a row.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct WatermarkDeclaration {
+    /// Over the columns that are not computed, and without the delay.
+    pub expression: String,
+    /// The constant that is subtracted from the expression.
+    pub delay_ms: i64,
 }
 
 /// The name of a part of a [`Definition`], or of an option of a [`TableDeclaration`]. Checkpoints store its displayed form.
@@ -109,9 +141,9 @@ impl Definition {
     /// The part that names the time zone, if the results depend on it.
     pub const TIME_ZONE: &str = "time zone";
 
-    /// Whether both operators would have the same state after the same input.
+    /// Whether both operators would have the same state after the same input, if neither fails on it.
     pub fn computes_the_same(&self, other: &Self) -> bool {
-        self.scope == other.scope && self.parts == other.parts
+        self.scope == other.scope && (self.parts == other.parts || guards::have_same_parts(self, other))
     }
 
     /// A state without contents that carries it.
@@ -133,6 +165,12 @@ impl OperatorInfo {
     /// Its encoded definition. Equal texts are equal definitions.
     pub fn definition_text(&self) -> Option<&str> {
         self.states.iter().find(|state| state.name == STATE).map(|state| state.types.1.as_str())
+    }
+
+    /// The time zone of its SQL expressions or windows. All names of UTC are given as `UTC`.
+    pub fn time_zone(&self) -> Option<String> {
+        let of_windows = || self.states.iter().find_map(|state| time_zone::of_windows(state.key.as_ref()?));
+        self.definition().and_then(|mut it| it.parts.remove(Definition::TIME_ZONE)).or_else(of_windows)
     }
 
     /// What it computes, if its job says so.

@@ -76,6 +76,7 @@ struct Field {
     shape: fn(&mut Types) -> Shape,
     default: Option<fn() -> Vec<u8>>,
     tag: Option<String>,
+    alias: Option<String>,
 }
 
 impl RecordLayout {
@@ -87,7 +88,8 @@ impl RecordLayout {
     /// Appends a field. If a savepoint lacks it, it is restored as `T::default()`. Names are unique and do not start with a digit.
     pub fn with_field<T: Record + Default>(mut self, name: &str) -> Self {
         let default: fn() -> Vec<u8> = || encoded(&T::default());
-        self.fields.push(Field { name: name.to_owned(), shape: T::shape, default: Some(default), tag: None });
+        let name = name.to_owned();
+        self.fields.push(Field { name, shape: T::shape, default: Some(default), tag: None, alias: None });
         self
     }
 
@@ -108,10 +110,19 @@ impl RecordLayout {
         self
     }
 
-    /// Adds the tags to the struct that [`declare`](Self::declare) made, each as a type of size zero.
+    /// Restores the last appended field from one with this name, if a savepoint lacks its own.
+    pub fn with_alias(mut self, name: &str) -> Self {
+        if let Some(field) = self.fields.last_mut() {
+            field.alias = Some(name.to_owned());
+        }
+        self
+    }
+
+    /// Adds the aliases and tags to the struct that [`declare`](Self::declare) made, each tag as a type of size zero.
     pub(super) fn add_tags(&self, declared: &mut TypeLayout) {
         let TypeLayout::Struct { fields, .. } = declared else { return };
         for (declared, field) in fields.iter_mut().zip(&self.fields) {
+            declared.aliases = Vec::from_iter(field.alias.clone());
             if let Some(tag) = &field.tag {
                 declared.shape = Shape::Tuple(vec![Shape::Fixed(tag.clone(), 0), declared.shape.clone()]);
             }

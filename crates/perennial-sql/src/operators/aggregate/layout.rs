@@ -20,14 +20,16 @@ pub(crate) fn setup(
     signature: &str,
 ) -> OperatorSetup {
     let mut layout = RecordLayout::new().with_field::<i64>("rows");
-    for call in calls {
+    for (call, unguarded) in calls.iter().zip(lineage::unguarded_calls(context, calls)) {
         layout = with_accumulator(layout, call, context);
+        layout = unguarded.iter().fold(layout, |layout, name| layout.with_alias(name));
         if needs.retract {
             // An accumulator that started empty would get retractions of rows that it never had.
             layout = layout.required();
         }
         if Call::new(call, context.input_columns(0), needs).is_exact {
             layout = layout.with_field::<ExactField>(&format!("exact sums of {}", call.identity));
+            layout = unguarded.iter().fold(layout, |layout, name| layout.with_alias(&format!("exact sums of {name}")));
         }
     }
     let input = if context.is_updating(0) { "updates" } else { "inserts" };
