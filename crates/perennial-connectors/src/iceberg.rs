@@ -25,6 +25,7 @@ mod partition;
 mod pending;
 mod progress;
 mod properties;
+mod row_check;
 mod schema;
 mod snapshot;
 mod storage;

@@ -16,8 +16,10 @@ mod fencing;
 mod floats;
 mod key;
 mod lookup;
+mod precision;
 mod repeated;
 mod row;
+mod row_check;
 mod row_count;
 mod session;
 mod sink;
@@ -34,6 +36,7 @@ use serde::Serialize;
 
 pub use error::PostgresError;
 pub use lookup::PostgresLookup;
+pub use row_check::PostgresRowCheck;
 pub use sink::PostgresSink;
 pub use statement::is_postgres_table_name;
 

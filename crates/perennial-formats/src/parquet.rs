@@ -70,6 +70,12 @@ impl<T> Parquet<T> {
         Ok(Self { table: Some(Table::of_type(schema, compression)?.into()), ..self })
     }
 
+    /// An empty row, which takes the records that a file would take.
+    #[doc(hidden)] // for Perennial's SQL
+    pub fn row(&self) -> Option<ParquetRow> {
+        self.table.as_ref().map(|table| ParquetRow::projection(&table.schema))
+    }
+
     /// Writes a file with records of any type.
     #[doc(hidden)] // for Perennial's SQL
     pub fn write_values(&self, records: &[impl Serialize], out: &mut Vec<u8>) -> Result<(), FormatError> {

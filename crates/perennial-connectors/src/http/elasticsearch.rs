@@ -2,6 +2,7 @@
 
 mod batch;
 mod cause;
+mod mapping;
 mod response;
 mod writer;
 
@@ -42,6 +43,8 @@ struct Settings {
     batch_interval: Duration,
     backoff: Vec<Duration>,
     skips_rejected: bool,
+    /// Follows the error for a rejected document.
+    advice: String,
     guarantee: Option<DeliveryGuarantee>,
 }
 
@@ -62,6 +65,7 @@ impl<T> ElasticsearchSink<T> {
             batch_interval: Duration::from_secs(1),
             backoff: PAUSES.to_vec(),
             skips_rejected: false,
+            advice: String::new(),
             guarantee: None,
         };
         Self { emit: Arc::new(emit), settings }
@@ -121,6 +125,13 @@ impl<T> ElasticsearchSink<T> {
     /// An error that is not known to blame the document is never skipped.
     pub fn skipping_rejected_documents(mut self) -> Self {
         self.settings.skips_rejected = true;
+        self
+    }
+
+    /// Ends the error for a rejected document with this text. For Perennial's SQL.
+    #[doc(hidden)]
+    pub fn with_advice(mut self, advice: &str) -> Self {
+        self.settings.advice = format!("; {advice}");
         self
     }
 

@@ -1,7 +1,7 @@
 //! What the records of a topic are to a job.
 
 use perennial_formats::{DeserializationSchema, FormatError, SerializationSchema};
-use perennial_kafka::records::Record as ConsumerRecord;
+use perennial_kafka::records::{NewRecord, Record as ConsumerRecord};
 
 /// Makes records of the job of those of a topic, of their keys, headers and timestamps too. Flink's interface of this name.
 ///
@@ -129,6 +129,14 @@ impl ProducerRecord {
     /// Adds a header.
     pub fn add_header(&mut self, name: impl Into<String>, value: Option<&[u8]>) {
         self.headers.push((name.into(), value.map(<[u8]>::to_vec)));
+    }
+
+    /// The size that the producer compares with `max.request.size`. For Perennial's SQL.
+    #[doc(hidden)]
+    #[inline]
+    pub fn bytes_max(&self) -> usize {
+        let headers = Vec::from_iter(self.headers.iter().map(|(name, value)| (name.as_str(), value.as_deref())));
+        NewRecord { timestamp: 0, key: self.written_key(), value: self.written_value(), headers: &headers }.bytes_max()
     }
 
     pub(super) fn written_key(&self) -> Option<&[u8]> {

@@ -101,6 +101,12 @@ impl<S> KafkaSink<S> {
         self
     }
 
+    /// The value of `max.request.size`, or `None` if a property is invalid. For Perennial's SQL.
+    #[doc(hidden)]
+    pub fn record_bytes_max(&self) -> Option<usize> {
+        settings(&self.properties).ok().map(|settings| settings.producer.request_bytes_max)
+    }
+
     pub(super) fn plan(self) -> (Result<Plan, SettingsError>, S) {
         let Self { topic, mut properties, guarantee, accepts_loss, mode, schema } = self;
         properties.entry(TRANSACTION_TIMEOUT.0.to_owned()).or_insert_with(|| TRANSACTION_TIMEOUT.1.to_owned());

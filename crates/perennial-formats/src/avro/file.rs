@@ -116,6 +116,13 @@ impl<T: Serialize + Clone + 'static> SerializationSchema<T> for AvroFile<T> {
 }
 
 impl<T> AvroFile<T> {
+    /// Appends a record as a block of the file would have it.
+    #[doc(hidden)] // for Perennial's SQL
+    pub fn write_value(&self, record: &impl Serialize, out: &mut Vec<u8>) -> Result<(), FormatError> {
+        self.schema.as_ref().ok_or(NoSchema)?.write(record, out)?;
+        Ok(())
+    }
+
     /// Writes a file with records of any type.
     #[doc(hidden)] // for Perennial's SQL
     pub fn write_values(&self, records: &[impl Serialize], out: &mut Vec<u8>) -> Result<(), FormatError> {

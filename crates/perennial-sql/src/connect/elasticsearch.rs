@@ -1,5 +1,6 @@
 //! The connectors for Elasticsearch and OpenSearch, whose bulk APIs are the same.
 
+mod digits;
 mod id;
 mod index;
 
@@ -7,17 +8,20 @@ use std::time::Duration;
 
 use perennial::{DataStream, SuppressRestarts, UserError};
 use perennial_connectors::{BulkAction, BulkOperation, DeliveryGuarantee, ElasticsearchSink, ElasticsearchSinks};
+use perennial_formats::FormatError;
 use perennial_sql_expr::{DataType, Row, Zone};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, Table, TableOption};
-use perennial_types::ByteSize;
+use perennial_types::{ByteSize, Warning, WarningKind};
 
 use super::columns::physical;
 use super::registry::delivery_guarantee;
+use super::sink_check::Checks;
 use super::warnings::no_effect;
 use super::{ConnectorSpec, SINK_PARALLELISM, TableSink, Target};
 use crate::formats::{Documents, Format, Transport};
 use crate::options::{OptionSpec, Options};
+use crate::rejects::HINT;
 use id::DocumentId;
 use index::IndexPattern;
 
@@ -128,15 +132,15 @@ pub(crate) fn is_index(table: &Table) -> bool {
     connectors.iter().any(|connector| table.value("connector") == Some(connector.name))
 }
 
-pub(super) fn warnings(table: &Table) -> Vec<String> {
+pub(super) fn warnings(table: &Table) -> Vec<Warning> {
     let is_ignored = |option: &&TableOption| is_index(table) && IGNORED.iter().any(|spec| spec.matches(&option.key));
     let mut warnings = Vec::from_iter(table.options.iter().filter(is_ignored).map(|it| no_effect(table, &it.key)));
     if table.value("connector") == Some(ELASTICSEARCH_6.name) {
-        warnings.push(format!(
+        warnings.push(WarningKind::PossibleFailure.warning(format!(
             "`{}` needs Elasticsearch 7 or later, or OpenSearch; to silence this warning, set its 'connector' to \
              'elasticsearch-7'",
             table.name
-        ));
+        )));
     }
     warnings
 }
@@ -163,7 +167,7 @@ fn has_map(ty: &DataType) -> bool {
     }
 }
 
-fn sink(&Target { table, zone, needs_transactions, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
+fn sink(&Target { table, zone, needs_transactions, ref explainer, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
     let options = Options::new(table, "");
     let guarantee = delivery_guarantee(&options)?;
     if guarantee == Some(DeliveryGuarantee::ExactlyOnce) {
@@ -191,31 +195,49 @@ fn sink(&Target { table, zone, needs_transactions, .. }: &Target<'_>) -> Result<
         needs_transactions
             .then_some(("leave stale documents of this query in it", "write to a sink that has transactions"))
     };
+    let merges = documents.omits_nulls() || !physical(table).any(|(_, column)| has_map(&column.ty));
     let upsert = if documents.omits_nulls() {
         BulkOperation::Patch
-    } else if physical(table).any(|(_, column)| has_map(&column.ty)) {
-        BulkOperation::Index
-    } else {
+    } else if merges {
         BulkOperation::Upsert
+    } else {
+        BulkOperation::Index
     };
+    let can_round = merges && physical(table).any(|(_, column)| digits::has_long_decimal(&column.ty));
     let action = move |row: &Row| -> Result<BulkAction, UserError> {
         let index = index.name(row)?;
         Ok(match &id {
             None => BulkAction::append(index, documents.encode(row)?),
             Some(id) if row.kind.is_retraction() => BulkAction::new(index, id.format(row), BulkOperation::Delete),
-            Some(id) => BulkAction::new(index, id.format(row), upsert(documents.encode(row)?)),
+            Some(id) => {
+                let document = documents.encode(row)?;
+                if can_round {
+                    digits::check(&document)?;
+                }
+                BulkAction::new(index, id.format(row), upsert(document))
+            }
         })
     };
+    let advice = if explainer.has_rejects_table() {
+        "only the server can check this, so the row cannot go to the rejects table".to_owned()
+    } else {
+        format!("if an id, a number or a boolean is at fault, then {HINT}")
+    };
+    let explainer = explainer.clone();
     let sink = ElasticsearchSink::new(hosts(&options)?, move |row| {
-        action(row).map_err(|error| SuppressRestarts(error).into())
+        action(row)
+            .map_err(|error| SuppressRestarts(explainer.explain(row, FormatError::BadRecord(error)).into()).into())
     });
+    let sink = sink.with_advice(&advice);
     let sink = configure(sink, &options)?.with_delivery_guarantee(DeliveryGuarantee::AtLeastOnce);
     if let (Some((harm, remedy)), None) = (risk, guarantee) {
         let message = format!("`{}` cannot be written exactly once: a restart can {harm}", table.name);
         let hint = format!("{remedy}, or accept this with 'sink.delivery-guarantee' = 'at-least-once'");
         return Err(SqlError::new(table.span, message).hint(hint));
     }
-    Ok(TableSink::new(changes, Box::new(move |rows: &DataStream<Row>| rows.sink_to_elasticsearch(sink))))
+    let checks = Checks { always: None, with_rejects: Some(sink.record_check()) };
+    let add = move |rows: &DataStream<Row>| rows.sink_to_elasticsearch(sink);
+    Ok(TableSink { checks, ..TableSink::new(changes, Box::new(add)) })
 }
 
 /// Asks the server whether an index that the table may write has a document.

@@ -10,8 +10,10 @@ use perennial_connectors::{IcebergSink, IcebergSinks, IcebergTable};
 use perennial_sql_expr::Row;
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, IcebergCatalog, IcebergSchema, Table};
+use perennial_types::{Warning, WarningKind};
 
 use super::columns::physical;
+use super::sink_check::Checks;
 use super::{ConnectorSpec, SINK_PARALLELISM, TableSink, Target, parallelism, partition_by};
 use crate::formats::NamedColumns;
 use crate::operators::upserts::Buffering;
@@ -125,15 +127,16 @@ fn upserts(table: &Table, is_updating: bool) -> Result<Option<bool>, SqlError> {
     }
 }
 
-fn sink(&Target { table, is_updating, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
+fn sink(&Target { table, is_updating, ref explainer, .. }: &Target<'_>) -> Result<TableSink, SqlError> {
     let (options, upserts) = (Options::new(table, ""), upserts(table, is_updating)?);
     let declared = upserts.into_iter().fold(declare(table)?, IcebergTable::with_upserts);
-    let columns = NamedColumns::new(physical(table));
+    let (columns, explainer) = (NamedColumns::new(physical(table)), explainer.clone());
     let mut sink = IcebergSink::with_encoder(
         declared,
-        move |row: &Row, out| out.fill(&columns.of(row)),
+        move |row: &Row, out| out.fill(&columns.of(row)).map_err(|error| explainer.explain(row, error)),
         |row| row.kind.is_retraction(),
     );
+    let checks = Checks { always: None, with_rejects: Some(sink.record_check()) };
     let own_parallelism = options.get("write-parallelism")?.map(NonZeroU32::get);
     if let Some(writers) = own_parallelism.or(parallelism(table, SINK_PARALLELISM)?) {
         sink = sink.with_write_parallelism(writers);
@@ -149,23 +152,24 @@ fn sink(&Target { table, is_updating, .. }: &Target<'_>) -> Result<TableSink, Sq
         shuffle_key.map_or_else(|| rows.clone(), |key| partition_by(rows, key)).sink_to_iceberg(sink)
     };
     let buffering = Buffering { is_transactional: true, compaction: None };
-    Ok(TableSink { has_committer: true, buffering, ..TableSink::new(changes, Box::new(add)) })
+    Ok(TableSink { has_committer: true, buffering, checks, ..TableSink::new(changes, Box::new(add)) })
 }
 
-pub(super) fn warnings(table: &Table) -> Vec<String> {
+pub(super) fn warnings(table: &Table) -> Vec<Warning> {
     if !is_iceberg_table(table) {
         return Vec::new();
     }
     let name = &table.name;
     let misspelled =
         options::among(table, TABLE_PROPERTIES).filter(|it| options::misspelled_property(&it.key).is_some());
-    let mut warnings = Vec::from_iter(
-        options::unknown(table)
-            .chain(misspelled)
-            .map(|option| format!("the option `{}` of `{name}` has no effect on the sink", option.key)),
-    );
+    let mut warnings = Vec::from_iter(options::unknown(table).chain(misspelled).map(|option| {
+        WarningKind::NoEffect.warning(format!("the option `{}` of `{name}` has no effect on the sink", option.key))
+    }));
     if table.value("format-version") == Some("1") {
-        warnings.push(format!("the sink does not write format version 1, so a new table `{name}` gets version 2"));
+        warnings.push(
+            WarningKind::NoEffect
+                .warning(format!("the sink does not write format version 1, so a new table `{name}` gets version 2")),
+        );
     }
     warnings
 }

@@ -6,19 +6,22 @@ mod query;
 mod url;
 pub(super) mod values;
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use perennial::{DataStream, Record};
 use perennial_connectors::{
-    DeliveryGuarantee, PostgresSink, PostgresSinks, is_postgres_table_name, postgres_table_has_rows,
+    DeliveryGuarantee, OpenRecordCheck, PostgresRowCheck, PostgresSink, PostgresSinks, is_postgres_table_name,
+    postgres_table_has_rows,
 };
-use perennial_sql_expr::{DataType, Row, Zone};
+use perennial_sql_expr::{DataType, Row, Value, Zone};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, Table};
 use serde::{Serialize, Serializer};
 
 use super::columns::physical;
 use super::registry::{default_guarantee, delivery_guarantee};
+use super::sink_check::{Checks, opened_by};
 use super::{ConnectorSpec, SINK_PARALLELISM, TableSink, Target};
 use crate::operators::upserts::Buffering;
 use crate::options::{OptionSpec, Options};
@@ -161,6 +164,28 @@ impl Database {
         }
     }
 
+    /// The positions of these declared columns among the stored ones.
+    fn positions(&self, declared: &[usize]) -> Vec<usize> {
+        declared.iter().filter_map(|index| self.columns.iter().position(|column| column.index == *index)).collect()
+    }
+
+    /// `key` has indexes of declared columns.
+    fn postgres_check(self, address: String, key: &[usize]) -> Option<OpenRecordCheck<Row>> {
+        let key = self.positions(key);
+        opened_by(move |task| {
+            let (columns, zone) = (self.columns.clone(), self.zone.clone());
+            let names = columns.iter().map(|column| column.name.clone()).collect();
+            let mut check = PostgresRowCheck::open(&address, &self.table, names, key.clone(), task)?;
+            Ok(move |row: &Row| {
+                let texts = columns.iter().map(|column| match row.get(column.index) {
+                    Value::String(text) => Some(Cow::Borrowed(text.as_str())),
+                    value => values::write(value, &column.ty, &zone).map(Cow::Owned),
+                });
+                check.check(&Vec::from_iter(texts), row.kind.is_retraction())
+            })
+        })
+    }
+
     fn with_columns(table: &Table, zone: &Zone, is_used: &dyn Fn(usize) -> bool) -> Result<Self, SqlError> {
         let options = Options::new(table, "");
         let mysql_location = mysql::location(&options);
@@ -210,7 +235,7 @@ fn invalid_name(options: &Options<'_>) -> SqlError {
 #[derive(Clone, Record)]
 struct Change {
     is_delete: bool,
-    values: Vec<Option<String>>,
+    values: Vec<values::Spelling>,
 }
 
 impl Serialize for Change {
@@ -247,13 +272,16 @@ fn sink(
     let address = match database.server.clone() {
         Server::Postgres(address) => address,
         Server::MySql(target) => {
-            let add = database.mysql_sink(target, &table.primary_key, batching, guarantee);
-            return Ok(TableSink { buffering, ..TableSink::new(changes, add) });
+            let (add, checks) = database.mysql_sink(target, &table.primary_key, batching, guarantee);
+            return Ok(TableSink { buffering, checks, ..TableSink::new(changes, add) });
         }
     };
+    let checks =
+        Checks { always: database.clone().postgres_check(address.clone(), &table.primary_key), with_rejects: None };
     let Database { table: name, columns, zone, .. } = database;
     let mut sink = PostgresSink::table(&address, &name, columns.iter().map(|column| &column.name))
-        .with_documents_or_plain_text()
+        .with_paired_documents()
+        .with_exact_values()
         .with_delivery_guarantee(guarantee);
     if let Some(name) = materialized_table {
         sink = sink.of_materialized_table(name);
@@ -270,7 +298,7 @@ fn sink(
     }
     let encode = move |row: Row| Change {
         is_delete: row.kind.is_retraction(),
-        values: columns.iter().map(|column| values::write(row.get(column.index), &column.ty, &zone)).collect(),
+        values: columns.iter().map(|column| values::spell(row.get(column.index), &column.ty, &zone)).collect(),
     };
     let parallelism = super::parallelism(table, SINK_PARALLELISM)?;
     let add = move |rows: &DataStream<Row>| {
@@ -281,5 +309,5 @@ fn sink(
         }
         encoded.forward().sink_to_postgres(sink)
     };
-    Ok(TableSink { buffering, swaps: true, ..TableSink::new(changes, Box::new(add)) })
+    Ok(TableSink { buffering, swaps: true, checks, ..TableSink::new(changes, Box::new(add)) })
 }

@@ -8,7 +8,7 @@ use perennial_sql_planner::table::{Changes, ColumnKind, Connectors, IcebergSchem
 use perennial_types::config::Misspelling;
 
 use super::watermark::WatermarkOptions;
-use super::{SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, Target};
+use super::{REPEATS_CHANGES, SCAN_PARALLELISM, SINK_PARALLELISM, Scan, TableSink, TableSource, Target};
 use super::{
     datagen, elasticsearch, filesystem, iceberg, jdbc, kafka, mysql_cdc, parallelism, postgres_cdc, print, probe,
 };
@@ -142,6 +142,8 @@ pub(super) fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let connector = ConnectorSpec::of(table)?;
     let source = connector.source.ok_or_else(|| connector.cannot(table, "read"))?(scan)?;
     WatermarkOptions::of(table)?;
+    // The planner would take any other value for false.
+    Options::new(table, "").flag(REPEATS_CHANGES.key)?;
     if parallelism(table, SCAN_PARALLELISM)?.is_some() && source.changes != Changes::InsertOnly {
         let error = Options::new(table, "").error(SCAN_PARALLELISM.key, "is not supported for a changelog");
         return Err(error.hint("remove the option, and SET 'parallelism.default' instead"));
@@ -211,6 +213,7 @@ impl Connectors for Registry {
             needs_transactions: false,
             materialized_table: None,
             is_backfill: false,
+            explainer: super::Explainer::default(),
         })?
         .changes)
     }

@@ -65,6 +65,23 @@ impl Writer {
         matches!(self.encoder, Encoder::Raw(_)) && self.view(row).get(0).is_null()
     }
 
+    /// Tells whether a row can be written, without making a whole file of it. The writer must be open.
+    pub(crate) fn into_check(mut self) -> impl FnMut(&Row) -> Result<(), FormatError> + Send + Sync {
+        let mut parquet = if let Encoder::Parquet(parquet) = &self.encoder { parquet.row() } else { None };
+        let mut bytes = Vec::new();
+        move |row: &Row| {
+            bytes.clear();
+            match (&self.encoder, &mut parquet) {
+                (_, Some(columns)) => {
+                    columns.clear();
+                    columns.fill(&self.view(row))
+                }
+                (Encoder::AvroFile(avro), _) => avro.write_value(&self.view(row), &mut bytes),
+                _ => self.serialize(row, &mut bytes),
+            }
+        }
+    }
+
     fn view<'a>(&'a self, row: &'a Row) -> RowView<'a> {
         RowView { members: &self.members, values: &row.values, positions: &self.positions }
     }

@@ -5,6 +5,7 @@ mod elasticsearch;
 mod files;
 mod iceberg;
 mod kafka;
+mod misfits;
 mod mysql;
 mod options;
 mod postgres;

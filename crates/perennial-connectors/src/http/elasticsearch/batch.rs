@@ -44,6 +44,10 @@ impl BulkAction {
         Self { index: index.into(), id: None, operation: BulkOperation::Index(document) }
     }
 
+    pub(super) fn index(&self) -> &str {
+        &self.index
+    }
+
     pub(super) fn has_id(&self) -> bool {
         self.id.is_some()
     }
