@@ -4,6 +4,7 @@ mod alignment;
 mod generator;
 mod group;
 mod groups;
+mod horizon;
 mod saved;
 mod splits;
 #[cfg(test)]
@@ -16,9 +17,10 @@ use perennial_types::OperatorId;
 use perennial_types::planted::Bug;
 
 use self::alignment::Alignment;
+use self::horizon::Horizon;
 use self::saved::{Saved, Subtask};
 use self::splits::Splits;
-use crate::{ChainEvent, Gauge, OperatorMeters, Output, StateContext, TaskBuilder, TaskClock, TaskError};
+use crate::{ChainEvent, Counter, Gauge, OperatorMeters, Output, StateContext, TaskBuilder, TaskClock, TaskError};
 
 pub use self::alignment::AlignmentSettings;
 pub(crate) use self::alignment::PausedSplits;
@@ -136,10 +138,20 @@ impl<T> AssignWatermarks<T> {
         operator
     }
 
+    /// Keeps times that are more than `skew` ahead of the clock from the watermark, and counts them. Zero is no limit. It also applies
+    /// to what [`checkpointed`](Self::checkpointed) restores afterwards.
+    pub fn with_max_future_skew(mut self, skew: Duration, beyond: Counter) -> Self {
+        if !skew.is_zero() {
+            self.splits.horizon = Horizon::new(skew, self.clock.clone(), beyond);
+        }
+        self
+    }
+
     /// Keeps the watermarks in checkpoints, and continues from those that `of` has. `subtask` is its index and the parallelism.
     pub fn checkpointed(mut self, mut of: StateContext, subtask: (u32, u32)) -> Result<Self, TaskError> {
         let elements = of.take_union_list().unwrap_or_default();
         if let Some(saved) = Saved::restore(&elements, subtask).map_err(|error| of.error(error))? {
+            let saved = saved.within(&mut self.splits.horizon);
             self.splits.restore(saved);
             self.is_restoring = true;
             self.clock.wake_at(self.clock.now_ms());
@@ -200,6 +212,14 @@ impl<T> AssignWatermarks<T> {
         Ok(())
     }
 
+    /// The latest time of a batch that has future timestamps, without those. Such records do not keep their split from becoming idle.
+    #[cold]
+    fn latest_admitted(&mut self, batch: &[T]) -> Option<i64> {
+        self.times.clear();
+        self.timestamps.timestamps(batch, &mut self.times);
+        self.times.iter().copied().filter(|time| self.splits.horizon.admits(*time)).max()
+    }
+
     /// Shows each record to the generator, and emits a watermark right behind the record that has brought it.
     fn push_generated(&mut self, batch: &mut Vec<T>) -> Result<(), TaskError> {
         self.times.clear();
@@ -226,7 +246,8 @@ impl<T: Send> Output<T> for AssignWatermarks<T> {
         if !batch.is_empty() {
             let latest = self.timestamps.latest(batch);
             self.came(latest);
-            self.splits.came(latest);
+            let latest = if self.splits.horizon.contains(latest) { Some(latest) } else { self.latest_admitted(batch) };
+            latest.into_iter().for_each(|latest| self.splits.came(latest));
             self.align();
         }
         self.next.push(batch)

@@ -72,4 +72,5 @@ pub use restore::{OperatorState, Restored, StateContext};
 pub use snapshot::{Durable, Flushing, SnapshotWriter};
 pub use source::{RawSplit, Source, SourceHead, SourceOutput, SourceStatus, splits_state};
 pub use timers::{TimeDomain, Timer, Timers};
+pub use valve::WatermarkOrigins;
 pub use vertex::{Delivered, ExecutableJob, Head, TaskContext, VertexFactory};

@@ -337,7 +337,8 @@ impl SlotThread {
                 Checkpointing::new(SnapshotOf::new(&builder.context), mailbox, &input, self.settings.incremental);
             checkpointing.is_backfilling = builder.context.is_backfill();
             let (pacer, paused) = (Pacer::new(input.channels()), builder.paused());
-            let (valve, batch_limit) = (Valve::new(input.channels()), builder.batch_limit());
+            let valve = Valve::new(input.channels()).with_origins(factory.watermark_origins(), input.producers());
+            let batch_limit = builder.batch_limit();
             let stage = if builder.was_finished() { Stage::Finished } else { Stage::Working };
             checkpointing.presence().turn();
             let built = panics::catch(|| {

@@ -5,11 +5,20 @@
 //! ```
 //! A channel that comes back from idleness with less than the task has told already is left out until it has caught up. When
 //! the last channels become idle the task goes to the largest of their watermarks, since nothing is known to hold it back. The time
-//! after the last record, `i64::MAX`, is not told here: the task tells it when all its channels have ended.
+//! after the last record, `i64::MAX`, ends its channel, and is told only when no other channel is left.
+//!
+//! An idle channel is waited for while another channel shows that its [sources](origins) have moved on.
+
+mod origins;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use perennial_exchange::EventTime;
+
+use self::origins::Dependency;
+
+pub use self::origins::WatermarkOrigins;
 
 /// Before any watermark.
 const NONE: i64 = i64::MIN;
@@ -34,6 +43,9 @@ pub(crate) struct Valve {
     /// Watermark and number of the channels of each status. Unlike a heap, an ordered set can skip those that are catching up.
     active: BTreeSet<(i64, usize)>,
     idle_channels: BTreeSet<(i64, usize)>,
+    dependencies: Vec<Dependency>,
+    /// Whether any channel has sent `i64::MAX`.
+    has_last_watermark: bool,
     /// What was told last.
     watermark: i64,
     idle: bool,
@@ -44,12 +56,31 @@ impl Valve {
     pub(crate) fn new(channels: usize) -> Self {
         let channel = Channel { watermark: NONE, status: Status::Active };
         let active = (0..channels).map(|channel| (NONE, channel)).collect();
-        Self { channels: vec![channel; channels], active, idle_channels: BTreeSet::new(), watermark: NONE, idle: false }
+        let (channels, idle_channels) = (vec![channel; channels], BTreeSet::new());
+        Self {
+            channels,
+            active,
+            idle_channels,
+            dependencies: Vec::new(),
+            has_last_watermark: false,
+            watermark: NONE,
+            idle: false,
+        }
+    }
+
+    /// With the origins and the producing subtasks of each input.
+    pub(crate) fn with_origins(self, origins: &[WatermarkOrigins], producers: &[Range<u32>]) -> Self {
+        Self { dependencies: origins::dependencies(origins, producers), ..self }
     }
 
     /// A channel has said how far it is. Returns what the task has to tell: a watermark, idleness, or both, in this order.
     pub(crate) fn time(&mut self, channel: usize, time: EventTime) -> [Option<EventTime>; 2] {
         match time {
+            // As the minimum of the active channels, it would make the records of the idle ones late.
+            EventTime::Watermark(i64::MAX) => {
+                self.update(channel, Status::Ended, NONE);
+                self.has_last_watermark = true;
+            }
             EventTime::Watermark(watermark) => self.update(channel, Status::Active, watermark),
             EventTime::Idle => self.update(channel, Status::Idle, NONE),
         }
@@ -77,15 +108,41 @@ impl Valve {
         }
     }
 
+    /// The lowest watermark of the idle channels that have yet to receive what their leaders have.
+    ///
+    /// An idle leader counts only if all channels are idle. It may stay ahead for good, and must not hold back an active input.
+    fn lowest_outdated(&self) -> i64 {
+        if self.idle_channels.is_empty() {
+            return i64::MAX;
+        }
+        let leading = if self.active.is_empty() { Status::Idle } else { Status::Active };
+        let mut lowest = i64::MAX;
+        for Dependency { followers, leaders, is_pairwise } in &self.dependencies {
+            let [followers, leaders] =
+                [followers, leaders].map(|range| self.channels.get(range.clone()).unwrap_or_default());
+            let lead = |leader: &Channel| if leader.status == leading { leader.watermark } else { NONE };
+            let highest = leaders.iter().map(lead).max();
+            for (at, follower) in followers.iter().enumerate().filter(|(_, follower)| follower.status == Status::Idle) {
+                let due = if *is_pairwise { leaders.get(at).map(lead) } else { highest };
+                if Some(follower.watermark) < due {
+                    lowest = lowest.min(follower.watermark);
+                }
+            }
+        }
+        lowest
+    }
+
     fn told(&mut self) -> [Option<EventTime>; 2] {
         let told = self.watermark;
         let (idle, target) = if !self.active.is_empty() {
             (false, self.active.range((told, 0)..).next())
         } else {
-            // Nobody is left of whom a watermark would come. If all have ended, it is not for here to say so.
+            // Nobody is left of whom a watermark would come.
             (!self.idle_channels.is_empty(), self.idle_channels.last())
         };
-        let risen = target.map(|(watermark, _)| *watermark).filter(|target| *target > told);
+        let last = (self.has_last_watermark && self.active.is_empty()).then_some(i64::MAX);
+        let risen = target.map(|(watermark, _)| *watermark).or(last).filter(|target| *target > told);
+        let risen = risen.map(|target| target.min(self.lowest_outdated())).filter(|target| *target > told);
         self.watermark = risen.unwrap_or(told);
         let was_idle = std::mem::replace(&mut self.idle, idle);
         // A watermark ends idleness, be it the one that was told before.
@@ -98,6 +155,7 @@ impl Valve {
 mod tests {
     use EventTime::{Idle, Watermark};
     use perennial_test_seeds::seeded;
+    use perennial_types::ShipStrategy;
     use proptest::prelude::*;
 
     use super::*;
@@ -120,7 +178,10 @@ mod tests {
 
     /// Applies each event and compares what is told.
     fn check(name: &str, channels: usize, events: &[(On, &[EventTime])]) {
-        let mut valve = Valve::new(channels);
+        check_valve(name, Valve::new(channels), events);
+    }
+
+    fn check_valve(name: &str, mut valve: Valve, events: &[(On, &[EventTime])]) {
         for (at, (on, expect)) in events.iter().enumerate() {
             assert_eq!(apply(&mut valve, *on), *expect, "{name}, event {at}: {on:?}");
         }
@@ -183,6 +244,88 @@ mod tests {
             ],
         );
         check("idle from the start", 1, &[(On::Idle(0), &[Idle]), (Mark(0, 3), &[Watermark(3)])]);
+    }
+
+    #[test]
+    fn the_end_of_one_channel_makes_no_record_of_another_late() {
+        use On::Mark;
+        const END: i64 = i64::MAX;
+        check(
+            "an idle one",
+            2,
+            &[
+                (Mark(0, 10), &[]),
+                (On::Idle(1), &[Watermark(10)]),
+                (Mark(0, END), &[Idle]),
+                (Mark(1, END), &[Watermark(END)]),
+            ],
+        );
+        check(
+            "one that is catching up",
+            2,
+            &[
+                (Mark(0, 10), &[]),
+                (On::Idle(1), &[Watermark(10)]),
+                (Mark(1, 5), &[]),
+                (Mark(0, END), &[]),
+                (Mark(1, 20), &[Watermark(20)]),
+            ],
+        );
+    }
+
+    /// A valve whose inputs have two channels each. An input has a generator, and is shuffled on its way or not.
+    fn valve_of(inputs: &[(usize, ShipStrategy)]) -> Valve {
+        let origins = inputs.iter().map(|(generator, ship)| {
+            let mut origins = WatermarkOrigins::default();
+            origins.add_input(&WatermarkOrigins::generator(*generator), *ship);
+            origins
+        });
+        Valve::new(2 * inputs.len()).with_origins(&Vec::from_iter(origins), &vec![0..2; inputs.len()])
+    }
+
+    /// The same after all channels have become idle at 10.
+    fn idle_valve_of(inputs: &[(usize, ShipStrategy)]) -> Valve {
+        let mut valve = valve_of(inputs);
+        (0..2 * inputs.len()).for_each(|channel| _ = apply(&mut valve, On::Mark(channel, 10)));
+        (0..2 * inputs.len()).for_each(|channel| _ = apply(&mut valve, On::Idle(channel)));
+        valve
+    }
+
+    #[test]
+    fn an_idle_channel_is_waited_for_when_its_source_has_returned_on_another_path() {
+        use On::Mark;
+        use ShipStrategy::{Forward, Hash};
+        check_valve(
+            "subtasks behind a shuffle",
+            idle_valve_of(&[(0, Hash)]),
+            &[(Mark(0, 50), &[Watermark(10)]), (On::Idle(0), &[Idle]), (Mark(1, 50), &[Watermark(50)])],
+        );
+        check_valve(
+            "a source and its windows",
+            idle_valve_of(&[(0, Forward), (0, Hash)]),
+            &[(Mark(0, 50), &[Watermark(10)]), (Mark(2, 50), &[]), (Mark(3, 50), &[Watermark(50)])],
+        );
+        check_valve(
+            "two branches of a source",
+            idle_valve_of(&[(0, Forward), (0, Forward)]),
+            &[(Mark(1, 50), &[Watermark(10)]), (Mark(3, 50), &[Watermark(50)])],
+        );
+        check_valve(
+            "behind another input",
+            idle_valve_of(&[(0, Hash), (1, Forward)]),
+            &[(Mark(2, 30), &[Watermark(30)]), (Mark(0, 50), &[]), (Mark(2, 60), &[]), (Mark(1, 50), &[Watermark(50)])],
+        );
+    }
+
+    #[test]
+    fn idle_channels_do_not_hold_back_other_sources_or_subtasks() {
+        use ShipStrategy::{Forward, Hash};
+        check_valve("a subtask", idle_valve_of(&[(0, Forward)]), &[(On::Mark(0, 50), &[Watermark(50)])]);
+        check_valve(
+            "a union",
+            idle_valve_of(&[(0, Hash), (1, Forward)]),
+            &[(On::Mark(0, 20), &[Watermark(10)]), (On::Idle(0), &[Idle]), (On::Mark(2, 50), &[Watermark(50)])],
+        );
     }
 
     fn events(channels: usize) -> impl Strategy<Value = Vec<On>> {

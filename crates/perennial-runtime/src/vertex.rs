@@ -8,7 +8,7 @@ use perennial_exchange::Payload;
 use perennial_types::config::{ConfigOption, Origin, options};
 use perennial_types::{ClusterId, Configuration, ExecutionAttemptId, JobGraph, JobId, MaxParallelism};
 
-use crate::{ChainEvent, SourceStatus, TaskError};
+use crate::{ChainEvent, SourceStatus, TaskError, WatermarkOrigins};
 
 /// A job that can run: the plan and the code behind each vertex.
 #[derive(Clone)]
@@ -23,6 +23,11 @@ pub struct ExecutableJob {
 pub trait VertexFactory: Send + Sync {
     /// Builds the chain. Its exchanges come from `builder`, once for each out-edge of the vertex.
     fn build(&self, builder: &mut crate::TaskBuilder) -> Result<Box<dyn Head>, TaskError>;
+
+    /// The origins of the watermarks that the producers of each in-edge emit. Without them, all channels count as independent.
+    fn watermark_origins(&self) -> &[WatermarkOrigins] {
+        &[]
+    }
 }
 
 /// Which subtask an operator is part of.
@@ -70,6 +75,13 @@ impl TaskContext {
     pub fn accepts_inexact_output(&self) -> bool {
         let option = &options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT;
         self.option(option).is_some_and(|config| config.get(option))
+    }
+
+    /// How far a timestamp may be ahead of the clock and still advance the watermark; zero is no limit.
+    #[doc(hidden)]
+    pub fn max_future_skew(&self) -> Duration {
+        let option = &options::WATERMARK_MAX_FUTURE_SKEW;
+        self.option(option).unwrap_or_default().get(option)
     }
 
     /// A configuration with one option of the job, if it is set.

@@ -149,7 +149,8 @@ impl Wiring {
             .enumerate()
             .flat_map(|(input, edge)| std::iter::repeat_n(input, edge.producers as usize))
             .collect();
-        Input::Gate { gate: Arc::clone(&wired.gate), input_of, open: wired.channels }
+        let producers = wired.edges.iter().map(|at| at.first_producer..at.first_producer + at.producers).collect();
+        Input::Gate { gate: Arc::clone(&wired.gate), input_of, producers, open: wired.channels }
     }
 
     /// What the subtask writes: the channels of each out-edge.

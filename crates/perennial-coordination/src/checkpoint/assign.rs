@@ -16,6 +16,7 @@ use perennial_types::{
 use super::StoredCheckpoint;
 use super::changes::{Moves, stored};
 use super::fit::{CannotRestore, adapt_vertex, taken_as};
+use super::watermarks::Corrections;
 
 /// Begins the union state of an operator that makes watermarks. A job may drop that state without asking, so the operator needs no uid.
 pub const WATERMARKS_TAG: &[u8] = b"\xffwatermarks 1";
@@ -120,11 +121,13 @@ fn divide(of: &StoredCheckpoint, graph: &JobGraph, vertex: &JobVertex) -> Result
         finished: of.kind.ends_job() || finished.contains(&(vertex.id, subtask)),
     };
     let mut tasks: Vec<TaskRestore> = (0..vertex.parallelism).map(stateless).collect();
+    let corrections = Corrections::new(metadata, graph);
     for operator in &vertex.operators {
         let Some(id) = taken_as(metadata, moves, operator) else { continue };
-        let watermarks = || watermarked_with(metadata, operator).filter(|_| !has_new_state(metadata, moves, graph));
+        let are_valid = || !corrections.resets_generators(vertex) && !has_new_state(metadata, moves, graph);
+        let watermarks = || watermarked_with(metadata, operator).filter(|_| are_valid());
         let Some(taken) = taken_with(metadata, id).or_else(watermarks) else { continue };
-        let common = OperatorRestore {
+        let mut common = OperatorRestore {
             operator: operator.id,
             taken: taken.operators.iter().find(|info| info.id == id).cloned(),
             keyed: Vec::new(),
@@ -132,6 +135,10 @@ fn divide(of: &StoredCheckpoint, graph: &JobGraph, vertex: &JobVertex) -> Result
             union_list: snapshots(taken, id).flat_map(|(_, snapshot)| &snapshot.union_list).cloned().collect(),
             broadcast: snapshots(taken, id).find_map(|(_, snapshot)| snapshot.broadcast.as_deref()).map(Arc::from),
         };
+        // A job that cannot correct a watermark of its own checkpoint keeps it. `adapt` has refused any other.
+        if let Ok(Some(corrected)) = corrections.correct(operator, &common.union_list) {
+            common.union_list = corrected.into();
+        }
         let mut shares = vec![common; tasks.len()];
         divide_keyed(taken, id, vertex, location, &mut shares);
         let has = |name| operator.states.iter().any(|state| state.name == name);

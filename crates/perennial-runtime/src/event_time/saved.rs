@@ -6,6 +6,8 @@ use perennial_coordination::checkpoint::WATERMARKS_TAG;
 use perennial_types::layout::decoded;
 use perennial_types::{DecodeError, Record};
 
+use super::horizon::Horizon;
+
 /// Event time of a split, or of all splits of a subtask.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SplitTime {
@@ -53,6 +55,17 @@ impl Saved {
         let mut element = WATERMARKS_TAG.to_vec();
         stored.encode(&mut element);
         element
+    }
+
+    /// Without the watermarks beyond the horizon, which a job with another limit or clock has stored.
+    pub(super) fn within(mut self, horizon: &mut Horizon) -> Self {
+        let times = self.splits.values_mut().chain([&mut self.time]);
+        for watermark in times.flat_map(|time| [&mut time.watermark, &mut time.pending]).chain([&mut self.highest]) {
+            if *watermark != i64::MAX && !horizon.contains(*watermark) {
+                *watermark = i64::MIN;
+            }
+        }
+        self
     }
 
     /// What a subtask continues from, out of the elements of all. After a rescale it may get records that any other would have got.

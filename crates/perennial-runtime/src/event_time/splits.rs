@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::horizon::Horizon;
 use super::saved::{Saved, SplitTime};
 use super::{GeneratorFactory, WatermarkGenerator, WatermarkSettings, millis};
 
@@ -42,17 +43,40 @@ impl<T> Split<T> {
     }
 
     /// What the next look makes of the records so far.
-    fn periodic(&mut self, bound: Option<Duration>) -> i64 {
+    fn periodic(
+        &mut self,
+        bound: Option<Duration>,
+        factory: Option<&GeneratorFactory<T>>,
+        horizon: &mut Horizon,
+    ) -> i64 {
         let made = match &mut self.generator {
-            Some(generator) => generator.on_periodic_emit(),
+            Some(generator) => generator.on_periodic_emit().filter(|made| self.accepts(*made, factory, horizon)),
             None => self.trailing(bound),
         };
         self.watermark.max(self.pending).max(made.unwrap_or(i64::MIN))
     }
 
-    fn save(&mut self, settings: WatermarkSettings) -> SplitTime {
-        let pending =
-            if settings.interval.is_zero() { self.watermark } else { self.periodic(settings.out_of_orderness) };
+    /// Whether a result of the generator may advance the watermark. If not, the generator is replaced, because it would repeat it.
+    #[inline(always)]
+    fn accepts(&mut self, watermark: i64, factory: Option<&GeneratorFactory<T>>, horizon: &mut Horizon) -> bool {
+        let is_admitted = horizon.admits_watermark(watermark);
+        if !is_admitted {
+            self.generator = factory.map(|make| make());
+        }
+        is_admitted
+    }
+
+    fn save(
+        &mut self,
+        settings: WatermarkSettings,
+        factory: Option<&GeneratorFactory<T>>,
+        horizon: &mut Horizon,
+    ) -> SplitTime {
+        let pending = if settings.interval.is_zero() {
+            self.watermark
+        } else {
+            self.periodic(settings.out_of_orderness, factory, horizon)
+        };
         SplitTime { watermark: self.watermark, pending, quiet_ms: if self.records_came { 0 } else { self.quiet_ms } }
     }
 
@@ -66,6 +90,7 @@ impl<T> Split<T> {
 pub(super) struct Splits<T> {
     settings: WatermarkSettings,
     generator: Option<GeneratorFactory<T>>,
+    pub(super) horizon: Horizon,
     splits: Vec<Split<T>>,
     /// The split that the next records are from.
     current: usize,
@@ -89,6 +114,7 @@ impl<T> Splits<T> {
         Self {
             settings,
             generator,
+            horizon: Horizon::UNLIMITED,
             splits: vec![whole],
             current: 0,
             backlog,
@@ -108,8 +134,9 @@ impl<T> Splits<T> {
 
     /// What a checkpoint has of a subtask that has emitted this watermark; none without splits.
     pub(super) fn save(&mut self, emitted: i64) -> Option<Saved> {
-        let settings = self.settings;
-        let times = Vec::from_iter(self.splits.iter_mut().map(|split| (split.id, split.save(settings))));
+        let (settings, factory, horizon) = (self.settings, self.generator.as_ref(), &mut self.horizon);
+        let times =
+            Vec::from_iter(self.splits.iter_mut().map(|split| (split.id, split.save(settings, factory, horizon))));
         let lowest = times.iter().map(|(_, time)| *time).reduce(SplitTime::min)?;
         let time =
             SplitTime { watermark: lowest.watermark.max(emitted), pending: lowest.pending.max(emitted), ..lowest };
@@ -198,12 +225,15 @@ impl<T> Splits<T> {
     /// Shows records to the generator, up to the first that brings a watermark. Returns how many it has seen then.
     pub(super) fn generate(&mut self, records: &[T], times: &[i64]) -> Option<usize> {
         let split = self.splits.get_mut(self.current)?;
-        let generator = split.generator.as_mut()?;
-        if !records.is_empty() {
-            (split.records_came, split.idle) = (true, false);
-        }
         for (seen, (record, time)) in (1..).zip(records.iter().zip(times)) {
-            if let Some(watermark) = generator.on_event(record, *time).filter(|new| *new > split.watermark) {
+            if !self.horizon.admits(*time) {
+                continue;
+            }
+            (split.records_came, split.idle) = (true, false);
+            if let Some(watermark) = split.generator.as_mut()?.on_event(record, *time)
+                && watermark > split.watermark
+                && split.accepts(watermark, self.generator.as_ref(), &mut self.horizon)
+            {
                 split.watermark = watermark;
                 return Some(seen);
             }
@@ -226,7 +256,7 @@ impl<T> Splits<T> {
                 split.quiet_ms = split.quiet_ms.saturating_add(millis(reading));
                 split.idle |= idleness.is_some_and(|idleness| split.quiet_ms >= millis(idleness));
             }
-            split.watermark = split.periodic(out_of_orderness);
+            split.watermark = split.periodic(out_of_orderness, self.generator.as_ref(), &mut self.horizon);
         }
     }
 

@@ -326,3 +326,47 @@ fn idle_subtasks_reach_the_highest_watermark_again_after_a_rescale() {
     let before = [snapshot((0, 2), false, &[(0, 100)], 41_000), snapshot((1, 2), false, &[(0, 300)], 41_000)];
     assert_eq!(resumed(before, (0, 1), &[0], &[]), ["0: watermark 99", "2000: watermark 299", "2000: idle"]);
 }
+
+/// Later than any clock.
+const FUTURE: i64 = i64::MAX / 2;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+#[test]
+fn future_timestamps_are_counted_and_neither_advance_the_watermark_nor_prevent_idleness() {
+    let ((operator, notes, mut tell), metrics) = (operator(Some(0), Some(400)), crate::MetricGroup::default());
+    let mut operator = operator.with_max_future_skew(DAY, metrics.counter("future"));
+    // A real date, on a clock that stands in 1970.
+    operator.push(&mut vec![FUTURE, 1_700_000_000_000, i64::MAX]).unwrap();
+    for at in 1..=3 {
+        operator.push(&mut vec![FUTURE]).unwrap();
+        tell(&mut operator, at * 200);
+    }
+    let (records, events): (Vec<_>, Vec<_>) = notes.take().into_iter().partition(|note| note.starts_with('['));
+    assert_eq!(events, ["watermark 1699999999999", "idle"]);
+    assert_eq!((records.len(), metrics.sample()[0].bits), (4, 5));
+}
+
+/// Emits twice the highest time so far.
+struct Doubling(i64);
+
+impl WatermarkGenerator<i64> for Doubling {
+    fn on_event(&mut self, _: &i64, timestamp: i64) -> Option<i64> {
+        self.0 = self.0.max(timestamp * 2);
+        Some(self.0)
+    }
+}
+
+#[test]
+fn a_generator_that_has_made_a_future_watermark_is_replaced() {
+    let (notes, clock, metrics) = (Notes::default(), TaskClock::standing(0), crate::MetricGroup::default());
+    let settings = WatermarkSettings { out_of_orderness: None, idleness: None, interval: Duration::from_millis(200) };
+    let generator: GeneratorFactory<i64> = Arc::new(|| Box::new(Doubling(0)));
+    let (timestamps, next) = (Arc::new(|time: &i64| *time), Box::new(notes.clone()));
+    let operator = AssignWatermarks::with_generator(timestamps, settings, Some(generator), clock, next);
+    let mut operator = operator.with_max_future_skew(DAY, metrics.counter("future"));
+    operator.push(&mut vec![1, i64::MAX, 1_700_000_000_000, 2]).unwrap();
+    let events = Vec::from_iter(notes.take().into_iter().filter(|note| !note.starts_with('[')));
+    assert_eq!(events, ["watermark 2", "watermark 4"]);
+    assert_eq!(metrics.sample()[0].bits, 2);
+}

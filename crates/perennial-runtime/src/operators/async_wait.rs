@@ -61,13 +61,21 @@ pub struct AsyncSettings {
     pub(crate) retries: u32,
     pub(crate) delay: Duration,
     drains_on_stop: bool,
+    drains_on_checkpoint: bool,
 }
 
 impl AsyncSettings {
     /// A record whose result takes longer than this, retries included, fails the task, unless the function has an answer for that.
     /// 100 records may wait for their results at a time.
     pub fn new(timeout: Duration) -> Self {
-        Self { timeout, capacity: 100, retries: 0, delay: Duration::ZERO, drains_on_stop: false }
+        Self {
+            timeout,
+            capacity: 100,
+            retries: 0,
+            delay: Duration::ZERO,
+            drains_on_stop: false,
+            drains_on_checkpoint: false,
+        }
     }
 
     /// How many records may wait for their results at a time. With so many the stream waits.
@@ -83,6 +91,11 @@ impl AsyncSettings {
     /// A stop waits for all results before it takes its savepoint, so that the next version of the job may have another type of records.
     pub fn with_drain_on_stop(self) -> Self {
         Self { drains_on_stop: true, ..self }
+    }
+
+    /// Each checkpoint waits for all results, and so does the slot's thread. A stream without a key then keeps its order through a rescale.
+    pub fn with_drain_on_checkpoint(self) -> Self {
+        Self { drains_on_checkpoint: true, ..self }
     }
 }
 
@@ -111,7 +124,7 @@ pub struct AsyncWait<T, U, F> {
     /// No record comes any more but what others of the chain have left for their end.
     is_ending: bool,
     drains_on_stop: bool,
-    is_backfill: bool,
+    drains_on_checkpoint: bool,
     /// Only a record in the queue can be retried.
     may_bypass_queue: bool,
     results: Vec<U>,
@@ -159,7 +172,7 @@ where
             hold,
             is_ending,
             drains_on_stop,
-            is_backfill: context.task().is_backfill(),
+            drains_on_checkpoint: settings.drains_on_checkpoint || context.task().is_backfill(),
             may_bypass_queue: settings.retries == 0,
             results,
             portion,
@@ -303,7 +316,7 @@ where
             ChainEvent::Splits(_) | ChainEvent::StableSplits | ChainEvent::Backlog(_) => return Ok(()),
             ChainEvent::Time(_) => self.proceed()?,
             ChainEvent::Snapshot(writer) => {
-                if self.is_backfill || self.drains_on_stop && writer.kind().ends_job() {
+                if self.drains_on_checkpoint || self.drains_on_stop && writer.kind().ends_job() {
                     self.drain(DRAIN_POLL)?;
                 }
                 let (records, splits): (Vec<_>, Vec<_>) =

@@ -183,6 +183,7 @@ impl<K: Key, S: Record + Default, U> KeyedCore<K, S, U> {
                 S::default()
             });
             let timestamp = (domain == TimeDomain::EventTime).then_some(timer.timestamp);
+            timestamp.into_iter().for_each(|time| self.scope.restored.note_fired(time));
             let has_state = self
                 .scope
                 .call(&key, value, is_made, timestamp, |ctx, state, out| call(operator, timer, ctx, state, out))?;

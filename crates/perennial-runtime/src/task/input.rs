@@ -1,5 +1,6 @@
 //! A task's input: its source, or the channels of its gate.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -21,6 +22,8 @@ pub(crate) enum Input {
         gate: Arc<Gate>,
         /// Number of the in-edge that each channel belongs to.
         input_of: Vec<usize>,
+        /// The producing subtasks of each in-edge.
+        producers: Vec<Range<u32>>,
         /// Channels whose data has not ended.
         open: usize,
     },
@@ -46,6 +49,14 @@ impl Input {
         match self {
             Self::Source(_) => None,
             Self::Gate { gate, input_of, .. } => Some((gate, input_of.len())),
+        }
+    }
+
+    /// The producing subtasks of each in-edge.
+    pub(crate) fn producers(&self) -> &[Range<u32>] {
+        match self {
+            Self::Source(_) => &[],
+            Self::Gate { producers, .. } => producers,
         }
     }
 

@@ -174,7 +174,8 @@ where
             return Ok(());
         }
         let (lower, upper) = (self.setup.lower, self.setup.upper);
-        while let Some((_, key)) = self.looks.pop(watermark)? {
+        while let Some((time, key)) = self.looks.pop(watermark)? {
+            self.restored.note_fired(time);
             self.looks.tidy()?;
             self.table.load(&key)?;
             let is_due =

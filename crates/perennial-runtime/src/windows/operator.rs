@@ -211,6 +211,9 @@ where
             *of_key.looks.of(domain) = i64::MAX;
             let mut queued = of_key.queued_looks(core.ends);
             *queued.of(domain) = i64::MAX;
+            if domain == Domain::Event {
+                core.restored.note_fired(time);
+            }
             let watermark = core.turn_to(&key);
             core.fire_timers(&key, of_key, domain, time)?;
             core.watermark = watermark;

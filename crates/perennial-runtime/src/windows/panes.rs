@@ -208,6 +208,7 @@ where
             self.results.late(self.setup.late.as_ref(), std::iter::once(record));
             return Ok(());
         }
+        self.fired.note_fired(self.windows.last_of_windows(pane.start).min(progress));
         let Self { setup, windows, selector, aggregate, emit, panes, spare, pages, watermark, results, .. } = self;
         let watermark = if setup.is_event_time() { progress.max(*watermark) } else { *watermark };
         let table = open(panes, spare, pane, &setup.of.home)?;
@@ -240,9 +241,10 @@ where
                 return Ok(false);
             }
             self.progress = window.max_timestamp();
+            self.fired.note_fired(self.progress);
         }
         self.progress = self.progress.max(progress);
-        let Self { setup, windows, panes, leaving, spare, pages, deletion, .. } = self;
+        let Self { setup, windows, panes, leaving, spare, pages, deletion, fired, .. } = self;
         let is_over =
             |pane: &Pane| windows.last_of_windows(pane.start).saturating_add(setup.allowed_lateness) <= progress;
         let over = panes.partition_point(|(pane, _)| is_over(pane));
@@ -258,7 +260,9 @@ where
             *deletion = None;
             deleted += 1;
         }
-        for (_, table) in panes.drain(..deleted) {
+        for (pane, table) in panes.drain(..deleted) {
+            // Within its allowed lateness, a window would fire again without these records.
+            fired.note_fired(windows.last_of_windows(pane.start).saturating_add(setup.allowed_lateness));
             if table.is_swept() { leaving.push(table) } else { recycle(table, spare) }
         }
         Ok(deleted == over)

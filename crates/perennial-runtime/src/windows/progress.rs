@@ -2,53 +2,47 @@
 //!
 //! Subtasks can have different watermarks at one barrier, because each sees its channels become idle and active in another order. A
 //! subtask continues from the lowest watermark of its key groups, and the others keep their own until it has caught up.
-//!
-//! The state is a union list of `i64`: a header that names a range of key groups, then its time, and so on. Releases up to 0.1.5 wrote one
-//! time for each subtask and restore the minimum of all elements, so a header is later than any time.
 
-use perennial_types::layout::{decoded, encoded};
+use perennial_coordination::checkpoint::StoredProgress;
 use perennial_types::{DecodeError, Key, KeyGroupRange, MaxParallelism, key_group};
 
 use crate::{SnapshotWriter, StateContext, TaskError};
-
-/// The upper half of a header. The lower half has the first and the last key group.
-const HEADER: i64 = 0x7fff_fffe;
 
 /// The restored times of a subtask's key groups.
 pub(crate) struct Progress {
     /// Cover the subtask's key groups, in their order.
     ranges: Vec<(KeyGroupRange, i64)>,
     highest: i64,
+    /// The time of the latest window or timer that has fired, in this attempt or in any subtask before it.
+    fired: i64,
     max_parallelism: MaxParallelism,
 }
 
 impl Progress {
     /// What the snapshot says; before all time without one.
     pub(super) fn restore(of: &mut StateContext) -> Result<Self, TaskError> {
-        let elements = take_elements(of).map_err(|error| of.error(error))?;
-        Ok(Self::decode(of, &elements))
+        let stored = take_stored(of).map_err(|error| of.error(error))?;
+        Ok(Self::new(of, stored))
     }
 
     /// Like [`restore`](Self::restore), for a keyed operator. Its uid may have belonged to a function with named lists, whose elements are
     /// longer.
     pub(crate) fn restore_if_saved(of: &mut StateContext) -> Self {
-        let elements = take_elements(of).unwrap_or_default();
-        Self::decode(of, &elements)
+        match take_stored(of) {
+            Ok(stored) => Self::new(of, stored),
+            Err(_) => Self::none(of),
+        }
     }
 
     /// Before all time.
     pub(super) fn none(of: &StateContext) -> Self {
-        Self::decode(of, &[])
+        Self::new(of, StoredProgress::new(Vec::new(), i64::MIN))
     }
 
-    fn decode(of: &StateContext, elements: &[i64]) -> Self {
+    fn new(of: &StateContext, stored: StoredProgress) -> Self {
         let own = of.home.groups;
-        let (pairs, _) = elements.as_chunks::<2>();
-        let saved: Option<Vec<_>> = pairs.iter().map(|[header, time]| Some((range_of(*header)?, *time))).collect();
-        let saved = saved.filter(|saved| !saved.is_empty());
-        let saved = saved.unwrap_or_else(|| Vec::from_iter(elements.iter().min().map(|time| (own, *time))));
         let mut times = vec![i64::MIN; own.count()];
-        for (range, time) in saved {
+        for (range, time) in stored.ranges {
             let groups = range.first.max(own.first)..=range.last.min(own.last);
             for group in groups {
                 times.get_mut(usize::from(group - own.first)).into_iter().for_each(|of_group| *of_group = time);
@@ -56,7 +50,12 @@ impl Progress {
         }
         let groups = (own.first..=own.last).map(|group| KeyGroupRange { first: group, last: group });
         let highest = times.iter().copied().max().unwrap_or(i64::MIN);
-        Self { ranges: merged(groups.zip(times)), highest, max_parallelism: of.home.max_parallelism }
+        Self {
+            ranges: merged(groups.zip(times)),
+            highest,
+            fired: stored.fired,
+            max_parallelism: of.home.max_parallelism,
+        }
     }
 
     /// The time that the subtask continues from.
@@ -83,24 +82,21 @@ impl Progress {
         self.ranges.get(at).map_or(i64::MIN, |(_, time)| *time)
     }
 
+    /// Notes that a window or timer has fired at this time. A wrong watermark can be corrected only down to the latest of them.
+    #[inline(always)]
+    pub(crate) fn note_fired(&mut self, time: i64) {
+        self.fired = self.fired.max(time);
+    }
+
     /// Keeps the times in the snapshot of a subtask whose own is `time`.
     pub(crate) fn save(&self, writer: &mut SnapshotWriter, of: &StateContext, time: i64) {
         let ranges = merged(self.ranges.iter().map(|(range, restored)| (*range, time.max(*restored))));
-        let elements = ranges.into_iter().flat_map(|(range, time)| [header(range), time]);
-        writer.union_list(of, elements.map(|element| encoded(&element)).collect());
+        writer.union_list(of, StoredProgress::new(ranges, self.fired).encode());
     }
 }
 
-fn take_elements(of: &mut StateContext) -> Result<Vec<i64>, DecodeError> {
-    of.take_union_list().unwrap_or_default().iter().map(|element| decoded(element)).collect()
-}
-
-fn header(range: KeyGroupRange) -> i64 {
-    (HEADER << 32) | (i64::from(range.first) << 16) | i64::from(range.last)
-}
-
-fn range_of(header: i64) -> Option<KeyGroupRange> {
-    (header >> 32 == HEADER).then_some(KeyGroupRange { first: (header >> 16) as u16, last: header as u16 })
+fn take_stored(of: &mut StateContext) -> Result<StoredProgress, DecodeError> {
+    StoredProgress::decode(&of.take_union_list().unwrap_or_default())
 }
 
 /// Joins neighbouring ranges that have the same time.
@@ -127,27 +123,21 @@ mod tests {
         of
     }
 
-    /// The elements of a subtask that was restored from `elements`, and has reached `time`.
-    fn saved(of: &StateContext, elements: &[i64], time: i64) -> Vec<i64> {
+    /// The elements of a subtask that was restored from `elements`, and has reached `time` and fired just before it.
+    fn saved(of: &StateContext, elements: &[Vec<u8>], time: i64) -> Vec<Vec<u8>> {
         let mut writer = SnapshotWriter::new(CheckpointId(1), SnapshotKind::Checkpoint);
-        Progress::decode(of, elements).save(&mut writer, of, time);
-        writer.parts.into_values().flat_map(|part| part.union_list).map(|bytes| decoded(&bytes).unwrap()).collect()
+        let mut progress = Progress::new(of, StoredProgress::decode(elements).unwrap());
+        progress.note_fired(time - 1);
+        progress.save(&mut writer, of, time);
+        writer.parts.into_values().flat_map(|part| part.union_list).collect()
     }
 
     #[test]
-    fn the_watermarks_of_key_groups_keep_their_bytes() {
+    fn key_groups_keep_their_watermarks_through_a_rescale() {
         let both = [saved(&subtask(0, 63), &[], 25), saved(&subtask(64, 127), &[], 2)].concat();
-        assert_eq!(both, [0x7fff_fffe_0000_003f, 25, 0x7fff_fffe_0040_007f, 2]);
-        assert_eq!(both.iter().min(), Some(&2), "what release 0.1.5 restores");
-        assert_eq!(saved(&subtask(43, 85), &both, 10), [0x7fff_fffe_002b_003f, 25, 0x7fff_fffe_0040_0055, 10]);
-        assert_eq!(saved(&subtask(43, 85), &both, 30), [0x7fff_fffe_002b_0055, 30]);
-    }
-
-    #[test]
-    fn the_times_of_older_releases_restore_as_their_minimum() {
-        for elements in [&[2][..], &[25, 2], &[25, 7, 2]] {
-            let progress = Progress::decode(&subtask(0, 63), elements);
-            assert_eq!((progress.lowest(), progress.highest()), (2, 2));
-        }
+        let rescaled = |time| StoredProgress::decode(&saved(&subtask(43, 85), &both, time)).unwrap();
+        let range = |first, last, time| (KeyGroupRange { first, last }, time);
+        assert_eq!(rescaled(10), StoredProgress::new(vec![range(43, 63, 25), range(64, 85, 10)], 24));
+        assert_eq!(rescaled(30), StoredProgress::new(vec![range(43, 85, 30)], 29));
     }
 }

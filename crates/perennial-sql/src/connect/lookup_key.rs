@@ -1,11 +1,39 @@
-//! The columns that key the input of a lookup join, so that a rescale moves a waiting row to the subtask that gets its successors.
+//! How a lookup join keeps a waiting row ahead of its successors, which a rescale may send to another subtask.
 
 use perennial_sql_planner::calls::JoinKind;
 use perennial_sql_planner::physical::{Operator, Step};
 use perennial_sql_planner::table::Changes;
 
-/// `None` if the rows of `input` have no order by key. Those of a source move with their split instead.
-pub(super) fn of(input: &Step, steps: &[Step]) -> Option<Vec<usize>> {
+/// Within which groups the input rows of a lookup join have an order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum InputOrder {
+    /// A waiting row moves with its values in these columns.
+    Key(Vec<usize>),
+    /// A waiting row moves with the split of its source.
+    #[default]
+    Split,
+    /// The rows do not show their group, as after a union. No row may wait in a checkpoint.
+    Unknown,
+}
+
+impl InputOrder {
+    pub(super) fn of(input: &Step, steps: &[Step]) -> Self {
+        let unkeyed = || if is_from_source(input, steps) { Self::Split } else { Self::Unknown };
+        of(input, steps).map_or_else(unkeyed, Self::Key)
+    }
+}
+
+fn is_from_source(input: &Step, steps: &[Step]) -> bool {
+    match &input.operator {
+        Operator::Calc(_) | Operator::Lookup(_) | Operator::Unnest(_) | Operator::AssignWindows(_) => {
+            input.inputs.first().and_then(|input| steps.get(*input)).is_some_and(|input| is_from_source(input, steps))
+        }
+        operator => matches!(operator, Operator::Source(_)),
+    }
+}
+
+/// `None` if the rows of `input` have no key that orders them.
+fn of(input: &Step, steps: &[Step]) -> Option<Vec<usize>> {
     if input.changes != Changes::InsertOnly {
         // A retraction equals the row that it removes.
         return Some(Vec::from_iter(0..input.columns.len()));
@@ -44,16 +72,19 @@ mod tests {
             CREATE TABLE o (a INT, b INT) WITH ('connector' = 'blackhole');";
         let windows =
             "FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' SECOND)) GROUP BY k, window_start, window_end";
-        for (query, key) in [
-            ("SELECT k, v FROM t".to_owned(), None),
-            ("SELECT k, SUM(v) FROM t GROUP BY k".to_owned(), Some(vec![0, 1])),
-            ("SELECT k, SUM(v) OVER (PARTITION BY k ORDER BY ts) FROM t".to_owned(), Some(vec![0])),
-            (format!("SELECT SUM(v), k {windows}"), Some(vec![1])),
-            (format!("SELECT SUM(v), MAX(v) {windows}"), None),
+        for (query, order) in [
+            ("SELECT k, v FROM t".to_owned(), InputOrder::Split),
+            ("SELECT k, SUM(v) FROM t GROUP BY k".to_owned(), InputOrder::Key(vec![0, 1])),
+            ("SELECT k, SUM(v) OVER (PARTITION BY k ORDER BY ts) FROM t".to_owned(), InputOrder::Key(vec![0])),
+            (format!("SELECT SUM(v), k {windows}"), InputOrder::Key(vec![1])),
+            (format!("SELECT SUM(v), MAX(v) {windows}"), InputOrder::Unknown),
+            (format!("SELECT SUM(v), k + 1 {windows}"), InputOrder::Unknown),
+            ("SELECT k, v FROM t UNION ALL SELECT v, k FROM t".to_owned(), InputOrder::Unknown),
+            ("SELECT a.k, b.k FROM t a FULL JOIN t b ON a.k = b.k AND a.ts BETWEEN b.ts AND b.ts + INTERVAL '1' SECOND".to_owned(), InputOrder::Unknown),
         ] {
             let script = format!("{tables} INSERT INTO o {query}");
             let steps = only_insert(&mut Session::new(), "test.sql", &script).unwrap().plan.steps;
-            assert_eq!(of(&steps[steps.last().unwrap().inputs[0]], &steps), key, "{query}");
+            assert_eq!(InputOrder::of(&steps[steps.last().unwrap().inputs[0]], &steps), order, "{query}");
         }
     }
 }

@@ -126,12 +126,16 @@ pub(super) fn assign(
     }
     let rejector = context.rejector(Stage::EventTime, &shown_columns(context.step));
     let prepare = move |mut row: Row| match time.compute(&mut row) {
-        // A rejects table has got its row already, so this is a deletion.
-        Err(error) => rejector.rejected(&row, error).map(|_| row),
         Ok(()) => Ok(row),
+        Err(error) => Err(rejector.describe(&row, error).into_error()),
     };
     // Outside the source's task, the rows of all splits would share one watermark.
-    let timed = scale(rows.try_map(prepare).name("EventTime").require_chaining());
+    let timed = if context.rejects.is_enabled() {
+        // The check for bad rows has computed the time.
+        rows.clone()
+    } else {
+        scale(rows.try_map(prepare).name("EventTime").require_chaining())
+    };
     Ok(scale(timed.assign_timestamps_and_watermarks(strategy).name("Watermarks").require_chaining()))
 }
 

@@ -67,3 +67,28 @@ fn a_deletion_without_a_time_fails_the_job_if_its_key_has_a_version() {
     let accepted = script(&dir, r#"{"k": 1}"#).replace("SELECT", &insert) + "; SELECT * FROM joined";
     assert_eq!(table(&accepted), ["15|NULL", "25|NULL"]);
 }
+
+#[test]
+fn a_deletion_with_the_old_time_applies_from_the_watermark_before_it() {
+    let run = |more: &str| {
+        let dir = tempfile::tempdir().unwrap();
+        let changes = r#"{"after": {"k": 1, "v": 7, "s": 10}, "op": "c"}
+            {"after": {"k": 2, "v": 8, "s": 160}, "op": "c"}
+            {"before": {"k": 1, "v": 7, "s": 10}, "op": "d"}
+            "#;
+        table(&format!(
+            "SET 'parallelism.default' = '1'; {} {}
+            SELECT o.s, r.v FROM orders AS o LEFT JOIN rates FOR SYSTEM_TIME AS OF o.ts AS r ON o.k = r.k",
+            declare(&dir, "orders", "", "csv", &["1,0,15\n1,0,95\n1,0,110\n"]),
+            declare(
+                &dir,
+                "rates",
+                ", PRIMARY KEY (k) NOT ENFORCED",
+                "debezium-json",
+                &[(changes.to_owned() + more).trim()]
+            ),
+        ))
+    };
+    assert_eq!(run(""), ["110|NULL", "15|7", "95|7"]);
+    assert_eq!(run(r#"{"after": {"k": 1, "v": 9, "s": 99}, "op": "c"}"#).first().unwrap(), "110|9");
+}

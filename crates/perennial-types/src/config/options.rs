@@ -241,6 +241,9 @@ options! {
     PIPELINE_SQL_CONNECTIONS: Option<String> = "pipeline.sql.connections", "",
         "JSON array of the catalog's connections that a SQL job uses. It is set at submission, so that `ALTER CONNECTION` \
          can list the job.";
+    PIPELINE_SQL_QUERY_TIME: Option<u64> = "pipeline.sql.query-time", "",
+        "The current time of a SQL job in batch mode, in milliseconds since 1970. Unless it is given, the job sets it when it \
+         is planned.";
     PIPELINE_SQL_SCRIPT: Option<String> = "pipeline.sql.script", "",
         "Statements of a SQL job without their passwords, for the web UI. The job sets this option itself.";
     PIPELINE_SQL_SECRETS: Option<String> = "pipeline.sql.secrets", "",
@@ -248,6 +251,9 @@ options! {
          sets it, so that passwords are not among the job's arguments.";
     AUTO_WATERMARK_INTERVAL: Duration = "pipeline.auto-watermark-interval", "200 ms",
         "How often watermarks are emitted. With 0, none are emitted before the end of the input.";
+    WATERMARK_MAX_FUTURE_SKEW: Duration = "pipeline.watermark.max-future-skew", "1 d",
+        "How far a timestamp may be ahead of the clock and still advance the watermark. Later records are processed, \
+         and counted in `numFutureTimestamps`. With 0, there is no limit.";
     ALLOW_UNALIGNED_SOURCE_SPLITS: bool = "pipeline.watermark-alignment.allow-unaligned-source-splits", "false",
         "Applies to watermark alignment of a source that cannot pause single splits. If true, whole subtasks are \
          paused instead. If false, the job fails when a split has to pause. The Kafka source can pause single \

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use perennial_runtime::{ExecutableJob, Head, TaskBuilder, TaskError, VertexFactory};
+use perennial_runtime::{ExecutableJob, Head, TaskBuilder, TaskError, VertexFactory, WatermarkOrigins};
 use perennial_types::OperatorInfo;
 
 use super::code::{AnyOutput, AnyRoute, NodeCode, NodeOutputs, OperatorContext, OutputCode};
@@ -22,9 +22,13 @@ pub(crate) struct GraphCode {
 /// A job that can run.
 pub(crate) fn executable(plan: Plan, code: GraphCode) -> ExecutableJob {
     let shared = Arc::new(Shared { links: plan.links, operators: plan.operators, code });
-    let factory =
-        |head: &NodeId| -> Arc<dyn VertexFactory> { Arc::new(ChainFactory { shared: shared.clone(), head: *head }) };
-    ExecutableJob { vertices: plan.heads.iter().map(factory).collect(), graph: Arc::new(plan.graph) }
+    let factory = |(head, origins)| -> Arc<dyn VertexFactory> {
+        Arc::new(ChainFactory { shared: shared.clone(), head, origins })
+    };
+    ExecutableJob {
+        vertices: plan.heads.into_iter().zip(plan.origins).map(factory).collect(),
+        graph: Arc::new(plan.graph),
+    }
 }
 
 /// What all vertices of a job need.
@@ -39,6 +43,7 @@ struct Shared {
 struct ChainFactory {
     shared: Arc<Shared>,
     head: NodeId,
+    origins: Vec<WatermarkOrigins>,
 }
 
 impl VertexFactory for ChainFactory {
@@ -49,6 +54,10 @@ impl VertexFactory for ChainFactory {
             NodeCode::Head(build) => build(&context, outputs),
             NodeCode::Operator { build, input } => input.head(build(&context, outputs)?),
         }
+    }
+
+    fn watermark_origins(&self) -> &[WatermarkOrigins] {
+        &self.origins
     }
 }
 

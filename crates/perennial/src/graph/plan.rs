@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use perennial_runtime::WatermarkOrigins;
 use perennial_types::{JobEdge, JobGraph, JobVertex, OperatorInfo, ShipStrategy, VertexId};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -19,6 +20,8 @@ pub(crate) struct Plan {
     pub(crate) links: Vec<Vec<Link>>,
     /// Id and full name of every node.
     pub(crate) operators: Vec<OperatorInfo>,
+    /// For every vertex, where the watermarks of each in-edge come from.
+    pub(crate) origins: Vec<Vec<WatermarkOrigins>>,
 }
 
 /// One consumer of a node's output.
@@ -67,6 +70,7 @@ pub(crate) fn plan(graph: &StreamGraph, config: BTreeMap<String, String>) -> Res
     }
     let links = (0..graph.nodes.len()).map(|node| links_of(graph, node, &exchange_of, &ships)).collect::<Vec<_>>();
     let vertices = heads.iter().filter_map(|head| vertex(*head, graph, &nodes, &links)).collect();
+    let origins = input_origins(graph, &ships, &heads);
     let graph = JobGraph {
         name: graph.job_name.clone(),
         vertices,
@@ -74,7 +78,22 @@ pub(crate) fn plan(graph: &StreamGraph, config: BTreeMap<String, String>) -> Res
         structural_hash: structural_hash(graph, &nodes, &ships, &chained),
         config,
     };
-    Ok(Plan { graph, heads, links, operators: nodes.iter().map(|node| node.operator.clone()).collect() })
+    Ok(Plan { graph, heads, links, operators: nodes.iter().map(|node| node.operator.clone()).collect(), origins })
+}
+
+/// For every vertex, where the watermarks of each in-edge come from. Inputs come before their consumers, so one pass is enough.
+fn input_origins(graph: &StreamGraph, ships: &[ShipStrategy], heads: &[NodeId]) -> Vec<Vec<WatermarkOrigins>> {
+    let inputs = |node: NodeId| graph.edges.iter().zip(ships).filter(move |(edge, _)| edge.target == node);
+    let mut of_nodes: Vec<WatermarkOrigins> = Vec::new();
+    for (index, node) in graph.nodes.iter().enumerate() {
+        let mut origins = WatermarkOrigins::default();
+        for (edge, ship) in inputs(index) {
+            of_nodes.get(edge.source).into_iter().for_each(|input| origins.add_input(input, *ship));
+        }
+        of_nodes.push(if node.assigns_watermarks { WatermarkOrigins::generator(index) } else { origins });
+    }
+    let of_producer = |(edge, _): (&StreamEdge, _)| of_nodes.get(edge.source).cloned().unwrap_or_default();
+    heads.iter().map(|head| inputs(*head).map(of_producer).collect()).collect()
 }
 
 /// For every edge, whether its two nodes are chained: Flink's `StreamingJobGraphGenerator.isChainable`.

@@ -44,6 +44,8 @@ pub(crate) struct StreamNode {
     pub(crate) enumerates: Option<NodeId>,
     /// Whether it is a source that is declared to end.
     pub(crate) is_bounded: bool,
+    /// Whether it makes watermarks, in place of those of its input.
+    pub(crate) assigns_watermarks: bool,
     /// The watermark group of an operator that assigns aligned watermarks.
     pub(crate) alignment: Option<AlignmentSettings>,
     /// Version of the schema of its state.

@@ -25,6 +25,7 @@ impl Sketch {
             migrations: Vec::new(),
             enumerates: None,
             is_bounded: false,
+            assigns_watermarks: false,
             alignment: None,
             state_version: 0,
             parallelism: 2,

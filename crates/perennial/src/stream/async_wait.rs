@@ -14,7 +14,7 @@ impl<T: Record> DataStream<T> {
     /// `AsyncDataStream.orderedWait`.
     ///
     /// Records that wait for their results are in checkpoints, and are asked for again after a failure. To keep the order of each
-    /// key through a rescale, use [`KeyedStream::ordered_wait`].
+    /// key through a rescale, use [`KeyedStream::ordered_wait`], or without a key [`AsyncSettings::with_drain_on_checkpoint`].
     ///
     /// ```
     /// # use std::time::Duration;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use perennial_runtime::{AlignmentSettings, AssignWatermarks, WatermarkSettings};
 use perennial_types::Record;
+use perennial_types::metrics::FUTURE_TIMESTAMPS;
 
 use super::DataStream;
 use crate::graph::code::erased;
@@ -16,6 +17,8 @@ impl<T: Record> DataStream<T> {
     /// The stream that comes out knows where its timestamps lie. So do `filter`, the partitioners, `key_by`, and a union of
     /// streams that have it from one strategy, cloned. Calls that change the records forget it; say it again with
     /// [`with_timestamps`](Self::with_timestamps). Watermarks made before this call end here.
+    ///
+    /// A timestamp that is further ahead of the clock than `pipeline.watermark.max-future-skew` does not advance the watermark.
     ///
     /// Best called right behind the source: the closer to where the records come in order, the less has to be waited for.
     pub fn assign_timestamps_and_watermarks(&self, strategy: WatermarkStrategy<T>) -> DataStream<T> {
@@ -37,13 +40,15 @@ impl<T: Record> DataStream<T> {
             let (timestamps, clock) = (Arc::clone(&timestamps), context.builder.clock());
             let (next, lag) = (outputs.main()?, context.runtime().metrics().gauge("currentEmitEventTimeLag"));
             let assign = AssignWatermarks::with_generator(timestamps, settings, generator.clone(), clock, next);
+            let skew = if makes_watermarks { context.task.max_future_skew() } else { Duration::ZERO };
+            let assign = assign.with_max_future_skew(skew, context.runtime().metrics().counter(FUTURE_TIMESTAMPS));
             let assign =
                 assign.checkpointed(context.state()?, (context.task.attempt.subtask, context.task.parallelism))?;
             let assign = assign.aligned(alignment.as_ref(), context.builder, context.operator.id);
             Ok(erased::<T>(assign.showing_lag(lag).measured_by(context.builder.operator(context.operator.id))))
         });
         if let [port] = stream.ports() {
-            self.environment().update(port.node, |node| node.alignment = of_node);
+            self.environment().update(port.node, |node| (node.assigns_watermarks, node.alignment) = (true, of_node));
         }
         stream.timed(Some(of_records))
     }

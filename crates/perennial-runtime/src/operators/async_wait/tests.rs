@@ -230,3 +230,12 @@ fn the_splits_of_waiting_records_keep_their_bytes() {
     let splits = restored.snapshot().parts.into_values().next().unwrap().broadcast.unwrap();
     assert_eq!(splits, [2, 0, 0, 0, 1, 7, 0, 0, 0, 0, 0, 0, 0, 1, 9, 0, 0, 0, 0, 0, 0, 0]);
 }
+
+#[test]
+fn a_checkpoint_that_drains_follows_the_results_and_has_no_record() {
+    let mut bench = Bench::new(AsyncSettings::new(3600 * SECOND).with_drain_on_checkpoint(), ResultOrder::Ordered);
+    bench.operator.push(&mut vec![1, 2]).unwrap();
+    [2, 1].into_iter().for_each(|record| bench.asked.call(record).complete(vec![record * 10]));
+    assert_eq!(bench.unfinished(), [0; 0]);
+    assert_eq!(bench.notes.take(), ["10", "20"]);
+}

@@ -11,6 +11,9 @@ use super::scenario::{Scenario, Timing};
 /// How far watermarks trail the latest row.
 pub(super) const DELAY_SECONDS: i64 = 10;
 
+/// The start of the year 2099, in seconds.
+const FUTURE_SECOND: i64 = 4_070_908_800;
+
 /// A row of any input table.
 #[derive(Clone, Copy)]
 pub(super) struct Event {
@@ -37,8 +40,15 @@ pub(super) struct Write {
 impl fmt::Debug for Write {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let times = || self.parts.iter().flatten().filter_map(|change| Some(change.new?.ms));
-        let (first, last) = (times().min().unwrap_or(0), times().max().unwrap_or(0));
-        write!(f, "{} parts of {} from {first} to {last} ms", self.parts.len(), self.table)
+        let (future, times): (Vec<_>, Vec<_>) = times().partition(|ms| *ms >= FUTURE_SECOND * 1000);
+        let (first, last) = (times.iter().min().unwrap_or(&0), times.iter().max().unwrap_or(&0));
+        write!(
+            f,
+            "{} parts of {} from {first} to {last} ms with {} future rows",
+            self.parts.len(),
+            self.table,
+            future.len()
+        )
     }
 }
 
@@ -74,7 +84,9 @@ pub(super) enum Disturbance {
 pub(super) fn random(scenario: &Scenario<'_>) -> Vec<Act> {
     let (mut rng, timing) = (Rng::with_seed(scenario.history_seed), scenario.timing);
     let clocks = scenario.job.inputs().into_iter().map(|table| (table, 100)).collect();
-    let mut input = Input { rng: rng.fork(), timing, clocks, rows: 0, accounts: Vec::new(), written: Vec::new() };
+    let future = Rng::with_seed(scenario.history_seed.rotate_left(1));
+    let mut input =
+        Input { rng: rng.fork(), future, timing, clocks, rows: 0, accounts: Vec::new(), written: Vec::new() };
     let backlog = if timing.is_bounded() { 5 } else { rng.u32(..2) };
     let mut acts = Vec::new();
     for _ in 0..backlog {
@@ -125,6 +137,8 @@ fn disturbance(rng: &mut Rng, scenario: &Scenario<'_>) -> Disturbance {
 
 struct Input {
     rng: Rng,
+    /// Decides where rows with a future timestamp are.
+    future: Rng,
     timing: Timing,
     /// The event time of each table, in seconds.
     clocks: Vec<(&'static str, i64)>,
@@ -159,6 +173,11 @@ impl Input {
                 let disorder = self.rng.i64(1..DELAY_SECONDS - 2);
                 let new = self.event(clock - disorder);
                 part.push(if table == ACCOUNTS { self.change_account(new) } else { insertion(new) });
+            }
+            if table != ACCOUNTS && self.future.u32(..12) == 0 {
+                let (id, k) = (1_000_000 + self.rows, self.future.i64(0..6));
+                let row = Event { id, k, v: id, ms: (FUTURE_SECOND + self.rows) * 1000 };
+                part.insert(self.future.usize(..=part.len()), insertion(row));
             }
             parts.push(part);
         }
