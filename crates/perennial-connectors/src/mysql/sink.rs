@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial::{DataStream, DataStreamSink, Record, RuntimeContext, UserError, WriteMode};
+use perennial::{DataStream, DataStreamSink, Record, RuntimeContext, SuppressRestarts, UserError, WriteMode};
 
 use super::at_least_once::AtLeastOnceSink;
 use super::batch::{Batch, Order};
@@ -19,7 +19,7 @@ use crate::batch_limits::BatchLimits;
 use crate::fence::Fence;
 use crate::resumable::Resumable;
 use crate::transactional::ExactlyOnceSink;
-use crate::upsert_key::{KeyError, Precision, warn_of_dependent_rows};
+use crate::upsert_key::{KeyError, warn_of_dependent_rows};
 
 const DUPLICATE_ENTRY: u16 = 1062;
 
@@ -54,10 +54,10 @@ pub(super) struct Target {
     cascades: bool,
 }
 
-/// Refuses the changes that could affect the row of another key unnoticed.
+/// Refuses the changes whose values the server would alter, or that could affect the row of another key unnoticed.
 pub(super) struct KeyCheck {
-    /// Index, name and precision of each key column that rounds values.
-    precisions: Vec<(usize, String, Precision)>,
+    /// Each with whether it is part of the key.
+    columns: Vec<(Column, bool)>,
     refuses_deletions: bool,
 }
 
@@ -66,9 +66,9 @@ impl KeyCheck {
         if change.is_delete && self.refuses_deletions {
             return Err(KeyError::UnorderedCascade.for_task());
         }
-        for (index, name, precision) in &self.precisions {
-            if let Some(Value::Text(text) | Value::Timestamp { local: text, .. }) = change.values.get(*index) {
-                precision.check(name, text).map_err(KeyError::for_task)?;
+        for ((column, is_key), value) in self.columns.iter().zip(&change.values) {
+            if *is_key || !change.is_delete {
+                column.check(value, *is_key).map_err(SuppressRestarts::new)?;
             }
         }
         Ok(())
@@ -117,9 +117,9 @@ impl TableSink {
         if batch.order != Order::Key && is_parallel && task.subtask() == 0 {
             warn_of_dependent_rows(&self.table.name.to_string());
         }
-        let rounding = |(index, column): (usize, &Column)| Some((index, column.name.clone(), column.precision()?));
-        let precisions = batch.key_columns().filter_map(rounding).collect();
-        Ok((batch, KeyCheck { precisions, refuses_deletions: cascades && is_parallel }))
+        let columns = batch.columns.iter().enumerate();
+        let columns = columns.map(|(index, column)| (column.clone(), self.key.contains(&index))).collect();
+        Ok((batch, KeyCheck { columns, refuses_deletions: cascades && is_parallel }))
     }
 
     /// Describes the table, and checks the rights on it.

@@ -14,8 +14,9 @@ use super::batch::Batch;
 use super::constraints::{self, Dependency};
 use super::error::{Failure, PostgresError};
 use super::floats::AllFloats;
-use super::key::KeyColumns;
-use super::row::{ColumnTypes, DOCUMENT_TEXT};
+use super::key::Columns;
+use super::precision::NarrowColumn;
+use super::row::{ColumnTypes, DOCUMENT_TEXT, FieldMapping};
 use super::row_count::{self, RowCount};
 use super::session::{Session, Transaction};
 use super::statement::Table;
@@ -23,7 +24,7 @@ use super::swap::Swap;
 use crate::DeliveryGuarantee;
 use crate::batch_limits::BatchLimits;
 use crate::fence::Fence;
-use crate::upsert_key::{KeyError, Precision, warn_of_dependent_rows};
+use crate::upsert_key::{KeyError, warn_of_dependent_rows};
 
 /// Name and type of each column of a table.
 const COLUMN_TYPES: &str = "SELECT ARRAY[attname::text, coalesce(nullif(typbasetype, 0), atttypid)::regtype::text] \
@@ -55,6 +56,7 @@ pub struct PostgresSink<T> {
     limits: BatchLimits,
     guarantee: Option<DeliveryGuarantee>,
     json_strings: JsonStrings,
+    is_exact: bool,
     materialized_table: Option<String>,
 }
 
@@ -63,6 +65,8 @@ pub struct PostgresSink<T> {
 enum JsonStrings {
     ObjectsAndArrays,
     Valid,
+    /// Like `Valid`, and a value may have a second spelling for such a column.
+    Paired,
     All,
 }
 
@@ -104,6 +108,7 @@ impl<T> PostgresSink<T> {
             limits: BatchLimits::default(),
             guarantee: None,
             json_strings: JsonStrings::ObjectsAndArrays,
+            is_exact: false,
             materialized_table: None,
         }
     }
@@ -146,6 +151,18 @@ impl<T> PostgresSink<T> {
         Self { json_strings: JsonStrings::Valid, ..self }
     }
 
+    /// Like [`with_documents_or_plain_text`](Self::with_documents_or_plain_text), but a list is a pair of strings: a column of `json` or
+    /// `jsonb` takes the second, and any other column the first. For `perennial sql`: not a stable API.
+    #[doc(hidden)]
+    pub fn with_paired_documents(self) -> Self {
+        Self { json_strings: JsonStrings::Paired, ..self }
+    }
+
+    /// Fails the job at any value that its column would round or cut off. By default, only keys are checked.
+    pub fn with_exact_values(self) -> Self {
+        Self { is_exact: true, ..self }
+    }
+
     /// Counts the written rows under this name. In a backfill, the first commit of subtask 0 replaces them, so that subtask has to get
     /// all records. For `perennial sql`: not a stable API.
     #[doc(hidden)]
@@ -155,7 +172,7 @@ impl<T> PostgresSink<T> {
 
     /// What the tasks work with, or what is wrong with it.
     pub(super) fn build(self) -> Result<Settings<T>, String> {
-        let Self { address, target, deletes, limits, guarantee, json_strings, materialized_table } = self;
+        let Self { address, target, deletes, limits, guarantee, json_strings, is_exact, materialized_table } = self;
         let mut config = parse(&address).map_err(|error| error.to_string())?;
         // A standby accepts the login, and then refuses every write.
         if config.get_hosts().len() > 1 && config.get_target_session_attrs() == TargetSessionAttrs::Any {
@@ -196,6 +213,7 @@ impl<T> PostgresSink<T> {
             declared,
             opened: OnceLock::new(),
             json_strings,
+            is_exact,
             deletes,
             limits,
             guarantee: guarantee.unwrap_or(default),
@@ -245,7 +263,7 @@ struct Opened {
     statements: Statements,
     /// Of the columns whose values are converted here.
     types: ColumnTypes,
-    precisions: Vec<(usize, Precision)>,
+    narrow: Vec<NarrowColumn>,
 }
 
 /// A [`PostgresSink`] in which nothing is wrong.
@@ -258,6 +276,7 @@ pub(super) struct Settings<T> {
     /// For a table, once a subtask is open.
     opened: OnceLock<Opened>,
     json_strings: JsonStrings,
+    is_exact: bool,
     deletes: Option<Deletes<T>>,
     pub(super) limits: BatchLimits,
     pub(super) guarantee: DeliveryGuarantee,
@@ -309,8 +328,8 @@ impl<T> Settings<T> {
             warn_of_dependent_rows(&self.name);
         }
         let refuses_deletions = is_parallel && dependency == Dependency::ForeignKey { cascades: true };
-        let precisions = self.opened.get().map(|opened| opened.precisions.clone()).unwrap_or_default();
-        Ok(Batch::new(precisions, refuses_deletions))
+        let narrow = self.opened.get().map(|opened| opened.narrow.clone()).unwrap_or_default();
+        Ok(Batch::new(FieldMapping::new(narrow, self.json_strings == JsonStrings::Paired), refuses_deletions))
     }
 
     /// Asks the server what it wants. What is wrong with tables and rights is said at once.
@@ -324,14 +343,15 @@ impl<T> Settings<T> {
         let (documents, mut types): (ColumnTypes, ColumnTypes) = columns.partition(|(_, ty): &(String, String)| {
             self.json_strings != JsonStrings::ObjectsAndArrays && matches!(ty.as_str(), "json" | "jsonb")
         });
-        if self.json_strings == JsonStrings::Valid {
+        if matches!(self.json_strings, JsonStrings::Valid | JsonStrings::Paired) {
             types.extend(documents.keys().map(|column| (column.clone(), DOCUMENT_TEXT.to_owned())));
         }
-        let KeyColumns { loose, precisions } =
-            session.request(async |request: &Transaction<'_>| KeyColumns::of(request, table).await)?;
+        let Columns { loose, mut narrow } =
+            session.request(async |request: &Transaction<'_>| Columns::of(request, table).await)?;
+        narrow.retain(|column| column.is_key || self.is_exact);
         let statements = self.counting_if_possible(session, Table { documents, loose_key: loose, ..table.clone() })?;
         // Another subtask may have asked at the same time.
-        let _ = self.opened.set(Opened { statements, types, precisions });
+        let _ = self.opened.set(Opened { statements, types, narrow });
         Ok(())
     }
 }
