@@ -1,4 +1,4 @@
-//! Writes values as CSV. Flink quotes more fields than it has to, and the same ones are quoted here, as is the empty string.
+//! Writes values as CSV. Flink quotes more fields than it has to, and the same ones are quoted here.
 
 use perennial_formats::CsvFormat;
 use perennial_sql_expr::{DataType, Value};
@@ -162,9 +162,7 @@ impl Encoder {
 
     fn is_quoted(&self, field: &str, quote: u8) -> bool {
         let highest = self.dialect.format.delimiter.max(quote);
-        // An empty field without quotes is null.
-        field.is_empty()
-            || field.chars().nth(UNQUOTED_CHARS_MAX).is_some()
+        field.chars().nth(UNQUOTED_CHARS_MAX).is_some()
             || field.bytes().any(|byte| byte <= highest)
             || self.dialect.null.as_deref() == Some(field)
             // Readers drop these at the start of a file.
