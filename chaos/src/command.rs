@@ -12,7 +12,7 @@ use perennial_commands::args::{
 use perennial_commands::{Exit, Failure, output, settings};
 use perennial_types::config::secret::{MASK, shown_arguments};
 use perennial_types::config::shown;
-use perennial_types::{planted, private};
+use perennial_types::{WarningKind, planted, private};
 
 use crate::backend::{Compose, relay, word};
 use crate::conclusion::{Conclusion, announce};
@@ -176,7 +176,7 @@ fn explore(options: &ChaosExplore, global: &Global, plan_script: PlanScript) -> 
     user.apply(&scenario::of_faults(&["heal".to_owned()])?).describe().iter().for_each(|line| eprintln!("{line}"));
     let job = Job::of(&each, plan_script).map_err(usage)?;
     if options.write_sinks && job.sql().is_none() {
-        eprintln!("warning: --write-sinks is ignored, because the job is not a SQL job");
+        WarningKind::NoEffect.warning("--write-sinks is ignored, because the job is not a SQL job").print();
     }
     let job = if options.write_sinks && job.sql().is_some() { job } else { job.without_own_sinks() };
     let runner = Runner::new(job, &each, global, &user)?;
@@ -228,7 +228,7 @@ fn run_all(
     warn_of_ignored(&options, scenarios);
     // An existing cluster has other members and slots than the scenario describes.
     if options.cluster.is_empty() {
-        scenarios.iter().flat_map(mistakes).for_each(|mistake| eprintln!("warning: {mistake}"));
+        scenarios.iter().flat_map(mistakes).for_each(|mistake| WarningKind::PossibleFailure.warning(mistake).print());
     }
     let is_single = scenarios.len() == 1 && options.seeds == 1;
     if options.committed.is_some() && !is_single {

@@ -1,13 +1,14 @@
 //! Warns of flags that have no effect.
 
 use perennial_commands::args::ChaosRun;
+use perennial_types::WarningKind;
 
 use crate::scenario::Scenario;
 use crate::sql::is_script;
 
 /// `scenarios` is empty if they are generated later.
 pub(crate) fn warn_of_ignored(options: &ChaosRun, scenarios: &[Scenario]) {
-    ignored(options, scenarios).iter().for_each(|warning| eprintln!("warning: {warning}"));
+    ignored(options, scenarios).iter().for_each(|warning| WarningKind::NoEffect.warning(warning).print());
 }
 
 fn ignored(options: &ChaosRun, scenarios: &[Scenario]) -> Vec<&'static str> {

@@ -13,6 +13,7 @@ use perennial_cluster::{
     Clocks, Cluster, ClusterBuilder, Disk, Dns, Flow, Held, Process, SyncInterceptor, send_signal, stand_still,
     usage_of, wait_for,
 };
+use perennial_types::WarningKind;
 use rustix::process::Signal;
 
 use self::disk_faults::Injected;
@@ -80,7 +81,9 @@ impl Processes {
         {
             match SyncInterceptor::new() {
                 Ok(interceptor) => builder = builder.sync_interceptor(interceptor),
-                Err(error) => eprintln!("warning: {error:#}; strace injects disk faults, and slows every system call"),
+                Err(error) => WarningKind::Unavailable
+                    .warning(format!("{error:#}; strace injects disk faults, and slows every system call"))
+                    .print(),
             }
         }
         if scenario.faults().any(|fault| *fault == Fault::Crash) {

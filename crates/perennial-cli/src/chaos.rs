@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use perennial_chaos::{SinkCopies, SqlScript};
 use perennial_sql::verify::{Copies, Script};
+use perennial_types::WarningKind;
 
 pub(crate) fn plan_script(path: &Path, functions: Option<&str>) -> Result<Box<dyn SqlScript>> {
     functions
@@ -60,7 +61,7 @@ impl SinkCopies for Temporary {
 impl Drop for Temporary {
     fn drop(&mut self) {
         for error in self.0.remove() {
-            eprintln!("warning: {:#}", anyhow::Error::from(error));
+            WarningKind::NextStep.warning(format!("{:#}", anyhow::Error::from(error))).print();
         }
     }
 }

@@ -7,8 +7,8 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use perennial_types::Configuration;
 use perennial_types::config::options;
+use perennial_types::{Configuration, WarningKind};
 
 pub use self::decision::Port;
 use self::decision::decide;
@@ -32,7 +32,7 @@ pub fn hosts<const N: usize>(config: &Configuration, ports: [Port; N]) -> Result
         return Err(Failure::new(Exit::Usage, anyhow::anyhow!(refusals.join("\n"))).hint(hint));
     }
     Ok(bindings.map(|binding| {
-        binding.warning.iter().for_each(|warning| eprintln!("warning: {warning}"));
+        binding.warning.iter().for_each(|warning| WarningKind::PossibleFailure.warning(warning).print());
         binding.host
     }))
 }

@@ -13,7 +13,7 @@ use perennial_rpc::transport::{self, Bearer, Identity};
 use perennial_security::{Members, RestTrust, ShownCertificates, Usage};
 use perennial_state::Places;
 use perennial_types::config::{ConfigOption, PortRanges, options};
-use perennial_types::{Configuration, with_port};
+use perennial_types::{Configuration, WarningKind, with_port};
 use tracing::info;
 
 use crate::args::Global;
@@ -54,8 +54,8 @@ pub fn load(global: &Global) -> Result<Configuration, Failure> {
     let loaded = loader.finish().map_err(|errors| {
         Failure::new(Exit::Usage, errors).hint("perennial config show --origin lists every option and its value")
     })?;
-    loaded.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-    loaded.unknown.iter().for_each(|unknown| eprintln!("warning: {unknown}; ignored"));
+    loaded.warnings.iter().for_each(|warning| WarningKind::NoEffect.warning(warning).print());
+    loaded.unknown.iter().for_each(|unknown| WarningKind::NoEffect.warning(format!("{unknown}; ignored")).print());
     Ok(loaded.config)
 }
 

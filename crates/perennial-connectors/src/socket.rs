@@ -162,9 +162,9 @@ impl<S: Sort<Bad = BadRow>> Source<S::Output> for SocketReader<S> {
 
     fn open(&mut self, context: &RuntimeContext, restored: Option<Vec<()>>) -> Result<(), UserError> {
         if restored.is_some() {
-            tracing::warn!(
+            tracing::info!(
                 address = self.address,
-                "a socket cannot be replayed: messages since the checkpoint are lost"
+                "the restored source continues with what the server sends from now on"
             );
         }
         self.heard = Some(listen(self.address.clone(), context.waker()).map_err(SocketError::Thread)?);

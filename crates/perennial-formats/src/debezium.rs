@@ -62,8 +62,46 @@ pub struct DebeziumSource {
     pub ts_ms: Option<i64>,
 }
 
+/// A truncation names no rows, so a job that keeps one row for each key cannot retract them.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the table was truncated, and Debezium names no rows for that; start without state, or filter such events out to keep the rows"
+)]
+#[non_exhaustive]
+pub struct TruncatedTable;
+
 impl<T> Debezium<T> {
-    /// The change as rows that come and go: Flink's changelog.
+    /// The row that has the key of the change; `None` for a truncated table.
+    pub fn row(&self) -> Option<&T> {
+        self.after.as_ref().or(self.before.as_ref())
+    }
+
+    /// The change as Flink's changelog, given the `last` row of its key, which becomes the new row.
+    ///
+    /// Each retraction is a row that was returned earlier, also if Debezium repeats the change, or `before` has only the key. Debezium
+    /// reports a new key as a deletion and an insertion.
+    pub fn into_changes_by_key(
+        self,
+        last: &mut Option<T>,
+    ) -> Result<impl Iterator<Item = (RowKind, T)> + use<T>, TruncatedTable>
+    where
+        T: Clone,
+    {
+        let new = match self.op {
+            DebeziumOp::Truncate => return Err(TruncatedTable),
+            DebeziumOp::Delete => None,
+            DebeziumOp::Read | DebeziumOp::Create | DebeziumOp::Update => self.after,
+        };
+        let old = std::mem::replace(last, new.clone());
+        let (gone, come) = match (&old, &new) {
+            (Some(_), Some(_)) => (RowKind::UpdateBefore, RowKind::UpdateAfter),
+            _ => (RowKind::Delete, RowKind::Insert),
+        };
+        Ok(old.map(|row| (gone, row)).into_iter().chain(new.map(|row| (come, row))))
+    }
+
+    /// The rows of the message with their kinds, for a consumer that replaces and deletes rows by key. One that subtracts old rows needs
+    /// [`into_changes_by_key`](Self::into_changes_by_key).
     ///
     /// A table with a key needs no [`UpdateBefore`](RowKind::UpdateBefore): the row after it takes its place. A truncated table gives nothing.
     pub fn into_changes(self) -> impl Iterator<Item = (RowKind, T)> {

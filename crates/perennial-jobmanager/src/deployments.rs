@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use perennial_base::{boxed, spawn_blocking, unix_ms};
-use perennial_coordination::checkpoint::{OperatorFit, Values, older_plan};
+use perennial_coordination::checkpoint::{OperatorFit, Taken, Values, check_query, older_plan};
 use perennial_coordination::conflicts::Program;
 use perennial_coordination::deployment::{self, JobState};
 use perennial_coordination::{replication_slots, validate};
@@ -22,7 +22,7 @@ use perennial_meta::{Command, MetaStore, Outcome, ReadError};
 use perennial_rpc::dispatcher::{
     ApplyDeployment, DeploymentError, PlannedRestore, RequestSnapshotError, RollBackDeployment, SubmitJob, Unavailable,
 };
-use perennial_state::{check_files, read_metadata};
+use perennial_state::{StateHeader, check_files, read_metadata};
 use perennial_types::config::options;
 use perennial_types::deployment::record::{Deployment, Rollout, Version, highest};
 use perennial_types::deployment::{
@@ -316,6 +316,8 @@ impl Deployments {
             plan.checked_against = Some(location);
             plan.operators = fit.operators.into_iter().map(operator_plan).collect();
             plan.differences = fit.differences;
+        } else {
+            check_query(&spec.graph).map_err(refused)?;
         }
         let advice = removed_slots.iter().map(|slot| format!("after this change, {}", slot.drop_advice()));
         plan.differences.extend(advice);
@@ -489,8 +491,15 @@ impl Deployments {
             };
             let Some(location) = location.filter(|it| Some(it) != failed_location.as_ref()) else { break };
             let (places, directory) = (self.settings.places.clone(), savepoint_at(&location));
-            match spawn_blocking(move || read_metadata(&places, &directory)).await {
-                Ok(Ok(read)) => return Ok(older_plan(&read.metadata, graph)),
+            let read = move || {
+                let metadata = read_metadata(&places, &directory)?.metadata;
+                checkpoints::sample_files(&places, &directory, &metadata).map(|states| (metadata, states))
+            };
+            match spawn_blocking(read).await {
+                Ok(Ok((metadata, states))) => {
+                    let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();
+                    return Ok(older_plan(&Taken { metadata: &metadata, keyed: &keyed }, graph));
+                }
                 _ => failed_location = Some(location),
             }
         }

@@ -22,6 +22,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use perennial_base::unix_ms;
+use perennial_coordination::checkpoint::check_query;
 use perennial_coordination::conflicts::Program;
 use perennial_coordination::validate;
 use perennial_meta::{Command, CompletedCheckpoint, MetaStore, Outcome};
@@ -95,6 +96,9 @@ impl Dispatcher {
     /// Accepts a job.
     pub(crate) async fn submit(self: &Arc<Self>, submit: SubmitJob) -> Result<JobId, SubmitJobError> {
         validate(&submit.graph).map_err(|error| SubmitJobError::InvalidGraph { reason: error.to_string() })?;
+        if submit.restore.is_none() {
+            check_query(&submit.graph).map_err(|error| SubmitJobError::InvalidGraph { reason: error.to_string() })?;
+        }
         let this = Arc::clone(self);
         to_the_end(async move { this.write_submission(submit).await }).await
     }

@@ -50,6 +50,8 @@ pub(crate) enum Node {
         calls: Vec<AggregateCall>,
         /// With several grouping sets, the last key is the number of a set. These are the numbers of the sets without keys.
         empty_sets: Vec<Expr>,
+        /// A subquery needs the groups without keys even while they have no rows. A stream has no result for those otherwise.
+        keeps_empty_groups: bool,
     },
     /// Appends `ROW_NUMBER()` or another ranking function.
     RowNumber {
@@ -79,6 +81,13 @@ pub(crate) enum Node {
         condition: Expr,
         as_of: Option<usize>,
     },
+}
+
+impl Node {
+    /// An aggregate with one grouping set.
+    pub(crate) fn aggregate(keys: Vec<usize>, calls: Vec<AggregateCall>) -> Self {
+        Self::Aggregate { keys, calls, empty_sets: Vec::new(), keeps_empty_groups: false }
+    }
 }
 
 /// A function that gives a row's position in its partition.

@@ -10,6 +10,9 @@ use crate::{Span, SqlError};
 /// The Kafka sink's default of `transaction.timeout.ms`.
 pub(crate) const KAFKA_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(900);
 
+/// The option by which one changelog overrides [the session's](crate::session::options::REPEATED_CHANGES).
+pub const TABLE_REPEATS_CHANGES: &str = "scan.cdc-events-duplicate";
+
 /// Separates the declared topic of a rebuilt materialized table from its generation.
 pub const TOPIC_GENERATION: &str = "-generation-";
 

@@ -2,7 +2,7 @@
 
 mod volatile;
 
-use crate::physical::{Operator, Step};
+use crate::physical::{Join, JoinStrategy, Operator, Step};
 use crate::table::Changes;
 
 impl Operator {
@@ -14,6 +14,25 @@ impl Operator {
 
 fn updating_inputs<'a>(steps: &'a [Step], step: &'a Step) -> impl Iterator<Item = &'a Step> {
     step.inputs.iter().filter_map(|input| steps.get(*input)).filter(|input| input.changes != Changes::InsertOnly)
+}
+
+/// The steps that read a step, each with the number of that input.
+pub(crate) fn consumers<'a>(steps: &'a [Step], step: &Step) -> impl Iterator<Item = (&'a Step, usize)> {
+    let index = steps.iter().position(|other| other.uid == step.uid);
+    steps.iter().flat_map(move |consumer| {
+        let sides = consumer.inputs.iter().enumerate().filter(move |(_, input)| Some(**input) == index);
+        sides.map(move |(side, _)| (consumer, side))
+    })
+}
+
+/// Whether all consumers replace and delete the rows of a source by their key, so that they need no old rows and tolerate repeats.
+pub fn is_applied_by_key(steps: &[Step], step: &Step) -> bool {
+    consumers(steps, step).all(|(consumer, side)| match &consumer.operator {
+        Operator::DropUpdateBefore => true,
+        Operator::Join(Join { strategy: JoinStrategy::Temporal(..), .. }) => side == 1,
+        Operator::Calc(_) => is_applied_by_key(steps, consumer),
+        _ => false,
+    })
 }
 
 /// The steps before this one that compute updates of their own, as opposed to passing on those of a table.

@@ -204,6 +204,27 @@ fn phrases_of_a_release_give_their_causes() -> Result<()> {
 }
 
 #[test]
+fn the_mark_of_planner_3_keeps_its_text() -> Result<()> {
+    let mut definition = perennial_types::layout::Definition::default();
+    definition.differs_from_planner_2 = true;
+    ensure!(
+        serde_json::to_string(&definition)? == r#"{"scope":"","parts":{},"sources":[],"differs_from_planner_2":true}"#
+    );
+    ensure!(serde_json::to_string(&perennial_types::layout::OlderPlan::SecondPlanner)? == r#""second-planner""#);
+    Ok(())
+}
+
+#[test]
+fn the_marks_of_a_default_time_zone_keep_their_texts() -> Result<()> {
+    let mut definition = perennial_types::layout::Definition::default();
+    definition.has_default_zone = true;
+    ensure!(serde_json::to_string(&definition)? == r#"{"scope":"","parts":{},"sources":[],"has_default_zone":true}"#);
+    let plan = perennial_types::layout::OlderPlan::TimeZone("Asia/Taipei".to_owned());
+    ensure!(serde_json::to_string(&plan)? == r#"{"time-zone":"Asia/Taipei"}"#);
+    Ok(())
+}
+
+#[test]
 fn the_mark_of_a_materialized_table_keeps_its_text() -> Result<()> {
     let mut definition = perennial_types::layout::Definition::default();
     ensure!(serde_json::to_string(&definition)? == r#"{"scope":"","parts":{},"sources":[]}"#);

@@ -13,7 +13,7 @@ use perennial_jobmanager::backup::{
 };
 use perennial_rpc::blob::BlobGateway;
 use perennial_types::config::{Origin, options};
-use perennial_types::{Configuration, Home};
+use perennial_types::{Configuration, Home, WarningKind};
 use serde_json::json;
 
 use super::snapshot::{member, offline};
@@ -93,12 +93,14 @@ async fn warn_of_slots(client: &Client, jobs: &[JobSummary]) {
         let Ok(details) = client.ask(query::Job(job.id)).await else { return };
         for slot in details.iter().flat_map(|details| details.graph.replication_slots()).filter(|it| !it.is_replaceable)
         {
-            eprintln!(
-                "warning: the job {} ({}) can resume from this backup only during its next {} checkpoints, because its \
+            WarningKind::PossibleFailure
+                .warning(format!(
+                    "the job {} ({}) can resume from this backup only during its next {} checkpoints, because its \
                  replication slot {slot} then releases the log; store its checkpoints outside the cluster with \
                  execution.checkpointing.dir",
-                job.id, job.name, slot.commit_delay
-            );
+                    job.id, job.name, slot.commit_delay
+                ))
+                .print();
         }
     }
 }
@@ -111,7 +113,9 @@ fn list(directory: &str, format: Format, config: &Configuration) -> Result<(), F
             Ok(manifest) => backups.push((repository.location_of(number), manifest)),
             // Pruned since the listing.
             Err(BackupError::NotFound(_)) => {}
-            Err(error @ (BackupError::Damaged { .. } | BackupError::Newer(_))) => eprintln!("warning: {error}"),
+            Err(error @ (BackupError::Damaged { .. } | BackupError::Newer(_))) => {
+                WarningKind::Unavailable.warning(error).print()
+            }
             Err(error) => return Err(failure(error)),
         }
     }

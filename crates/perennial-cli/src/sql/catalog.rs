@@ -17,7 +17,7 @@ use perennial_types::deployment::{
     DeploymentAction, DeploymentSpec, DeploymentStatus, Revision, RevisionOutcome, StateFit,
 };
 use perennial_types::sql_catalog::{Catalog, Change, Entry, Kind, Name};
-use perennial_types::{Configuration, JobId, format_duration};
+use perennial_types::{Configuration, JobId, Warning, WarningKind, format_duration};
 use tokio::time::{Instant, sleep};
 
 use super::statement::restore_of;
@@ -29,6 +29,9 @@ const NOT_KEPT: [&str; 2] = ["pipeline.sql.", "execution.state-recovery."];
 /// How long `DROP` waits for the table's job: longer than the leader waits for its sinks.
 const DROP_TIMEOUT: Duration = Duration::from_secs(45);
 const DROP_INTERVAL: Duration = Duration::from_millis(50);
+
+const NOT_ENDED: &str =
+    "its job may not have ended yet; if it cannot commit its output, `perennial savepoint list` shows its checkpoint";
 
 const PARTIAL_CASCADE: &str = "hint: the tables that were not rebuilt keep the old rows of their inputs, and differ from their \
     queries until you rebuild them. SHOW CREATE MATERIALIZED TABLE names the new outputs of the others";
@@ -62,7 +65,9 @@ pub(super) async fn report(
         CatalogOutcome::Done(jobs) => {
             let remedy =
                 "keeps the connection's old options; submit the job again, or upgrade the job with CREATE OR ALTER";
-            return Ok(Some(jobs.iter().map(|(job, name)| format!("warning: job {job} ({name}) {remedy}")).collect()));
+            let warnings =
+                jobs.iter().map(|(job, name)| WarningKind::NextStep.warning(format!("job {job} ({name}) {remedy}")));
+            return Ok(Some(warnings.map(|warning| warning.to_string()).collect()));
         }
         _ => return Err(refused("the catalog change was not accepted; try again")),
     };
@@ -87,20 +92,15 @@ pub(super) async fn report(
             lines.push(PARTIAL_CASCADE.to_owned());
         }
         let slots = revisions.iter().flat_map(|(_, revision)| slots_of_failure(revision));
-        lines.extend(slots.map(|warning| format!("warning: {warning}")));
+        lines.extend(slots.map(|warning| warning.to_string()));
         return Err(refused(lines.join("\n")));
     }
     let uncommitted = revisions.iter().flat_map(|(_, revision)| &revision.uncommitted_output);
-    let warnings = plan.differences.iter().chain(uncommitted).map(|difference| format!("warning: {difference}"));
+    lines.extend(uncommitted.map(|text| WarningKind::NextStep.warning(text).to_string()));
+    // The user has accepted these, or the leader would have refused the change.
+    lines.extend(plan.differences.iter().map(|difference| format!("note: {difference}")));
     let dropped = plan.operators.iter().filter(|operator| operator.state == StateFit::Dropped);
-    let warnings = warnings.chain(dropped.map(|operator| {
-        format!(
-            "warning: the state of the operator `{}` is \
-        dropped",
-            operator.uid
-        )
-    }));
-    lines.extend(warnings);
+    lines.extend(dropped.map(|operator| format!("note: the state of the operator `{}` is dropped", operator.uid)));
     Ok(Some(lines))
 }
 
@@ -145,7 +145,7 @@ impl Dropping {
     }
 
     /// Waits until the job has ended, and returns the warnings about its output. The table is dropped whatever fails here.
-    pub(super) async fn warnings(mut self, dispatcher: &dyn DispatcherGateway) -> Vec<String> {
+    pub(super) async fn warnings(mut self, dispatcher: &dyn DispatcherGateway) -> Vec<Warning> {
         let (name, deadline) = (self.name.clone(), Instant::now() + DROP_TIMEOUT);
         let ended = async {
             while let Some(status) =
@@ -158,9 +158,9 @@ impl Dropping {
         };
         let warnings = match tokio::time::timeout_at(deadline, ended).await {
             Ok(Ok(retained)) => uncommitted_output(&self.jobs, &retained.snapshots),
-            _ => vec!["its job may not have ended yet; if it cannot commit its output, `perennial savepoint list` shows its checkpoint".to_owned()],
+            _ => vec![WarningKind::NextStep.warning(NOT_ENDED)],
         };
-        warnings.iter().map(|warning| format!("warning: `{name}` is dropped, but {warning}")).collect()
+        warnings.iter().map(|it| it.kind().warning(format!("`{name}` is dropped, but {}", it.text()))).collect()
     }
 }
 

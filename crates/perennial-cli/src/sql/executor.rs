@@ -13,7 +13,7 @@ use perennial_rpc::dispatcher::sql::{CatalogChange, CatalogOutcome, Output};
 use perennial_rpc::dispatcher::{DispatcherGateway, RequestError};
 use perennial_types::config::options::CHECKPOINTING_INTERVAL;
 use perennial_types::sql_catalog::Change;
-use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings};
+use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings, WarningKind};
 use tokio::time::{Instant, sleep};
 
 use super::catalog::{Dropping, job_rows, table_rows, table_spec};
@@ -23,7 +23,7 @@ use super::with_options;
 /// How often a change of the catalog is sent again while an earlier one is rolled out.
 pub(super) const BUSY_INTERVAL: Duration = Duration::from_millis(200);
 
-const NO_CHECKPOINTS: &str = "warning: execution.checkpointing.interval is 0, so the job cannot resume after a failure, and \
+const NO_CHECKPOINTS: &str = "execution.checkpointing.interval is 0, so the job cannot resume after a failure, and \
     files and transactions are committed only when its input ends";
 
 /// Why a statement has not started.
@@ -107,7 +107,7 @@ impl StatementExecutor<'_> {
                 let dropping = Dropping::of(dispatcher, &change).await?;
                 let outcome = self.change_catalog(version, change, None).await?;
                 if let Some(dropping) = dropping {
-                    warnings.extend(dropping.warnings(dispatcher).await);
+                    warnings.extend(dropping.warnings(dispatcher).await.iter().map(ToString::to_string));
                 }
                 Started::Waiting(Wait::Change(outcome, warnings))
             }
@@ -129,7 +129,7 @@ impl StatementExecutor<'_> {
     async fn insert(&self, request: PlanRequest) -> Result<JobId> {
         let (frontend, config) = (self.frontend, with_options(Configuration::new(), &request.config));
         if config.is_set(&CHECKPOINTING_INTERVAL) && config.checkpointing_interval().is_none() {
-            frontend.warn(NO_CHECKPOINTS.to_owned());
+            frontend.warn(WarningKind::Delay.warning(NO_CHECKPOINTS).to_string());
         }
         let prepared = frontend.prepare(request).await?;
         frontend.submit(prepared, restore_of(&config)?).await

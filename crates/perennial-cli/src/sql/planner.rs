@@ -108,7 +108,7 @@ fn plan(session: &mut Session, Input { statement, mut state, catalog, .. }: Inpu
     session.load_catalog(catalog)?;
     let action = session.execute(only, connectors)?;
     let mut planned = PlannedStatement::new(&action, session, &Configuration::new(), &BTreeMap::new())?;
-    planned.warnings.extend(misspelled.iter().map(|warning| format!("warning: {warning}")));
+    planned.warnings.extend(misspelled.iter().map(ToString::to_string));
     let only_reads = matches!(planned.effect, Effect::Output(_) | Effect::ShowJobs | Effect::ShowMaterializedTables(_));
     if let Some(reason) = statement.restriction.filter(|_| !only_reads) {
         return Err(SqlError::new(only.span, reason));
@@ -135,7 +135,8 @@ fn explain(
         session.load_catalog(catalog.clone())?;
         let action = session.execute(statement, connectors)?;
         let mut rows = Vec::from_iter(action.jobs().iter().map(|job| job.plan.explain()));
-        let last = Vec::from_iter(rows.pop().into_iter().chain(warnings::of(&action, session, &Configuration::new())));
+        let warnings = warnings::of(&action, session, &Configuration::new());
+        let last = Vec::from_iter(rows.pop().into_iter().chain(warnings.iter().map(ToString::to_string)));
         plans.extend(rows.into_iter().chain((!last.is_empty()).then(|| last.join("\n"))));
         match action {
             Action::Materialize(_, entry, _) | Action::ChangeCatalog(_, Change::Put(entry)) => {

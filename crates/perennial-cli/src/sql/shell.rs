@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::Context;
 use perennial_commands::{Exit, Failure};
 use perennial_sql_planner::{script, secrets};
+use perennial_types::WarningKind;
 use rustyline::error::ReadlineError;
 use rustyline::history::{FileHistory, History};
 use rustyline::{CompletionType, Config, Editor};
@@ -83,7 +84,9 @@ impl Prompt {
         if let Some(path) = self.path.take() {
             match self.saved.append(&path) {
                 Ok(()) => self.path = Some(path),
-                Err(error) => eprintln!("warning: cannot save the history in {}: {error}", path.display()),
+                Err(error) => WarningKind::Unavailable
+                    .warning(format!("cannot save the history in {}: {error}", path.display()))
+                    .print(),
             }
         }
         Ok(text)

@@ -26,7 +26,7 @@ pub(super) type Table = (Box<Entry>, PlanRequest);
 #[derive(Serialize, Deserialize)]
 pub(super) struct PlannedStatement {
     pub(super) effect: Effect,
-    /// Whole lines, each beginning with `warning:`.
+    /// Each displayed as a whole line.
     pub(super) warnings: Vec<String>,
 }
 
@@ -92,7 +92,7 @@ impl PlannedStatement {
                 Effect::StopJob(StopJob { job: job.clone(), savepoint, drain, directory })
             }
         };
-        Ok(Self { effect, warnings: warnings::of(action, session, config) })
+        Ok(Self { effect, warnings: warnings::of(action, session, config).iter().map(ToString::to_string).collect() })
     }
 
     pub(super) fn changes_catalog(&self) -> bool {

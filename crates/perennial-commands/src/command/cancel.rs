@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use perennial_client::{Ask, DispatcherGateway, Unavailable, query};
 use perennial_coordination::deployment::FINAL_COMMIT_TIMEOUT;
-use perennial_types::{Configuration, JobId, RequestId};
+use perennial_types::{Configuration, JobId, RequestId, WarningKind};
 use tokio::time::{sleep, timeout};
 
 use super::deployment::delete::uncommitted_output;
@@ -28,7 +28,9 @@ pub(crate) async fn run(options: Cancel, global: &Global, config: &Configuration
     // With the id of its savepoint, the cancellation commits nothing that a restore would write again.
     let (request, mut savepoint) = (RequestId::random(), None);
     if let Some(directory) = with_savepoint {
-        eprintln!("warning: as in Flink, cancelling with a savepoint is deprecated: use perennial stop {job}");
+        WarningKind::NextStep
+            .warning(format!("as in Flink, cancelling with a savepoint is deprecated: use perennial stop {job}"))
+            .print();
         savepoint = take::before_cancel(&client, job, request, directory, format).await?;
         if savepoint.is_none() {
             return Ok(Exit::Interrupted);
@@ -59,7 +61,7 @@ pub async fn await_final_commit(cluster: &dyn DispatcherGateway, job: JobId) -> 
         Ok(uncommitted_output(&BTreeSet::from([job]), &cluster.retained_snapshots().await?.snapshots))
     };
     match timeout(END_TIMEOUT, ended).await {
-        Ok(Ok(warnings)) => warnings.iter().map(|warning| format!("warning: {warning}")).collect(),
+        Ok(Ok(warnings)) => warnings.iter().map(ToString::to_string).collect(),
         _ => vec![format!(
             "note: job {job} may not have ended yet; if it cannot commit its output, `perennial savepoint list` shows \
              the checkpoint that retains it"

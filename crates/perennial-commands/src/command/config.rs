@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::Context;
 use perennial_config::{LoadErrors, Loader};
-use perennial_types::Configuration;
 use perennial_types::config::{AnyOption, Origin, options, shown};
+use perennial_types::{Configuration, WarningKind};
 use serde_json::{Value, json};
 
 use crate::args::{ConfigCommand, Format};
@@ -32,7 +32,7 @@ pub(crate) fn check(file: &Path) -> Result<(), Failure> {
         Failure::new(Exit::Usage, errors).hint("perennial config explain KEY shows which values an option accepts")
     };
     let loaded = loader.finish().map_err(wrong)?;
-    loaded.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    loaded.warnings.iter().for_each(|warning| WarningKind::NoEffect.warning(warning).print());
     // A process starts without them. Whoever has a file checked wants to know.
     if !loaded.unknown.is_empty() {
         return Err(wrong(LoadErrors { errors: loaded.unknown.into_iter().map(Into::into).collect() }));

@@ -10,7 +10,7 @@ use perennial_client::{
     SubmitError, SubmitJobError, query, request_for_state,
 };
 use perennial_types::deployment::{DeploymentAction, DeploymentPlan, RevisionOutcome, RolloutPhase, UpgradeMode};
-use perennial_types::{ClaimMode, Configuration, JobId, RestoreSettings};
+use perennial_types::{ClaimMode, Configuration, JobId, RestoreSettings, Warning, WarningKind};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -47,8 +47,8 @@ pub(crate) async fn run(options: Deploy, global: &Global, config: &Configuration
     let vertices = &prepared.plan.graph.vertices;
     let definitions = vertices.iter().flat_map(|vertex| &vertex.operators).filter_map(|operator| operator.definition());
     let parallelism = vertices.iter().map(|vertex| vertex.parallelism).max().unwrap_or(1);
-    let warnings = Vec::from_iter(definitions.flat_map(|definition| definition.warnings));
-    sql::warning_lines(&warnings, parallelism, &file.options).iter().for_each(|line| eprintln!("{line}"));
+    let warnings = definitions.flat_map(|definition| definition.warnings).map(|text| WarningKind::Stored.warning(text));
+    sql::applicable_warnings(warnings.collect(), parallelism, &file.options).iter().for_each(Warning::print);
     let mut request = ApplyDeployment::new(&file.name, spec::of(&file, &prepared));
     request.dry_run = options.change.dry_run;
     request.from_savepoint = options.change.from_savepoint.as_deref().map(location).transpose()?;
@@ -85,7 +85,7 @@ async fn report(client: &Client, name: String, plan: DeploymentPlan, options: &C
             changes it"
         );
     }
-    plan.differences.iter().for_each(|difference| eprintln!("warning: {difference}"));
+    plan.differences.iter().for_each(|difference| eprintln!("note: {difference}"));
     let mut answer = Answer { name, plan, outcome: None, reason: None, job: None, savepoint: None };
     let details = format!("perennial deployment get {} shows its revisions", answer.name);
     if !options.dry_run {
@@ -210,8 +210,8 @@ async fn follow(client: &Client, answer: &mut Answer, is_detached: bool) -> Resu
             )
         })?;
         if is_detached || revision.outcome != RevisionOutcome::InProgress {
-            revision.uncommitted_output.iter().for_each(|warning| eprintln!("warning: {warning}"));
-            sql::slots_of_failure(&revision).iter().for_each(|warning| eprintln!("warning: {warning}"));
+            revision.uncommitted_output.iter().for_each(|warning| WarningKind::NextStep.warning(warning).print());
+            sql::slots_of_failure(&revision).iter().for_each(Warning::print);
             answer.outcome = Some(revision.outcome);
             answer.reason = revision.reason;
             answer.savepoint = revision.savepoint;

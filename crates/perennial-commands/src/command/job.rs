@@ -3,7 +3,7 @@
 use perennial_client::query::{self, Cause, Explanation};
 use perennial_client::rest::Job;
 use perennial_client::{Ask, Client};
-use perennial_types::{Configuration, JobId};
+use perennial_types::{Configuration, JobId, WarningKind};
 use serde_json::{Map, Value, json};
 
 use super::{exceptions, list, log};
@@ -117,7 +117,9 @@ async fn logs(client: &Client, job: JobId) -> Result<(), Failure> {
                     log.lines().filter(|line| line.contains(&id)).map(|line| (line.to_owned(), process.clone())),
                 );
             }
-            Err(failure) => eprintln!("warning: the log of {process} is missing: {}", failure.reason()),
+            Err(failure) => WarningKind::Unavailable
+                .warning(format!("the log of {process} is missing: {}", failure.reason()))
+                .print(),
         }
     }
     // Each line begins with its time.

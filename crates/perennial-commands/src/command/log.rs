@@ -5,7 +5,7 @@ use std::time::Duration;
 use perennial_client::{
     Ask, Client, Finding, GroupGateway, Inquiry, Instruction, LogLevel, LogName, Node, Unavailable, query,
 };
-use perennial_types::{Configuration, TaskManagerId, format_duration};
+use perennial_types::{Configuration, TaskManagerId, WarningKind, format_duration};
 
 use crate::args::Global;
 use crate::failure::{Exit, Failure};
@@ -123,7 +123,7 @@ pub(crate) async fn tail(
             Err(failure) if !failure.is_unavailable() => return Err(failure),
             Ok(None) | Err(_) => {
                 if !std::mem::replace(&mut is_away, true) {
-                    eprintln!("warning: {name} does not answer; waiting for it");
+                    WarningKind::Unavailable.warning(format!("{name} does not answer; waiting for it")).print();
                 }
                 tokio::time::sleep(AWAY_PAUSE).await;
             }

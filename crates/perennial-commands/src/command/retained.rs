@@ -2,6 +2,7 @@
 
 use perennial_client::query::{RetainedSnapshot, SnapshotOwner};
 use perennial_client::{Client, DispatcherGateway};
+use perennial_types::WarningKind;
 
 use crate::args::Format;
 use crate::failure::{Exit, Failure};
@@ -9,7 +10,10 @@ use crate::output;
 
 pub(super) async fn list(client: &Client, format: Format) -> Result<Exit, Failure> {
     let retained = client.retained_snapshots().await?;
-    retained.problems.iter().for_each(|problem| eprintln!("warning: the list may be incomplete: {problem}"));
+    retained
+        .problems
+        .iter()
+        .for_each(|problem| WarningKind::Unavailable.warning(format!("the list may be incomplete: {problem}")).print());
     let locations = retained.snapshots.iter().map(|snapshot| &snapshot.location);
     let json = serde_json::json!({ "snapshots": retained.snapshots, "problems": retained.problems });
     output::show(format, locations, &json, || {

@@ -29,7 +29,7 @@ async fn places(path: &str, global: &Global, config: &Configuration) -> Result<P
 }
 
 /// Prints how the results of a job that starts from this savepoint differ from those over all input.
-pub(super) async fn warn_of_differences(
+pub(super) async fn list_differences(
     path: &str,
     prepared: &Prepared,
     global: &Global,
@@ -47,7 +47,7 @@ pub(super) async fn warn_of_differences(
     let (metadata, states) =
         blocking(move || read().map_err(|error: MetadataError| Failure::new(Exit::Refused, error))).await?;
     let taken = Taken { metadata: &metadata, keyed: &Vec::from_iter(states.iter().map(StateHeader::written)) };
-    warn(&taken, &graph_for(&taken, prepared, config).await?);
+    note_differences(&taken, &graph_for(&taken, prepared, config).await?);
     Ok(())
 }
 
@@ -56,15 +56,16 @@ async fn graph_for(taken: &Taken<'_>, prepared: &Prepared, config: &Configuratio
     let mut older = None;
     loop {
         let prepared = older.as_ref().unwrap_or(prepared);
-        match older_plan(taken.metadata, &prepared.plan.graph).and_then(|plan| plan.request(&prepared.request)) {
+        match older_plan(taken, &prepared.plan.graph).and_then(|plan| plan.request(&prepared.request)) {
             Some(request) => older = Some(with_older_plan(prepared, request, config).await?),
             None => return Ok(prepared.plan.graph.clone()),
         }
     }
 }
 
-fn warn(taken: &Taken<'_>, graph: &JobGraph) {
-    differences(taken, graph).iter().for_each(|difference| eprintln!("warning: {}", difference.text));
+/// A restore accepts only the differences that the user has asked for.
+fn note_differences(taken: &Taken<'_>, graph: &JobGraph) {
+    differences(taken, graph).iter().for_each(|difference| eprintln!("note: {}", difference.text));
 }
 
 /// The location of a savepoint, given that of its directory or its metadata.
@@ -288,7 +289,7 @@ async fn check(
     })?;
     match adapted {
         Ok(()) => {
-            warn(&taken, &graph);
+            note_differences(&taken, &graph);
             Ok(Exit::Done)
         }
         Err(error) => {

@@ -193,6 +193,24 @@ fn every_format_goes_through_every_connector() {
     check("debezium", Json::new(), &orders.map(change));
 }
 
+/// The example of the manual.
+#[test]
+fn repeated_and_incomplete_changes_are_corrected_by_key() {
+    use perennial_formats::RowKind;
+    let order = |price| Order { id: 1, product: "pear".to_owned(), price };
+    let event = |op, before, after| Debezium { before, after, op, source: DebeziumSource::default(), ts_ms: None };
+    let whole = Order { product: "whole".to_owned(), ..order(None) };
+    let created = event(DebeziumOp::Create, None, Some(whole.clone()));
+    let events = env(1).from_collection([created.clone(), created, event(DebeziumOp::Delete, Some(order(None)), None)]);
+    let changes: DataStream<(RowKind, Order)> = events.key_by(|event| event.row().map(|row| row.id)).process(
+        |_, event: Debezium<Order>, last: &mut Option<Order>, out| {
+            event.into_changes_by_key(last).map(|changes| out.records().extend(changes))
+        },
+    );
+    let kinds = [RowKind::Insert, RowKind::UpdateBefore, RowKind::UpdateAfter, RowKind::Delete];
+    assert_eq!(changes.execute_and_collect().unwrap(), kinds.map(|kind| (kind, whole.clone())));
+}
+
 /// Parts on a disk and in S3, and a request.
 #[test]
 #[ignore = "needs an S3 server; tests/run runs it"]

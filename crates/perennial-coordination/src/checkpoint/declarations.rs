@@ -9,17 +9,23 @@ use super::changes::Severity;
 /// What has changed in the table of one operator. `has_consumer` says whether some state gets that operator's retractions.
 pub(super) fn changes(old: &Definition, new: &Definition, has_consumer: impl Fn() -> bool) -> Vec<(String, Severity)> {
     let (Some(before), Some(now)) = (&old.table, &new.table) else { return Vec::new() };
-    // Only a source has rows that it will not read again. The user may have copied or converted the other tables.
+    // Only a source has rows that it will not read again. The options of the other tables are meant for later rows.
     let is_source = new.sources.is_empty();
     let (severity, consequence) = match is_source {
         true => (Severity::NeedsFlag, "but keeps the rows and the position that it has read"),
         false if new.is_materialized => (Severity::NeedsFlag, "so the table would not have the result of its query"),
-        false => (Severity::Warning, "which applies only to later rows"),
+        false => (Severity::Note, "which applies only to later rows"),
+    };
+    let at_other_location = match new.scope.ends_with("/sink") && !new.is_materialized {
+        true => (Severity::NeedsFlag, "but writes only later rows there"),
+        false => (severity, consequence),
     };
     let mut found = Vec::new();
     // Another name alone still means the same rows, and another address alone a server that has moved.
     if before.address != now.address && (before.name != now.name || !is_source) {
         let [from, to] = [before, now].map(|table| format!("`{}` at {}", table.name, table.address));
+        let (severity, consequence) =
+            if share_server(&before.address, &now.address) { (severity, consequence) } else { at_other_location };
         found.push((format!("changes its table from {from} to {to}, {consequence}"), severity));
     }
     for key in BTreeSet::from_iter(before.options.keys().chain(now.options.keys())) {
@@ -30,14 +36,18 @@ pub(super) fn changes(old: &Definition, new: &Definition, has_consumer: impl Fn(
         }
         let [from, to] =
             [before, now].map(|it| it.options.get(key).map_or("the default".to_owned(), |it| format!("`{it}`")));
-        let severity = match DefinitionPart::decode(key) {
+        let (severity, consequence) = match DefinitionPart::decode(key) {
             // The default mode of change capture promises the whole table, and a restore takes no snapshot.
             DefinitionPart::TableOption("scan.startup.mode") if is_captured(new) && !now.options.contains_key(key) => {
-                severity
+                (severity, consequence)
             }
-            // A start position may be meant for the first run only.
-            DefinitionPart::TableOption(option) if option.starts_with("scan.startup.") => Severity::Warning,
-            _ => severity,
+            DefinitionPart::TableOption(option) if option.starts_with("scan.startup.") => (
+                if now.options.get(key).is_some_and(|it| names_position(it)) { severity } else { Severity::Note },
+                consequence,
+            ),
+            // The database or the schema of a URL.
+            DefinitionPart::Other(_) => at_other_location,
+            _ => (severity, consequence),
         };
         if from != to {
             found.push((format!("changes its {key} from {from} to {to}, {consequence}"), severity));
@@ -55,6 +65,17 @@ pub(super) fn changes(old: &Definition, new: &Definition, has_consumer: impl Fn(
         });
     }
     found
+}
+
+/// Whether two lists of servers belong to one cluster.
+fn share_server(one: &str, other: &str) -> bool {
+    let servers = |list: &str| BTreeSet::from_iter(list.split([',', ';']).map(|server| server.trim().to_owned()));
+    !servers(one).is_disjoint(&servers(other))
+}
+
+/// Whether a value of `scan.startup.*` asks for certain rows. The others mean to continue, which a restored source does.
+fn names_position(value: &str) -> bool {
+    !["latest-offset", "group-offsets"].iter().any(|mode| value.trim().eq_ignore_ascii_case(mode))
 }
 
 fn is_captured(definition: &Definition) -> bool {
@@ -109,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_change_counts_unless_the_rows_stay_the_same() {
-        use Severity::{NeedsFlag, Unsound, Warning};
+        use Severity::{NeedsFlag, Note, Unsound};
         let before = ["staging.rates", "a", "", "INT"];
         for (is_source, now, has_consumer, expected) in [
             (true, before, true, None),
@@ -120,8 +141,8 @@ mod tests {
             (true, ["staging.rates", "a", "initial", "INT"], true, Some(NeedsFlag)),
             (true, ["staging.rates", "a", "", "DOUBLE"], false, Some(NeedsFlag)),
             (true, ["staging.rates", "a", "", "DOUBLE"], true, Some(Unsound)),
-            (false, ["staging.rates", "b", "", "INT"], false, Some(Warning)),
-            (false, ["staging.rates", "a", "initial", "INT"], false, Some(Warning)),
+            (false, ["staging.rates", "b", "", "INT"], false, Some(Note)),
+            (false, ["staging.rates", "a", "initial", "INT"], false, Some(Note)),
         ] {
             let found = changes(&definition(is_source, before), &definition(is_source, now), || has_consumer);
             assert_eq!(found.first().map(|(_, severity)| *severity), expected, "{now:?}: {found:?}");
@@ -130,10 +151,35 @@ mod tests {
 
         let mut hinted = definition(true, before);
         hinted.table.as_mut().unwrap().options.insert("option 'scan.startup.mode'".to_owned(), "timestamp".to_owned());
-        assert_eq!(changes(&hinted, &definition(true, before), || true)[0].1, Warning);
+        assert_eq!(changes(&hinted, &definition(true, before), || true)[0].1, Note);
+        assert_eq!(changes(&definition(true, before), &hinted, || true)[0].1, NeedsFlag);
         let mut captured = definition(true, before);
         captured.parts.insert("option 'connector'".to_owned(), "mysql-cdc".to_owned());
         assert_eq!(changes(&hinted, &captured, || true)[0].1, NeedsFlag);
-        assert_eq!(changes(&captured, &hinted, || true)[0].1, Warning);
+        hinted
+            .table
+            .as_mut()
+            .unwrap()
+            .options
+            .insert("option 'scan.startup.mode'".to_owned(), "latest-offset".to_owned());
+        assert_eq!(changes(&captured, &hinted, || true)[0].1, Note);
+    }
+
+    #[test]
+    fn a_sink_needs_the_flag_to_leave_its_rows_behind() {
+        let sink = |address, database: &str| {
+            let mut sink = definition(false, ["totals", address, "", ""]);
+            sink.scope = "totals/sink".to_owned();
+            sink.table.as_mut().unwrap().options.insert("database".to_owned(), database.to_owned());
+            sink
+        };
+        for (address, database, expected) in [
+            ("b:1, c:1", "shop", Severity::Note),
+            ("c:1", "shop", Severity::NeedsFlag),
+            ("a:1,b:1", "other", Severity::NeedsFlag),
+        ] {
+            let found = changes(&sink("a:1,b:1", "shop"), &sink(address, database), || false);
+            assert!(matches!(found[..], [(_, severity)] if severity == expected), "{address} {database}: {found:?}");
+        }
     }
 }

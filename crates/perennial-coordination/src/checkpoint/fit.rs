@@ -402,7 +402,7 @@ pub fn compare(checkpoint: &Taken<'_>, graph: &JobGraph) -> Vec<OperatorFit> {
 /// way.
 pub fn adapt(taken: &Taken<'_>, graph: &mut JobGraph, allow_non_restored: bool) -> Result<(), CannotRestore> {
     // Not even `allow_non_restored` accepts this: the user has not asked for another plan.
-    if let Some(plan) = older_plan(taken.metadata, graph) {
+    if let Some(plan) = older_plan(taken, graph) {
         return Err(CannotRestore::OlderPlan { plan });
     }
     check_query(graph)?;

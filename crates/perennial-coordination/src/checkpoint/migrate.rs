@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use perennial_types::layout::{DefinitionPart, Layout, OlderPlan, TypeLayout};
+use perennial_types::layout::{Definition, DefinitionPart, Layout, OlderPlan, TypeLayout};
 use perennial_types::{CheckpointMetadata, JobGraph, OperatorId, OperatorInfo};
 
 use super::assign::taken_with;
 use super::changes::{defined, stored};
-use super::fit::Taken;
+use super::fit::{CannotRestore, Taken};
 
 /// The id of an operator in the release that wrote the checkpoint.
 pub(super) fn own_id(metadata: &CheckpointMetadata, operator: &OperatorInfo) -> OperatorId {
@@ -31,24 +31,48 @@ pub(super) fn has_same_numbered_uids(metadata: &CheckpointMetadata, graph: &JobG
 }
 
 /// The plan that the state in a checkpoint needs, if the job has a newer one. A job that is planned with it may need a second one too.
-pub fn older_plan(metadata: &CheckpointMetadata, graph: &JobGraph) -> Option<OlderPlan> {
+pub fn older_plan(taken: &Taken<'_>, graph: &JobGraph) -> Option<OlderPlan> {
+    let metadata = taken.metadata;
+    if let Some(zone) = stored_zone(taken, graph) {
+        return Some(OlderPlan::TimeZone(zone));
+    }
     if needs_truncated_times(metadata, graph) {
         return Some(OlderPlan::TruncatedTimes);
     }
-    needs_first_planner(metadata, graph).then_some(OlderPlan::FirstPlanner)
+    older_planner(metadata, graph)
 }
 
-/// Whether the checkpoint has the state of a plan that the job gets only from the first version of the SQL planner.
-fn needs_first_planner(metadata: &CheckpointMetadata, graph: &JobGraph) -> bool {
+/// Refuses a job whose query is valid only for the state of an older planner.
+pub fn check_query(graph: &JobGraph) -> Result<(), CannotRestore> {
+    let refusal = defined(graph).find_map(|operator| operator.definition()?.refusal);
+    refusal.map_or(Ok(()), |reason| Err(CannotRestore::RefusedQuery { reason }))
+}
+
+/// The version of the SQL planner that has written the checkpoint, if it gives the job another plan.
+fn older_planner(metadata: &CheckpointMetadata, graph: &JobGraph) -> Option<OlderPlan> {
     let mark = DefinitionPart::PlannerVersion.to_string();
-    let is_marked = |operator: &OperatorInfo| operator.definition().is_some_and(|it| it.parts.contains_key(&mark));
-    // Release 0.1.4 has marked only the plans that differ, so its other state may be of either version.
-    let is_of_later_version = |operator: &OperatorInfo| {
-        is_marked(operator) || operator.definition().is_some_and(|it| it.planner_version > Some(1))
-    };
+    let differs_from_first = |definition: &Definition| definition.parts.contains_key(&mark);
+    // Release 0.1.4 has marked only the plans that differ, so its other state fits version 1.
+    let version = |it: Definition| it.planner_version.unwrap_or(if differs_from_first(&it) { 2 } else { 1 });
     let stored = stored(metadata);
-    defined(graph).any(|operator| is_marked(operator) && stored.contains_key(&operator.id))
-        && !stored.into_values().any(is_of_later_version)
+    let mut restored = defined(graph).filter(|now| stored.contains_key(&now.id)).filter_map(OperatorInfo::definition);
+    match stored.values().filter_map(|operator| operator.definition()).map(version).max().unwrap_or(1) {
+        1 => restored.any(|it| differs_from_first(&it) || it.differs_from_planner_2).then_some(OlderPlan::FirstPlanner),
+        2 => restored.any(|it| it.differs_from_planner_2).then_some(OlderPlan::SecondPlanner),
+        _ => None,
+    }
+}
+
+/// The time zone of a checkpoint, if the job has another one only because its script sets none. Up to release 0.1.5, the shell took
+/// the zone of its machine.
+fn stored_zone(taken: &Taken<'_>, graph: &JobGraph) -> Option<String> {
+    let stored = stored(taken.metadata);
+    defined(graph).filter(|now| now.definition().is_some_and(|it| it.has_default_zone)).find_map(|now| {
+        // The layouts of keyed state are in its files, not in the metadata.
+        let of_windows = || taken.keyed.iter().filter(|it| it.operator == now.id).find_map(|it| it.time_zone());
+        let before = stored.get(&now.id)?.time_zone().or_else(of_windows)?;
+        (before != now.time_zone()?).then_some(before)
+    })
 }
 
 /// Whether the checkpoint has parsed times in milliseconds, where the job would parse more digits. Release 0.1.3, which stored no

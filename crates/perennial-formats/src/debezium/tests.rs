@@ -42,6 +42,27 @@ fn a_change_is_rows_that_come_and_go() {
 }
 
 #[test]
+fn changes_by_key_retract_only_what_they_have_added() {
+    let mut last = None;
+    let mut apply = |message: &str| {
+        let changes = read(message).unwrap().into_changes_by_key(&mut last).ok()?;
+        Some(Vec::from_iter(changes.map(|(kind, row)| format!("{kind} {}", row["name"]))).join(", "))
+    };
+    let insert = r#"{"op":"c","after":{"id":"1","name":"Ed"}}"#;
+    let delete = r#"{"op":"d","before":{"id":"1"}}"#;
+    for (message, expected) in [
+        (insert, Some("+I Ed")),
+        (insert, Some("-U Ed, +U Ed")),
+        (r#"{"op":"u","before":null,"after":{"id":"1","name":"Al"}}"#, Some("-U Ed, +U Al")),
+        (delete, Some("-D Al")),
+        (delete, Some("")),
+        (r#"{"op":"t"}"#, None),
+    ] {
+        assert_eq!(apply(message).as_deref(), expected, "{message}");
+    }
+}
+
+#[test]
 fn what_is_no_change_is_refused() {
     assert!(read(r#"{"name":"Ed"}"#).unwrap_err().contains("neither `op` nor `payload`"));
     assert!(read(r#"{"op":"d","before":null,"after":null}"#).unwrap_err().contains("REPLICA IDENTITY FULL"));

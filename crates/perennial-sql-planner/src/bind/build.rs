@@ -196,7 +196,7 @@ impl Binder<'_> {
 
     pub(super) fn distinct(self, input: Relation) -> Result<Relation> {
         let keys = (0..input.columns.len()).collect();
-        self.append(input, Node::Aggregate { keys, calls: Vec::new(), empty_sets: Vec::new() }, Vec::new())
+        self.append(input, Node::aggregate(keys, Vec::new()), Vec::new())
     }
 
     pub(super) fn join(

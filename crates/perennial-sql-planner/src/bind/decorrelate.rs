@@ -1,5 +1,6 @@
 //! Moves a subquery's conditions on the outer query to its top, where they can become the condition of a join.
 
+use perennial_sql_expr::functions::is_deterministic;
 use perennial_sql_expr::{DataType, Expr, ExprKind, Field, SortField};
 
 use super::block::OUTER;
@@ -46,10 +47,10 @@ impl Binder<'_> {
                 return Ok(Decorrelated { values, ..input });
             }
             (Node::Aggregate { keys, calls, .. }, [input]) if !keys.is_empty() => {
-                return self.decorrelate(input)?.group(binder, keys, calls);
+                return self.decorrelate_for_groups(input)?.group(binder, keys, calls);
             }
             (Node::Sort { order, offset, limit: Some(limit) }, [input]) if !order.is_empty() => {
-                return self.decorrelate(input)?.top(binder, order, *offset, *limit);
+                return self.decorrelate_for_groups(input)?.top(binder, order, *offset, *limit);
             }
             (Node::Aggregate { .. }, _) => "this aggregate without GROUP BY",
             (Node::Sort { .. }, _) => "OFFSET without LIMIT, or an unordered LIMIT",
@@ -62,6 +63,32 @@ impl Binder<'_> {
             .unsupported(format!("a correlated subquery that applies {obstacle} after a condition on the outer query"))
             .hint("rewrite the subquery as a join"))
     }
+
+    /// The same for the input of an aggregate or a top-N, whose conditions then decide for many rows at once.
+    pub(super) fn decorrelate_for_groups(self, relation: &Relation) -> Result<Decorrelated> {
+        let rows = self.decorrelate(relation)?;
+        self.at(relation.span).refuse_random(&rows.conditions)?;
+        Ok(rows)
+    }
+
+    /// Refuses conditions on the outer query that would have to be evaluated for each pair of rows.
+    pub(super) fn refuse_random(self, conditions: &[Expr]) -> Result<()> {
+        if self.catalog.is_second_version.get() || !conditions.iter().any(is_random) {
+            return Ok(());
+        }
+        let feature = "in this kind of subquery, a non-deterministic function in a condition on the outer query";
+        Err(self
+            .unsupported(feature)
+            .hint("compute that value as a column of the outer or the inner table, or use a join"))
+    }
+}
+
+/// Whether it is not deterministic for another reason than the clock, which many rows may read at once.
+fn is_random(expr: &Expr) -> bool {
+    if !expr.operands().iter().all(is_deterministic) {
+        return expr.operands().iter().any(is_random);
+    }
+    !(is_deterministic(expr) || expr.ty.is_timestamp() || matches!(expr.ty, DataType::Date | DataType::Time(_)))
 }
 
 impl Decorrelated {

@@ -101,7 +101,7 @@ impl Binder<'_> {
             let scope = Scope::default();
             let block = Block::new(self, &scope, Clause::Select);
             let mut stage = Stage::new(&block, build::take(left));
-            let values = stage.aggregates(self.at(subquery.span), self.decorrelate(input)?, calls)?;
+            let values = stage.aggregates(self.at(subquery.span), self.decorrelate(input)?, calls, false)?;
             *left = stage.relation;
             return Ok(SingleRow { values, conditions: Vec::new() });
         }

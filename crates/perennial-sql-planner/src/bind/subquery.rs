@@ -44,7 +44,7 @@ impl Block<'_> {
     }
 
     pub(super) fn exists(&mut self, query: &ast::Query) -> Result<Expr> {
-        let relation = without_irrelevant_top(self.subquery(query)?);
+        let relation = self.binder.without_irrelevant_top(self.subquery(query)?);
         self.defer(Deferred::Subquery(Subquery { relation, test: Test::Exists }), DataType::Boolean, self.binder.span)
     }
 
@@ -70,8 +70,22 @@ impl Block<'_> {
                 .hint("use the subquery in WHERE or SELECT"));
         }
         let outer = [self.binder.outer, &[self.scope]].concat();
-        Binder { outer: &outer, is_lateral: false, ..self.binder.nested() }.query(query)
+        let mut relation = Binder { outer: &outer, is_lateral: false, ..self.binder.nested() }.query(query)?;
+        mark_empty_groups(&mut relation, true);
+        Ok(relation)
     }
+}
+
+/// Marks the aggregates whose result for no rows matters. Directly under the select list, a missing row stands for nulls.
+fn mark_empty_groups(relation: &mut Relation, is_selected: bool) {
+    if let Node::Aggregate { keys, calls, empty_sets, keeps_empty_groups } = &mut relation.node {
+        let has_count = calls.iter().any(|call| call.function == AggregateFunction::Count);
+        *keeps_empty_groups = !empty_sets.is_empty() || (keys.is_empty() && (has_count || !is_selected));
+    }
+    let is_selected = is_selected && matches!(relation.node, Node::Project(_));
+    // The right input of a join may be a nested subquery, which has its own marks.
+    let inputs = if matches!(relation.node, Node::Join { .. }) { 1 } else { usize::MAX };
+    relation.inputs.iter_mut().take(inputs).for_each(|input| mark_empty_groups(input, is_selected));
 }
 
 fn has_at_most_one_row(relation: &Relation) -> bool {
@@ -85,16 +99,6 @@ fn has_at_most_one_row(relation: &Relation) -> bool {
         }
         _ => false,
     }
-}
-
-/// Removes the last operations if they do not change whether there is a row.
-fn without_irrelevant_top(mut relation: Relation) -> Relation {
-    let is_irrelevant = match &relation.node {
-        Node::Project(_) | Node::Sort { offset: 0, limit: Some(1..), .. } => true,
-        Node::Aggregate { keys, .. } => !keys.is_empty() && !has_window(&relation),
-        _ => false,
-    };
-    relation.inputs.pop_if(|_| is_irrelevant).map_or(relation, without_irrelevant_top)
 }
 
 /// A window aggregate drops late rows.
@@ -128,6 +132,21 @@ fn is_global_aggregate(relation: &Relation) -> bool {
 }
 
 impl Binder<'_> {
+    /// Removes the last operations if they do not change whether there is a row.
+    fn without_irrelevant_top(self, mut relation: Relation) -> Relation {
+        let is_irrelevant = match &relation.node {
+            Node::Project(_) | Node::Sort { offset: 0, limit: Some(1..), .. } => true,
+            // The grand total always exists, like the row of an aggregate without `GROUP BY`.
+            Node::Aggregate { empty_sets, .. } if !empty_sets.is_empty() && !self.catalog.is_second_version.get() => {
+                self.catalog.differs_from_second_version.set(true);
+                return Relation { node: Node::aggregate(Vec::new(), Vec::new()), columns: Vec::new(), ..relation };
+            }
+            Node::Aggregate { keys, .. } => !keys.is_empty() && !has_window(&relation),
+            _ => false,
+        };
+        relation.inputs.pop_if(|_| is_irrelevant).map_or(relation, |input| self.without_irrelevant_top(input))
+    }
+
     /// Aggregates a relation with one column to its only value. Evaluating that value fails if there are several rows.
     fn single_value(self, relation: Relation, column: Field) -> Result<Relation> {
         let call = |function, arguments, ty, identity| AggregateCall {
@@ -186,7 +205,7 @@ impl Stage<'_> {
         match test {
             Test::Scalar => Ok(self.single_row(binder, relation)?.pop().unwrap_or(build::null(DataType::Null))),
             Test::Exists if is_global_aggregate(relation) => Ok(build::boolean(true)),
-            Test::Exists => self.has_rows(binder, binder.decorrelate(relation)?),
+            Test::Exists => self.has_rows(binder, binder.decorrelate_for_groups(relation)?),
             Test::Any(left, operator) => {
                 let own = left.iter().map(|value| self.lower_outer(value)).collect::<Result<Vec<_>>>()?;
                 if is_global_aggregate(relation) {
@@ -198,7 +217,7 @@ impl Stage<'_> {
                     return Err(error.hint("use EXISTS"));
                 }
                 let mut any = |conditions: &dyn Fn(&[Expr]) -> Result<Vec<Expr>>| {
-                    let rows = binder.decorrelate(relation)?;
+                    let rows = binder.decorrelate_for_groups(relation)?;
                     let conditions = conditions(&rows.values)?;
                     self.has_rows(binder, rows.filter(binder, conditions)?)
                 };
@@ -220,8 +239,8 @@ impl Stage<'_> {
                 let values = self.single_row(binder, input)?;
                 exprs.iter().map(|expr| binder.substitute(expr, &values)).collect()
             }
-            (Node::Aggregate { keys, calls, .. }, [input]) if keys.is_empty() => {
-                self.aggregates(binder, binder.decorrelate(input)?, calls)
+            (Node::Aggregate { keys, calls, keeps_empty_groups, .. }, [input]) if keys.is_empty() => {
+                self.aggregates(binder, binder.decorrelate_for_groups(input)?, calls, *keeps_empty_groups)
             }
             // Computed before the join, so that even a constant is null if there is no row.
             _ => {
@@ -243,11 +262,14 @@ impl Stage<'_> {
         binder: Binder,
         rows: Decorrelated,
         calls: &[AggregateCall],
+        keeps_empty_group: bool,
     ) -> Result<Vec<Expr>> {
-        // An uncorrelated count is null while it has no row. With 0, `x / (SELECT COUNT(*) …)` would fail at the start.
         let is_correlated = !rows.conditions.is_empty();
-        let rows = self.with_equalities_only(binder, rows)?;
-        let results = self.join(binder, JoinKind::Left, rows.group(binder, &[], calls)?)?;
+        let mut groups = self.with_equalities_only(binder, rows)?.group(binder, &[], calls)?;
+        if let Node::Aggregate { keeps_empty_groups, .. } = &mut groups.relation.node {
+            *keeps_empty_groups = keeps_empty_group && !is_correlated;
+        }
+        let results = self.join(binder, JoinKind::Left, groups)?;
         let or_zero = |(result, call): (Expr, &AggregateCall)| match call.function {
             AggregateFunction::Count if is_correlated => binder.call("COALESCE", vec![result, build::bigint(0)]),
             _ => Ok(result),
@@ -268,6 +290,7 @@ impl Stage<'_> {
         if rows.has_only_equalities() || !is_repeatable(&self.relation) {
             return Ok(rows);
         }
+        binder.refuse_random(&rows.conditions)?;
         let mut outer = Vec::new();
         for condition in &rows.conditions {
             condition.visit(&mut |part| {

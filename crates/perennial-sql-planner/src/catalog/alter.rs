@@ -1,5 +1,6 @@
 //! `ALTER TABLE`: changes a declaration, and declares the table again.
 
+use perennial_types::{Warning, WarningKind};
 use sqlparser::ast::{Ident, ObjectName};
 
 use super::{Catalog, Path, name_span};
@@ -17,7 +18,7 @@ impl Catalog {
         target: &Target,
         change: TableChange,
         sources: &mut Sources,
-    ) -> Result<Vec<String>, SqlError> {
+    ) -> Result<Vec<Warning>, SqlError> {
         let (name, at) = (&target.name, name_span(&target.name));
         let path = match self.namespaces.path(name) {
             Ok(path) => path,
@@ -46,8 +47,10 @@ impl Catalog {
         let broken = altered.bind_views_again(old.number, sources);
         self.check_column_order(&altered, at)?;
         *self = altered;
-        let warning =
-            |(view, reason)| format!("the view `{view}` is not valid after this change of `{}`: {reason}", path.name);
+        let warning = |(view, reason)| {
+            WarningKind::NextStep
+                .warning(format!("the view `{view}` is not valid after this change of `{}`: {reason}", path.name))
+        };
         Ok(broken.into_iter().map(warning).collect())
     }
 

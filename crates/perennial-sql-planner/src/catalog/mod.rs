@@ -106,6 +106,10 @@ pub(crate) struct Catalog {
     pub(crate) truncates_parsed_times: bool,
     /// Whether any statement has called `TO_TIMESTAMP_LTZ` with a pattern that has more digits.
     pub(crate) parses_submilliseconds: Cell<bool>,
+    /// Whether statements are bound and planned as by version 2 of the planner.
+    pub(crate) is_second_version: Cell<bool>,
+    /// Whether that version would have bound any statement differently.
+    pub(crate) differs_from_second_version: Cell<bool>,
 }
 
 impl Catalog {

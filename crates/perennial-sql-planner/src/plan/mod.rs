@@ -11,16 +11,22 @@
 //!
 //! In batch mode, [`batch`] prepares each query for these stages.
 //!
+//! Version 3 of the planner changes what these stages get: [`empty_groups`] rewrites subqueries, [`clock`] the current time, and [`changelogs`] selects tables.
+//!
 //! There is no cost model: the same text and the same [`Version`] always give the same state.
 
 mod assemble;
 mod batch;
+mod changelogs;
+mod clock;
 mod determinism;
+mod empty_groups;
 mod explain;
 mod exprs;
 mod filters;
 mod implied;
 mod join_order;
+mod legacy_functions;
 mod lower;
 mod prune;
 mod state;
@@ -31,12 +37,13 @@ mod tree;
 mod usage;
 mod warnings;
 
+use self::changelogs::ByKey;
 use self::lower::Context;
 use self::tree::Tree;
 use crate::SqlError;
 use crate::logical::Output;
 use crate::physical::{JoinStrategy, Operator, Plan, Settings};
-use crate::table::{Changes, Connectors, Table};
+use crate::table::{Connectors, Table};
 
 /// Which rules the planner applies. Savepoints depend on the plans of each version, so those never change.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,7 +54,31 @@ enum Version {
 }
 
 /// Plans the queries of one job.
-pub(crate) fn plan(outputs: Vec<Output>, settings: &Settings, connectors: &dyn Connectors) -> Result<Plan, SqlError> {
+pub(crate) fn plan(bound: Vec<Output>, settings: &Settings, connectors: &dyn Connectors) -> Result<Plan, SqlError> {
+    let mut outputs = bound.clone();
+    if settings.is_batch {
+        clock::fix(&mut outputs, connectors);
+    } else {
+        outputs.iter_mut().for_each(|output| _ = empty_groups::keep_in_subqueries(&mut output.query));
+    }
+    let is_rewritten = outputs != bound;
+    let plan = plan_as_second_version(outputs.clone(), settings, connectors)?;
+    let by_key = changelogs::to_read_by_key(&plan)?;
+    if by_key.is_empty() {
+        let differs_from_second_version = is_rewritten || legacy_functions::reach_state(&plan.steps);
+        return Ok(Plan { version: 3, differs_from_second_version, ..plan });
+    }
+    let selects = |table: &Table| by_key.iter().any(|it| (&it.database, &it.name) == (&table.database, &table.name));
+    let plan = plan_as_second_version(outputs, settings, &ByKey { connectors, selects: &selects })?;
+    Ok(Plan { version: 3, differs_from_second_version: true, ..plan })
+}
+
+/// The plan that releases 0.1.4 and 0.1.5 give.
+pub(crate) fn plan_as_second_version(
+    outputs: Vec<Output>,
+    settings: &Settings,
+    connectors: &dyn Connectors,
+) -> Result<Plan, SqlError> {
     if !settings.is_batch {
         return plan_in_both_versions(outputs, settings, connectors);
     }
@@ -69,8 +100,7 @@ fn plan_in_both_versions(
     settings: &Settings,
     connectors: &dyn Connectors,
 ) -> Result<Plan, SqlError> {
-    let by_key = ByKey(connectors);
-    let connectors = if settings.has_repeated_changes == Some(true) { &by_key } else { connectors };
+    let connectors = &ByKey { connectors, selects: &|table| changelogs::has_repeats(table, settings) == Some(true) };
     let (mut first, mut second) = (Vec::new(), Vec::new());
     for output in outputs {
         // The first version decides which queries are valid, and what they mean.
@@ -84,7 +114,8 @@ fn plan_in_both_versions(
         usage::narrow_sources(&mut steps);
         steps
     });
-    Ok(Plan { version: 2, first_version: (first != steps).then_some(first), steps, settings: settings.clone() })
+    let first_version = (first != steps).then_some(first);
+    Ok(Plan { version: 2, first_version, steps, settings: settings.clone(), ..Plan::default() })
 }
 
 fn operators(
@@ -114,24 +145,4 @@ fn has_same_semantics(a: &Tree, b: &Tree) -> bool {
         usize::from(is_by_time) + tree.inputs.iter().map(joins_by_time).sum::<usize>()
     }
     a.is_updating() == b.is_updating() && joins_by_time(a) == joins_by_time(b)
-}
-
-/// Reads each changelog that has a primary key as upserts, so that neither repeated changes nor their old rows matter.
-struct ByKey<'a>(&'a dyn Connectors);
-
-impl Connectors for ByKey<'_> {
-    fn source(&self, table: &Table) -> Result<Changes, SqlError> {
-        Ok(match self.0.source(table)? {
-            Changes::Retract if !table.primary_key.is_empty() && !table.is_captured_in_full() => Changes::Upsert,
-            changes => changes,
-        })
-    }
-
-    fn sink(&self, table: &Table) -> Result<Changes, SqlError> {
-        self.0.sink(table)
-    }
-
-    fn lookup(&self, table: &Table) -> Result<(), SqlError> {
-        self.0.lookup(table)
-    }
 }

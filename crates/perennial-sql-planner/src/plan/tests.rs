@@ -6,6 +6,7 @@ use crate::updates::{Expiry, expiry, needs_transactions};
 use crate::{Action, Session, SqlError};
 
 const TABLES: &str = "
+    SET 'table.exec.source.cdc-events-duplicate' = 'false';
     CREATE TABLE t (k INT, v INT, s STRING, ts TIMESTAMP(3), pt AS PROCTIME(), WATERMARK FOR ts AS ts)
         WITH ('connector' = 'append', 'password' = 'hunter2');
     CREATE TABLE u LIKE t;
@@ -348,7 +349,7 @@ Sink(db) [upsert]
 #[test]
 fn a_monitored_directory_without_an_idle_timeout_gets_a_warning() {
     let query = "SELECT k FROM t /*+ OPTIONS('source.monitor-interval' = '1 s') */";
-    assert!(plan(query).warnings().concat().contains("table.exec.source.idle-timeout"));
+    assert!(plan(query).warnings()[0].text().contains("table.exec.source.idle-timeout"));
     assert!(plan(&format!("SET 'table.exec.source.idle-timeout' = '1 s'; {query}")).warnings().is_empty());
     assert!(plan(&query.replace("FROM t", "FROM dim")).warnings().is_empty());
 }
@@ -361,7 +362,7 @@ fn a_pattern_that_can_take_rows_forever_gets_a_warning() {
         )
     };
     for pattern in ["(A B+ C)", "(A B*? C)", "(A B{2,} C)"] {
-        assert!(plan(&query(pattern)).warnings().concat().contains("satisfy `B`"), "{pattern}");
+        assert!(plan(&query(pattern)).warnings()[0].text().contains("satisfy `B`"), "{pattern}");
     }
     let within = "(A B+ C) WITHIN INTERVAL '1' HOUR";
     for pattern in [within, "(A B{1,9} C)", "(A B+?)"] {
@@ -466,4 +467,56 @@ fn a_sink_needs_transactions_if_a_replay_may_not_delete_its_rows() {
         let steps = plan(&format!("INSERT INTO db {query}")).steps;
         assert_eq!(needs_transactions(&steps, steps.last().unwrap()), expected, "{query}");
     }
+}
+
+fn by_default(script: &str) -> String {
+    format!("RESET 'table.exec.source.cdc-events-duplicate'; {script}")
+}
+
+#[test]
+fn a_changelog_is_read_by_key_unless_its_consumers_need_only_the_key() {
+    let cases = "SELECT SUM(v) FROM cdc => cdc Normalize(k) GroupAggregate;
+        SELECT k, v FROM cdc => cdc Normalize(k);
+        INSERT INTO db SELECT k, v FROM positive => cdc Normalize(k) [v > 0];
+        INSERT INTO db SELECT k, v FROM cdc => cdc DropUpdateBefore;
+        SELECT c.v FROM t JOIN cdc FOR SYSTEM_TIME AS OF t.ts c ON t.k = c.k => t cdc TemporalJoin(k);
+        SELECT k, v FROM keyless => keyless;
+        SELECT SUM(v) FROM keyless /*+ OPTIONS('scan.cdc-events-duplicate' = 'false') */ => keyless GroupAggregate;
+        SELECT SUM(v) FROM cdc /*+ OPTIONS('connector' = 'mysql-cdc') */ => cdc GroupAggregate;
+        SELECT v FROM cdc /*+ OPTIONS('connector' = 'mysql-cdc', 'scan.startup.mode' = 'latest-offset') */ => cdc;
+        SELECT SUM(v) FROM cdc /*+ OPTIONS('connector' = 'mysql-cdc', 'scan.startup.mode' = 'latest-offset') */
+            => cdc Normalize(k) GroupAggregate;";
+    check(cases, |script| outline(&by_default(script)), str::eq);
+    for (query, differs) in [("SELECT k, v FROM positive", true), ("SELECT k, v FROM cdc", false)] {
+        assert_eq!(plan(&by_default(&format!("INSERT INTO db {query}"))).differs_from_second_version, differs);
+    }
+}
+
+#[test]
+fn a_refused_insert_gets_a_plan_only_if_it_may_have_older_state() {
+    let savepoint = "SET 'execution.state-recovery.path' = '/savepoint';";
+    for (query, reason) in [
+        ("SELECT k, SUM(v) FROM keyless GROUP BY k", "without a primary key"),
+        ("SELECT k, v FROM keyless", "without a primary key"),
+        ("SELECT k, (SELECT COUNT(*) FROM u WHERE u.v > f.n * RAND()) FROM files f", "non-deterministic function"),
+        ("SELECT k, (SELECT COUNT(*) FROM u WHERE u.k = RAND_INTEGER(t.k)) FROM t", "non-deterministic function"),
+    ] {
+        let insert = format!("INSERT INTO db {query}");
+        let refusal = try_plan(&by_default(&insert)).expect_err(query);
+        assert!(refusal.message.contains(reason) && refusal.hint.is_some(), "{query}: {refusal}");
+        let deferred = plan(&by_default(&format!("{savepoint} {insert}")));
+        assert!(deferred.differs_from_second_version && deferred.refusal.unwrap().message == refusal.message);
+    }
+    try_plan(&by_default(&format!("{savepoint} SELECT SUM(v) FROM keyless"))).unwrap_err();
+    try_plan("SET 'table.exec.source.cdc-events-duplicate' = 'true'; SELECT SUM(v) FROM keyless").unwrap_err();
+}
+
+#[test]
+fn only_a_subquery_whose_empty_result_is_not_null_gets_a_placeholder() {
+    check_outlines(
+        "SELECT k FROM t WHERE v > (SELECT COUNT(*) FROM u) => t u Values Union GroupAggregate ThresholdJoin;
+        SELECT (SELECT MAX(v) FROM u) FROM t => t u GroupAggregate Join;
+        SELECT (SELECT v FROM u) FROM t => t u GroupAggregate Join;
+        SELECT (SELECT COUNT(*) FROM u WHERE u.k = t.k) FROM t => t u GroupAggregate(k) Join(k);",
+    );
 }

@@ -2,16 +2,15 @@
 
 use perennial_sql_expr::{DataType, Expr, ExprKind};
 use perennial_types::frozen_text::IF_PARALLEL;
+use perennial_types::{Warning, WarningKind};
 
 use crate::calls::JoinKind;
-use crate::physical::{Join, JoinStrategy, Operator, Plan, Source, Step, Time, Usage};
-use crate::session::options::REPEATED_CHANGES;
+use crate::physical::{Join, JoinStrategy, Operator, Plan, Source, Step, Time};
 use crate::table::Changes;
-use crate::updates::{Expiry, expiry};
 
 impl Plan {
     /// What is likely to become a problem when the job runs for long.
-    pub fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         for step in &self.steps {
             let Operator::Join(Join { strategy, keys, .. }) = &step.operator else { continue };
@@ -20,16 +19,16 @@ impl Plan {
             }
             let uid = &step.uid;
             if !step.has_ttl() && !self.settings.is_batch {
-                warnings.push(format!(
+                warnings.push(WarningKind::StateGrowth.warning(format!(
                     "the join `{uid}` keeps both inputs forever, so its state grows without limit: set \
                         'table.exec.state.ttl' or a STATE_TTL hint, or add time bounds"
-                ));
+                )));
             }
             if keys.is_empty() && *strategy == JoinStrategy::Regular {
-                warnings.push(format!(
+                warnings.push(WarningKind::ExtraWork.warning(format!(
                     "the join `{uid}` has no equality condition to partition by, so one subtask compares all pairs of \
                      rows"
-                ));
+                )));
             }
         }
         let assigns_by_clock =
@@ -38,50 +37,16 @@ impl Plan {
             let warning = "state may grow without limit, because only a GROUP BY directly above a processing-time \
                 window frees its state when the window ends, and this query uses the window in another way: set \
                 'table.exec.state.ttl' or use event time";
-            warnings.push(warning.to_owned());
+            warnings.push(WarningKind::StateGrowth.warning(warning));
         }
         warnings.extend(self.steps.iter().filter_map(|step| self.idleness_warning(step)));
-        warnings.extend(self.steps.iter().filter_map(|step| self.repeats_warning(step)));
         warnings.extend(self.steps.iter().filter_map(|step| self.pattern_warning(step)));
-        warnings.extend(self.expiry_warning());
-        warnings.extend(self.steps.iter().flat_map(precision_warnings));
         warnings
-    }
-
-    /// The nearest steps with state, or sinks, that get the changes of a step.
-    fn consumers<'a>(&'a self, step: &'a Step) -> Vec<&'a Step> {
-        let reads = |consumer: &&Step| {
-            consumer.inputs.iter().filter_map(|input| self.steps.get(*input)).any(|it| it.uid == step.uid)
-        };
-        let through = |consumer: &'a Step| {
-            if consumer.operator.is_stateless() { self.consumers(consumer) } else { vec![consumer] }
-        };
-        self.steps.iter().filter(reads).flat_map(through).collect()
-    }
-
-    /// Debezium delivers at least once, and state counts a repeated change twice.
-    fn repeats_warning(&self, step: &Step) -> Option<String> {
-        let Operator::Source(Source { table, .. }) = &step.operator else { return None };
-        if step.changes != Changes::Retract
-            || table.is_captured_in_full()
-            || self.settings.has_repeated_changes == Some(false)
-        {
-            return None;
-        }
-        let counts =
-            |it: &&Step| !matches!(it.operator, Operator::Sink(_) | Operator::Collect | Operator::Normalize(_));
-        let uid = &self.consumers(step).into_iter().find(counts)?.uid;
-        let key = if table.primary_key.is_empty() { "declare a PRIMARY KEY, and " } else { "" };
-        Some(format!(
-            "the operator `{uid}` gives wrong results if `{}` repeats a change event or sends an incomplete before \
-             image of a row: {key}set '{REPEATED_CHANGES}' to 'true', or to 'false' if that cannot happen",
-            table.name
-        ))
     }
 
     /// An outer join emits a row with nulls until its match arrives, so a count of matches may be 0 for a moment.
     /// Only a job whose input does not end fails on that.
-    pub fn division_warning(&self) -> Option<String> {
+    pub fn division_warning(&self) -> Option<Warning> {
         let mut outer_joins: Vec<Option<&String>> = Vec::new();
         for step in &self.steps {
             let inherited = step.inputs.iter().find_map(|input| *outer_joins.get(*input)?);
@@ -93,10 +58,10 @@ impl Plan {
                     .any(|it| matches!(it.operator, Operator::Aggregate(_)))
                 && calc.projection.iter().chain(&calc.filter).any(divides_by_column)
             {
-                return Some(format!(
+                return Some(WarningKind::PossibleFailure.warning(format!(
                     "the join `{uid}` emits a row before its match arrives, so a division by an aggregate of its result \
                      can fail on a temporary 0: write NULLIF(divisor, 0)"
-                ));
+                )));
             }
             let is_outer = matches!(
                 &step.operator,
@@ -111,34 +76,18 @@ impl Plan {
         None
     }
 
-    fn pattern_warning(&self, step: &Step) -> Option<String> {
+    fn pattern_warning(&self, step: &Step) -> Option<Warning> {
         let Operator::Match(spec) = &step.operator else { return None };
         let name = &spec.unbounded_variable().filter(|_| !self.settings.is_batch)?.name;
-        Some(format!(
+        Some(WarningKind::StateGrowth.warning(format!(
             "the pattern of `{}` keeps rows for as long as they satisfy `{name}`, so its state can grow without limit: add \
              WITHIN, or give the quantifier an upper bound",
             step.uid
-        ))
-    }
-
-    fn expiry_warning(&self) -> Option<String> {
-        let expires = |step: &&Step| match step.operator {
-            Operator::Normalize(_) => expiry(&self.steps, step) == Expiry::IgnoresDeletions,
-            Operator::UpdatingOver(_) => self.takes_updates(step),
-            Operator::Aggregate(_) | Operator::TopN(_) | Operator::Join(_) | Operator::Lookup(_) => {
-                self.takes_updates(step)
-            }
-            _ => false,
-        };
-        let uid = &self.steps.iter().filter(|step| step.has_ttl()).find(expires)?.uid;
-        Some(format!(
-            "the operator `{uid}` forgets rows after the state TTL, so a later update or delete of an \
-            expired row leaves stale results"
-        ))
+        )))
     }
 
     /// A subtask without a file is not idle by itself: the next file could have earlier rows, which would then be late.
-    fn idleness_warning(&self, step: &Step) -> Option<String> {
+    fn idleness_warning(&self, step: &Step) -> Option<Warning> {
         let Operator::Source(Source { table, .. }) = &step.operator else { return None };
         let has_timeout = self.settings.idle_timeout.is_some_and(|timeout| !timeout.is_zero())
             || table.option("scan.watermark.idle-timeout").is_some();
@@ -146,11 +95,11 @@ impl Plan {
             || table.option("scan.parallelism").is_some_and(|option| option.value == "1");
         let is_monitored = table.option("source.monitor-interval").is_some();
         (is_monitored && table.watermark.is_some() && !has_timeout && !is_serial).then(|| {
-            format!(
+            WarningKind::Delay.warning(format!(
                 "{IF_PARALLEL}, the watermark of `{}` stops while any source subtask has no file to read: set \
                  'table.exec.source.idle-timeout'",
                 table.name
-            )
+            ))
         })
     }
 }
@@ -167,18 +116,4 @@ fn divides_by_column(expr: &Expr) -> bool {
         }
         _ => expr.operands().iter().any(divides_by_column),
     }
-}
-
-fn precision_warnings(step: &Step) -> Vec<String> {
-    let Operator::Source(Source { table, usage }) = &step.operator else { return Vec::new() };
-    let read = table.columns.iter().zip(usage).filter(|(_, usage)| **usage != Usage::Unused);
-    let cut = read.filter(|(column, _)| matches!(column.ty, DataType::Time(4..)));
-    cut.map(|(column, _)| {
-        format!(
-            "the column `{}.{}` is a TIME, which keeps only milliseconds; further fractional \
-        digits are lost",
-            table.name, column.name
-        )
-    })
-    .collect()
 }

@@ -1,5 +1,7 @@
 //! What statements do in an Iceberg catalog, beyond declaring tables.
 
+use perennial_types::{Warning, WarningKind};
+
 use super::{Job, Session};
 use crate::catalog::{DiscoveredKey, name_span};
 use crate::parse::statement::{CatalogOptions, Pipeline, Target};
@@ -7,10 +9,13 @@ use crate::table::Connectors;
 use crate::{Span, SqlError, bind};
 
 /// Tables inherit their catalog's options, and would store the unknown ones as properties. Returns a warning.
-pub(super) fn remove_ignored_options(options: &mut CatalogOptions, connectors: &dyn Connectors) -> Option<String> {
+pub(super) fn remove_ignored_options(options: &mut CatalogOptions, connectors: &dyn Connectors) -> Option<Warning> {
     let ignored = options.iceberg.as_mut()?.extract_if(.., |(key, _)| connectors.ignores_iceberg_option(key));
     let keys = Vec::from_iter(ignored.map(|(key, _)| format!("`{key}`")));
-    (!keys.is_empty()).then(|| format!("these options of the Iceberg catalog have no effect: {}", keys.join(", ")))
+    (!keys.is_empty()).then(|| {
+        WarningKind::NoEffect
+            .warning(format!("these options of the Iceberg catalog have no effect: {}", keys.join(", ")))
+    })
 }
 
 impl Session {
@@ -51,13 +56,13 @@ impl Session {
     }
 
     /// Returns a warning if that fails. It is no error, because the catalog may be reachable only from TaskManagers.
-    pub(super) fn create_in_iceberg_catalog(&self, target: &Target, connectors: &dyn Connectors) -> Option<String> {
+    pub(super) fn create_in_iceberg_catalog(&self, target: &Target, connectors: &dyn Connectors) -> Option<Warning> {
         let table = self.catalog.iceberg_table(target).filter(|_| !self.is_dry_run)?;
         let error = connectors.create_iceberg_table(table).err()?;
-        Some(format!(
+        Some(WarningKind::Unavailable.warning(format!(
             "`{}` is declared, but was not created; a job that writes it will try again. The cause: {error}",
             table.name
-        ))
+        )))
     }
 
     /// `CREATE TABLE AS` would add the query's rows to those that the table has.

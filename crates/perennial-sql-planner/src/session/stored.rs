@@ -10,6 +10,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use perennial_types::WarningKind;
 use perennial_types::config::secret::MASK;
 use perennial_types::sql_catalog::{self as stored, Change, DEFAULT_DATABASE, Kind, Name, Text};
 use sqlparser::ast::ObjectName;
@@ -273,7 +274,10 @@ impl Session {
         // Hints may still complete or correct the options.
         if let Some(Err(error)) = self.catalog.table(&subject.path).map(|table| connectors.check_keys(table)) {
             let hint = error.hint.map(|hint| format!("; {hint}")).unwrap_or_default();
-            self.warnings.push(format!("`{}` cannot be used as it is declared: {}{hint}", subject.name, error.message));
+            self.warnings.push(
+                WarningKind::PossibleFailure
+                    .warning(format!("`{}` cannot be used as it is declared: {}{hint}", subject.name, error.message)),
+            );
         }
         Ok(self.catalog.definition(&subject.path.to_name())?.sql.clone())
     }
@@ -371,8 +375,10 @@ impl Session {
             return Err(subject.error("a connection needs at least one option"));
         }
         for option in connection.options.iter().filter(|option| !connectors.knows_option(&option.key)) {
-            self.warnings
-                .push(format!("no connector has the option `{}`, so no table can use `{}`", option.key, subject.name));
+            self.warnings.push(WarningKind::PossibleFailure.warning(format!(
+                "no connector has the option `{}`, so no table can use `{}`",
+                option.key, subject.name
+            )));
         }
         Ok(format!("CREATE CONNECTION {} {}", subject.path.to_name(), connection.to_sql()))
     }

@@ -53,7 +53,8 @@ fn answer(script: &str) -> String {
     let line =
         |row: &perennial_sql_expr::Row| row.values.iter().filter_map(|it| it.as_str()).collect::<Vec<_>>().join("|");
     match session.run("q.sql", script) {
-        Ok(Action::Text(text) | Action::Warn(text)) => text,
+        Ok(Action::Text(text)) => text,
+        Ok(Action::Warn(warning)) => warning.text().to_owned(),
         Ok(Action::Rows(result)) => result.rows.iter().map(line).collect::<Vec<_>>().join(","),
         Ok(_) => String::new(),
         Err(error) => session.render(&error),
@@ -114,10 +115,10 @@ fn stored_sessions_and_scripts_keep_their_misspelled_options_with_a_warning() {
     let mut session = Session::new();
     assert_eq!(session.configure(key, "UTC").unwrap_err().hint.as_deref(), Some(hint));
     let warnings = session.resume_options(&[(key.to_owned(), "UTC".to_owned())].into(), &BTreeMap::new()).unwrap();
-    assert!(matches!(&warnings[..], [only] if only.ends_with(hint)), "{warnings:?}");
+    assert!(matches!(&warnings[..], [only] if only.text().ends_with(hint)), "{warnings:?}");
     session.accept_misspellings();
     let action = session.run("job.sql", &format!("SET '{key}' = 'UTC'"));
-    assert!(matches!(action, Ok(Action::Warn(warning)) if warning.ends_with(hint)));
+    assert!(matches!(action, Ok(Action::Warn(warning)) if warning.text().ends_with(hint)));
 }
 
 #[test]
@@ -182,7 +183,7 @@ fn the_script_of_a_job_is_complete_and_minimal() {
     for script in JOBS {
         let mut session = Session::of(&format!("{TABLES} CREATE TABLE unused (x INT)"));
         let Action::Insert(job) = session.run("q.sql", script).unwrap() else { panic!("{script}") };
-        assert!(job.script.starts_with("SET 'table.local-time-zone'"));
+        assert_eq!(job.script.starts_with("SET 'table.local-time-zone'"), script.contains("Asia/Taipei"));
         assert!(!job.script.contains("unused") && !job.script.contains("old password"), "{}", job.script);
         let Action::Insert(again) = Session::new().run("job", &job.script).unwrap() else { panic!("{script}") };
         assert_eq!(again.script, job.script);

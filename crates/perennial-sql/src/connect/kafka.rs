@@ -12,6 +12,7 @@ use perennial_sql_expr::DataType;
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, Table, TableOption};
 use perennial_types::config::Misspelling;
+use perennial_types::{Warning, WarningKind};
 
 use super::columns::physical;
 use super::{ConnectorSpec, SCAN_PARALLELISM, SINK_PARALLELISM, watermark};
@@ -135,6 +136,7 @@ const KAFKA_OPTIONS: &[OptionSpec] = &[
     ),
     OptionSpec::new("sink.semantic", "", "The former name of `sink.delivery-guarantee`"),
     SCAN_PARALLELISM,
+    super::REPEATS_CHANGES,
 ];
 
 const UPSERT_OPTIONS: &[OptionSpec] = &[
@@ -270,16 +272,16 @@ pub(super) fn misspelled_property(key: &str) -> Option<Misspelling<String>> {
 }
 
 /// A warning for each property that the client does not know. Java's client ignores those too.
-pub(super) fn unknown_properties(table: &Table) -> Vec<String> {
+pub(super) fn unknown_properties(table: &Table) -> Vec<Warning> {
     let warning = |option: &TableOption| {
         let key = option.key.strip_prefix("properties.")?;
         let Err(SettingsError::Unknown { nearest, .. }) = Settings::new([(key, option.value.as_str())]) else {
             return None;
         };
-        Some(format!(
+        Some(WarningKind::NoEffect.warning(format!(
             "the Kafka property `{key}` of `{}` is unknown, and has no effect; did you mean `{nearest}`?",
             table.name
-        ))
+        )))
     };
     table.options.iter().filter_map(warning).collect()
 }

@@ -7,11 +7,13 @@ use perennial_formats::dynamic::{TableFile, open_avro, open_parquet};
 use perennial_formats::{
     Avro, AvroConfluent, CsvFile, CsvFormat, DeserializationSchema, FormatError, Framing, OpenFile, SeekRead,
 };
-use perennial_sql_expr::{Row, Value};
+use perennial_sql_expr::{DataType, Row, Value};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::physical::Usage;
+use perennial_sql_planner::table::Changes;
 
-use super::debezium::Envelope;
+use super::debezium::{Envelope, OldRows};
+use super::node::{Member, Node};
 use super::pruning::Predicate;
 use super::raw::Raw;
 use super::typed::Converter;
@@ -38,8 +40,36 @@ enum Decoder {
 impl Format<'_> {
     /// `usage` is by column of the table, and whole beyond its end. `metadata` has keys of [`metadata`](Self::metadata).
     pub(crate) fn reader(&self, usage: &[Usage], metadata: &[&str]) -> Result<Reader, SqlError> {
+        self.reader_of(self.members(usage), metadata)
+    }
+
+    /// The same for the rows of a source, which may be changes.
+    pub(crate) fn source_reader(
+        &self,
+        usage: &[Usage],
+        metadata: &[&str],
+        old_rows: OldRows,
+    ) -> Result<Reader, SqlError> {
+        let mut members = self.members(usage);
+        if self.changes() == Changes::Retract && old_rows == OldRows::Whole {
+            for (member, (index, column)) in members.iter_mut().zip(&self.columns).filter(|(it, _)| !it.is_used()) {
+                // Other types have forms that cannot be read, such as Debezium's binary decimals.
+                let is_plain = column.ty.is_integer() || column.ty == DataType::String;
+                let is_key = is_plain && self.table.primary_key.contains(index);
+                member.node = if is_key { Node::Scalar(column.ty.clone()) } else { Node::Presence };
+            }
+        }
+        let mut reader = self.reader_of(members, metadata)?;
+        if let Decoder::Debezium(debezium::Decoder { envelope, .. }) | Decoder::DebeziumAvro(.., envelope) =
+            &mut reader.0
+        {
+            envelope.old_rows = old_rows;
+        }
+        Ok(reader)
+    }
+
+    fn reader_of(&self, members: Vec<Member>, metadata: &[&str]) -> Result<Reader, SqlError> {
         self.check_types()?;
-        let members = self.members(usage);
         Ok(Reader(match self.spec.kind {
             Kind::Avro if self.transport == Transport::Files => Decoder::File(open_avro, Converter::new(self, members)),
             Kind::Avro => Decoder::Avro(avro::messages(self)?, Converter::new(self, members)),
@@ -69,15 +99,6 @@ impl Reader {
             _ => None,
         };
         nulled.into_iter().for_each(|nulled| nulled.clone_from(counts));
-        self
-    }
-
-    /// Whether a format with retractions gives upserts by the table's primary key instead.
-    pub(crate) fn by_key(mut self, is_by_key: bool) -> Self {
-        if let Decoder::Debezium(debezium::Decoder { envelope, .. }) | Decoder::DebeziumAvro(.., envelope) = &mut self.0
-        {
-            envelope.is_by_key = is_by_key;
-        }
         self
     }
 

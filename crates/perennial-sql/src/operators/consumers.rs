@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 
 use perennial::operator::{self, OperatorSetup};
 use perennial::{
-    Collector, DataStream, FunctionInitializationContext, FunctionSnapshotContext, ProcessFunction, SuppressRestarts,
-    UserError,
+    Collector, DataStream, FunctionInitializationContext, FunctionSnapshotContext, ProcessFunction, RuntimeContext,
+    SuppressRestarts, UserError,
 };
 use perennial_sql_expr::Row;
-use perennial_sql_planner::physical::Operator;
+use perennial_sql_planner::physical::{Operator, Source};
 use perennial_sql_planner::table::Changes;
 
-use super::Context;
+use super::{Context, old_rows};
 
 const STATE: &str = "consumers";
 
@@ -38,9 +38,11 @@ pub(super) fn of(context: &Context) -> Vec<String> {
     uids
 }
 
-/// Passes on the rows of a source with retractions. Fails before the first one if a restored job has a new consumer for them.
-pub(crate) fn guard(rows: &DataStream<Row>, table: &str, context: &Context) -> DataStream<Row> {
-    let guard = Guard { table: table.to_owned(), consumers: of(context) };
+/// Passes on the rows of a source with retractions. Fails before the first one if a restored job has a new consumer for them, and
+/// at an [incomplete one](old_rows).
+pub(crate) fn guard(rows: &DataStream<Row>, source: &Source, context: &Context) -> DataStream<Row> {
+    let old_rows = old_rows::Check::new(source, context);
+    let guard = Guard { table: source.table.name.clone(), consumers: of(context), old_rows };
     rows.transform(OperatorSetup::new("RestoreCheck"), guard).uid(&format!("{}/consumers", context.step.uid))
 }
 
@@ -59,12 +61,19 @@ struct NewConsumer {
 struct Guard {
     table: String,
     consumers: Vec<String>,
+    old_rows: Option<old_rows::Check>,
 }
 
 impl operator::Operator<Row> for Guard {}
 
 impl ProcessFunction<Row, Row> for Guard {
+    fn open(&mut self, context: &RuntimeContext) -> Result<(), UserError> {
+        self.old_rows.iter_mut().for_each(|check| check.open(context));
+        Ok(())
+    }
+
     fn initialize_state(&mut self, state: &FunctionInitializationContext) -> Result<(), UserError> {
+        self.old_rows.iter_mut().try_for_each(|check| check.restore(state))?;
         let Some(known) = state.union_list_state::<Vec<String>>(STATE)?.pop() else { return Ok(()) };
         match self.consumers.iter().find(|uid| !known.contains(uid)) {
             Some(uid) => Err(SuppressRestarts::new(NewConsumer { uid: uid.clone(), table: self.table.clone() }).into()),
@@ -72,13 +81,15 @@ impl ProcessFunction<Row, Row> for Guard {
         }
     }
 
-    fn process_element(&mut self, row: Row, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+    fn process_element(&mut self, mut row: Row, out: &mut Collector<'_, Row>) -> Result<(), UserError> {
+        self.old_rows.iter_mut().try_for_each(|check| check.apply(&mut row))?;
         out.collect(row);
         Ok(())
     }
 
     fn snapshot_state(&mut self, state: &mut FunctionSnapshotContext) -> Result<(), UserError> {
         state.union_list_state(STATE, [self.consumers.clone()]);
+        self.old_rows.iter().for_each(|check| check.snapshot(state));
         Ok(())
     }
 }

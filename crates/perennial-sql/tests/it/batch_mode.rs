@@ -122,7 +122,7 @@ fn no_row_is_late_and_no_state_expires() {
     assert_eq!(rows(&format!("{tables} {hours} ORDER BY 1;")), "9 11");
     let join = planned(&format!("{tables} SELECT /*+ STATE_TTL('a' = '1 s') */ * FROM t a JOIN t b ON a.ts = b.ts;"));
     assert!(join.plan.steps.iter().all(|step| !step.has_ttl()));
-    assert_eq!(warnings(&join.plan), Vec::<String>::new());
+    assert_eq!(warnings(&join.plan), []);
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn an_unbounded_table_is_refused_unless_its_rows_are_only_converted() {
         assert!(error.contains("the table `u` is unbounded") && error.contains(remedy), "{error}");
     }
     let job = planned(&format!("{BATCH} CREATE TABLE u (n INT) WITH ('connector' = 'datagen'); SELECT n + 1 FROM u;"));
-    assert!(warnings(&job.plan).concat().contains("does not end"));
+    assert!(warnings(&job.plan)[0].text().contains("does not end"));
     let mut received = 0;
     let mut receive = |rows: Vec<_>| {
         received += rows.len();

@@ -7,7 +7,7 @@ use perennial::testing::TestJob;
 use perennial::{Args, JobError, StreamExecutionEnvironment};
 use perennial_sql_expr::Value;
 
-/// The columns of `b` may precede the query, with a colon. A time zone may follow it, after ` @ `.
+/// The columns of `b` may precede the query, with a colon. A time zone may follow it, after ` @ `; `default` sets none.
 fn job(directory: &Path, query: &str) -> StreamExecutionEnvironment {
     planned_job(directory, query, &[])
 }
@@ -21,7 +21,7 @@ fn planned_job(directory: &Path, query: &str, arguments: &[&str]) -> StreamExecu
         "SET 'table.local-time-zone' = '{zone}';
         CREATE TABLE a (x INT, y INT, p AS PROCTIME()) WITH ({files}, 'format' = 'csv');
         CREATE TABLE b ({columns}) WITH ({files}, 'format' = 'csv');
-        CREATE TABLE cdc (x INT, y INT) WITH ({files}, 'format' = 'debezium-json');
+        CREATE TABLE cdc (x INT, y INT) WITH ({files}, 'format' = 'debezium-json', 'scan.cdc-events-duplicate' = 'false');
         CREATE TABLE other_cdc LIKE cdc;
         CREATE TABLE o (n BIGINT) WITH ('connector' = 'print');
         EXECUTE STATEMENT SET BEGIN INSERT INTO o {query}; END"
@@ -121,6 +121,52 @@ fn a_changed_pattern_is_refused_and_a_changed_condition_needs_the_flag() {
 }
 
 #[test]
+fn a_script_without_a_time_zone_takes_that_of_its_state() {
+    let columns = "x INT, t TIMESTAMP_LTZ(3), WATERMARK FOR t AS t";
+    let windows = "TABLE(TUMBLE(TABLE b, DESCRIPTOR(t), INTERVAL '1' DAY))";
+    let rank = "ROW_NUMBER() OVER (PARTITION BY window_start, window_end ORDER BY x)";
+    for query in [
+        format!("{columns}: SELECT HOUR(t) FROM b"),
+        format!("{columns}: SELECT COUNT(*) FROM {windows} GROUP BY window_start, window_end"),
+        format!("{columns}: SELECT x FROM (SELECT x, {rank} AS r FROM {windows}) WHERE r <= 2"),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let job = |zone, arguments: &[&str]| planned_job(directory.path(), &format!("{query} @ {zone}"), arguments);
+        let savepoint = TestJob::start(&job("Asia/Taipei", &[])).unwrap().stop().unwrap();
+        let resume = |job| TestJob::start_from(&savepoint, &job).and_then(TestJob::stop).map(drop);
+        let refusal = |job| perennial_types::error_chain(&resume(job).expect_err(&query));
+        assert!(refusal(job("default", &[])).contains("`--time-zone Asia/Taipei`"), "{query}");
+        assert!(!refusal(job("UTC", &[])).contains("--time-zone"), "{query}");
+        resume(job("default", &["--time-zone=Asia/Taipei"])).expect(&query);
+    }
+}
+
+#[test]
+fn only_state_that_has_parsed_times_keeps_the_old_parser() {
+    let day = "TO_DATE(CAST(x AS STRING), 'yyyyMMdd')";
+    for (query, keeps) in [
+        (format!("SELECT COUNT(*) FROM a GROUP BY {day}"), true),
+        (format!("SELECT YEAR({day}) FROM a"), false),
+        ("SELECT COUNT(*) FROM a GROUP BY x".to_owned(), false),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let job = |arguments: &[&str]| planned_job(directory.path(), &query, arguments);
+        let savepoint = TestJob::start(&job(&["--planner=2"])).unwrap().stop().unwrap();
+        let resumed = TestJob::start_from(&savepoint, &job(&[])).and_then(TestJob::stop);
+        let refusal = resumed.err().map(|error| perennial_types::error_chain(&error));
+        assert_eq!(refusal.map(|it| it.contains("`--planner 2`")), keeps.then_some(true), "{query}");
+    }
+}
+
+#[test]
+fn the_option_for_overflows_keeps_the_state() {
+    let directory = tempfile::tempdir().unwrap();
+    let job = |zone| job(directory.path(), &format!("SELECT SUM(y * 31) FROM cdc GROUP BY x * 31 @ {zone}"));
+    let savepoint = TestJob::start(&job("UTC")).unwrap().stop().unwrap();
+    TestJob::start_from(&savepoint, &job("UTC'; SET 'table.exec.integer-overflow' = 'wrap")).unwrap().stop().unwrap();
+}
+
+#[test]
 fn another_name_of_utc_is_the_same_time_zone() {
     let columns = "x INT, t TIMESTAMP_LTZ(3), WATERMARK FOR t AS t";
     let windows = "TABLE(TUMBLE(TABLE b, DESCRIPTOR(t), INTERVAL '1' DAY))";
@@ -131,6 +177,7 @@ fn another_name_of_utc_is_the_same_time_zone() {
         format!("{columns}: SELECT x FROM (SELECT x, {rank} AS r FROM {windows}) WHERE r <= 2"),
     ] {
         restore(&format!("{query} @ [Etc/UTC|GMT]"), false).expect(&query);
+        restore(&format!("{query} @ [Etc/UTC|default]"), false).expect(&query);
         assert_refused("Etc/GMT+1", &[&format!("{query} @ [Etc/GMT|Etc/GMT+1]")]);
     }
 }

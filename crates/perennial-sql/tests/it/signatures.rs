@@ -119,7 +119,7 @@ fn signature(state: &StateLayout) -> BTreeSet<&str> {
 fn without_planner_version(mut graph: JobGraph) -> JobGraph {
     for operator in graph.vertices.iter_mut().flat_map(|vertex| &mut vertex.operators) {
         let Some(mut definition) = operator.definition() else { continue };
-        definition.planner_version = None;
+        (definition.planner_version, definition.differs_from_planner_2, definition.refusal) = (None, false, None);
         let new = definition.to_state();
         operator.states.iter_mut().filter(|state| state.name == new.name).for_each(|state| state.clone_from(&new));
     }
@@ -128,13 +128,14 @@ fn without_planner_version(mut graph: JobGraph) -> JobGraph {
 
 fn current_lines() -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
-    let both_plans = |(name, script): (String, String)| {
-        let [first, second] =
-            [Some("--planner=1"), None].map(|planner| without_planner_version(plan(&name, &script, planner)));
+    let all_plans = |(name, script): (String, String)| {
+        let [first, second, third] = [Some("--planner=1"), Some("--planner=2"), None]
+            .map(|planner| without_planner_version(plan(&name, &script, planner)));
+        let third = (third != second).then(|| (format!("{name}, planner 3"), third));
         let second = (second != first).then(|| (format!("{name}, planner 2"), second));
-        [(name, first)].into_iter().chain(second)
+        [(name, first)].into_iter().chain(second).chain(third)
     };
-    for (name, graph) in jobs().into_iter().flat_map(both_plans) {
+    for (name, graph) in jobs().into_iter().flat_map(all_plans) {
         for operator in graph.vertices.iter().flat_map(|vertex| &vertex.operators) {
             for state in &operator.states {
                 let mut parts = vec![name.as_str(), &operator.uid, &state.name];

@@ -7,22 +7,28 @@ use serde::{Deserialize, Serialize};
 use crate::PlanRequest;
 
 /// A plan that a SQL job gets only with a job argument. It is displayed as that argument in backticks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum OlderPlan {
     /// The plan of the planner's first version.
     FirstPlanner,
+    /// The plan of the planner's second version.
+    SecondPlanner,
     /// A plan in which `TO_TIMESTAMP_LTZ` parses only milliseconds.
     TruncatedTimes,
+    /// The plan in the time zone of the state, for a script that sets none.
+    TimeZone(String),
 }
 
 impl OlderPlan {
     /// The flag and the value of the job argument that selects the plan.
-    fn argument(self) -> [&'static str; 2] {
+    fn argument(&self) -> [&str; 2] {
         match self {
             Self::FirstPlanner => ["--planner", "1"],
+            Self::SecondPlanner => ["--planner", "2"],
             Self::TruncatedTimes => ["--parsed-time-digits", "3"],
+            Self::TimeZone(zone) => ["--time-zone", zone],
         }
     }
 

@@ -9,7 +9,7 @@ use perennial_client::{PrepareError, Prepared, RoleError};
 use perennial_config::job_file::{Field, JobFile};
 use perennial_types::config::{Origin, options};
 use perennial_types::deployment::DeploymentSpec;
-use perennial_types::{Configuration, PlanRequest, local_path};
+use perennial_types::{Configuration, PlanRequest, WarningKind, local_path};
 
 use crate::command::jars::{self, Jars};
 use crate::command::sql;
@@ -34,7 +34,7 @@ pub(super) fn read(path: &Path, client: &Configuration) -> Result<JobFile, Failu
         }
         Failure::new(Exit::Usage, error).hint("nothing was changed; fix the file and run the command again")
     })?;
-    file.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    file.warnings.iter().for_each(|warning| WarningKind::NoEffect.warning(warning).print());
     apply_flags(&mut file, client)?;
     file.initial_savepoint = file.initial_savepoint.take().or(file.options.get(&options::STATE_RECOVERY_PATH));
     file.allow_non_restored_state |= file.options.get(&options::STATE_RECOVERY_IGNORE_UNCLAIMED);

@@ -8,7 +8,7 @@ use perennial_client::query::RetainedSnapshot;
 use perennial_client::{Client, DispatcherGateway, DisposeSavepointError};
 use perennial_rpc::dispatcher::request::{DropSlots, SendRequest};
 use perennial_types::deployment::{DeploymentStatus, Revision, RevisionOutcome};
-use perennial_types::{JobId, ReplicationSlot};
+use perennial_types::{JobId, ReplicationSlot, Warning, WarningKind};
 
 use super::{POLL, find};
 use crate::failure::{Exit, Failure};
@@ -32,14 +32,18 @@ pub(super) async fn run(
     if drops_slots && result.is_ok() {
         result = drop_slots(client, name, &mut slots).await;
     }
-    slots.iter().for_each(|slot| eprintln!("warning: {}", slot.drop_advice()));
+    slots.iter().for_each(|slot| WarningKind::NextStep.warning(slot.drop_advice()).print());
     result
 }
 
 /// Leaves in `slots` those that still exist.
 async fn drop_slots(client: &Client, name: &str, slots: &mut Vec<ReplicationSlot>) -> Result<(), Failure> {
     if slots.is_empty() {
-        eprintln!("warning: {name} owns no replication slot, so none was dropped; jobs built with 0.1.4 declare none");
+        WarningKind::NoEffect
+            .warning(format!(
+                "{name} owns no replication slot, so none was dropped; jobs built with 0.1.4 declare none"
+            ))
+            .print();
         return Ok(());
     }
     let failed = |cause: String| Failure::new(Exit::Failed, anyhow!("replication slots of {name} are left: {cause}"));
@@ -63,9 +67,11 @@ async fn keeping_state(
     let jobs = remove(client, name, timeout, slots).await?;
     // The deletion has succeeded, even if the list is unavailable.
     let listed = client.retained_snapshots().await;
-    let listed = listed.inspect_err(|error| eprintln!("warning: cannot list the retained checkpoints: {error}"));
+    let listed = listed.inspect_err(|error| {
+        WarningKind::Unavailable.warning(format!("cannot list the retained checkpoints: {error}")).print()
+    });
     let snapshots = listed.unwrap_or_default().snapshots;
-    uncommitted_output(&jobs, &snapshots).iter().for_each(|warning| eprintln!("warning: {warning}"));
+    uncommitted_output(&jobs, &snapshots).iter().for_each(Warning::print);
     let kept = checkpoints_of(&jobs, snapshots);
     kept.iter().try_for_each(|location| output::line(format_args!("Kept checkpoint {location}")))?;
     if !kept.is_empty() {
@@ -84,7 +90,7 @@ async fn with_state(
     let retained = client.retained_snapshots().await?;
     let mut problems = retained.problems;
     // The flag is about state. Output goes only when the user names its checkpoint.
-    problems.extend(uncommitted_output(&jobs, &retained.snapshots));
+    problems.extend(uncommitted_output(&jobs, &retained.snapshots).iter().map(|it| it.text().to_owned()));
     let committed = retained.snapshots.into_iter().filter(|it| it.uncommitted_sinks.is_empty()).collect();
     for location in checkpoints_of(&jobs, committed) {
         match client.dispose_savepoint(location.clone()).await {
@@ -142,19 +148,23 @@ fn left_slots(status: &DeploymentStatus, mut taken: Vec<ReplicationSlot>) -> Vec
 }
 
 /// A warning for each slot that a revision may have created before it failed.
-pub fn slots_of_failure(revision: &Revision) -> Vec<String> {
+pub fn slots_of_failure(revision: &Revision) -> Vec<Warning> {
     let has_failed = matches!(revision.outcome, RevisionOutcome::Failed | RevisionOutcome::RolledBack);
     let slots = revision.added_slots.iter().filter(|_| has_failed);
     slots
-        .map(|slot| format!("if the failed job has created it and could not drop it, {}", slot.drop_advice()))
+        .map(|slot| {
+            WarningKind::NextStep
+                .warning(format!("if the failed job has created it and could not drop it, {}", slot.drop_advice()))
+        })
         .collect()
 }
 
 /// A warning for each checkpoint of these jobs whose output may not be committed.
-pub fn uncommitted_output(jobs: &BTreeSet<JobId>, snapshots: &[RetainedSnapshot]) -> Vec<String> {
+pub fn uncommitted_output(jobs: &BTreeSet<JobId>, snapshots: &[RetainedSnapshot]) -> Vec<Warning> {
     let pending = snapshots.iter().filter(|it| jobs.contains(&it.job) && !it.uncommitted_sinks.is_empty());
     pending
         .map(|it| perennial_coordination::deployment::uncommitted_output(&it.uncommitted_sinks, &it.location))
+        .map(|text| WarningKind::NextStep.warning(text))
         .collect()
 }
 

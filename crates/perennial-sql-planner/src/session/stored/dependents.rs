@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_sql_expr::Field;
 use perennial_types::sql_catalog::{self as stored, Kind, Name};
+use perennial_types::{Warning, WarningKind};
 
 use super::Session;
 use crate::catalog::{Catalog, Saved, in_cluster, path_of};
@@ -120,7 +121,7 @@ fn check_running_reader(
     ))
 }
 
-fn warning(dependent: &stored::Entry, changed: &stored::Entry, old: &Columns, new: &Columns) -> Option<String> {
+fn warning(dependent: &stored::Entry, changed: &stored::Entry, old: &Columns, new: &Columns) -> Option<Warning> {
     let (name, input, kind) = (&dependent.name, &changed.name, dependent.kind.keyword().to_lowercase());
     let list = |columns: &[Field]| Vec::from_iter(columns.iter().map(|it| format!("{} {}", it.name, it.ty))).join(", ");
     let is_materialized = dependent.kind == Kind::MaterializedTable;
@@ -134,5 +135,8 @@ fn warning(dependent: &stored::Entry, changed: &stored::Entry, old: &Columns, ne
         _ => return None,
     };
     let outdated = "; its job keeps the old definition until you run CREATE OR ALTER MATERIALIZED TABLE for it";
-    Some(format!("the {kind} `{name}` {effect}{}", if is_materialized { outdated } else { "" }))
+    Some(
+        WarningKind::NextStep
+            .warning(format!("the {kind} `{name}` {effect}{}", if is_materialized { outdated } else { "" })),
+    )
 }

@@ -6,12 +6,13 @@ use perennial_types::config::ConfigValue;
 use perennial_types::config::options::{CHECKPOINTING_INTERVAL, PIPELINE_NAME, STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT};
 use perennial_types::deployment::is_valid_name;
 use perennial_types::sql_catalog::{self as stored, Kind};
+use perennial_types::{Warning, WarningKind};
 
 use super::dependents::Index;
 use super::{Action, Session, Subject, slots, split};
 use crate::parse::statement::Target;
 use crate::parse::stored::Materialized;
-use crate::session::options::RUNTIME_MODE;
+use crate::session::options::{RUNTIME_MODE, TIME_ZONE};
 use crate::table::{Connectors, KAFKA_TRANSACTION_TIMEOUT, Table, TableOption};
 use crate::{Job, SqlError};
 
@@ -59,6 +60,8 @@ impl Session {
         let options = &mut self.options.0;
         // The table follows its inputs, even if the session's queries run in batch mode.
         options.remove(RUNTIME_MODE);
+        let stored_zone = subject.existing.as_ref().and_then(|existing| existing.options.get(TIME_ZONE));
+        options.entry(TIME_ZONE.to_owned()).or_insert_with(|| stored_zone.map_or("UTC", String::as_str).to_owned());
         options.extend(table.freshness.map(|seconds| (CHECKPOINTING_INTERVAL.key.to_owned(), format!("{seconds} s"))));
         options.entry(PIPELINE_NAME.key.to_owned()).or_insert_with(|| deployment.clone());
         let declared = Table {
@@ -71,7 +74,10 @@ impl Session {
         table.declaration.options.extend(self.implied_options(subject, &declared, is_rebuild)?);
         let generation = self.select_generation(subject, &declared, &mut table, connectors)?;
         let target = Target { name: path.to_name(), is_temporary: false, is_conditional: false, replaces: false };
-        let mut job = self.create_and_insert(&target, table.declaration, table.query, &table.text, connectors)?;
+        let may_have_state = std::mem::replace(&mut self.may_have_state, subject.existing.is_some() && !is_rebuild);
+        let job = self.create_and_insert(&target, table.declaration, table.query, &table.text, connectors);
+        self.may_have_state = may_have_state;
+        let mut job = job?;
         let mut entry = self.entry(subject, &statement)?;
         entry.generation = generation;
         job.plan.settings.generation = generation;
@@ -143,7 +149,7 @@ fn has_guarantee(table: &Table) -> bool {
 }
 
 /// What remains of a materialized table that is dropped.
-pub(super) fn leftovers(subject: &Subject) -> Vec<String> {
+pub(super) fn leftovers(subject: &Subject) -> Vec<Warning> {
     let Some(entry) = subject.existing.as_ref().filter(|entry| entry.kind == Kind::MaterializedTable) else {
         return Vec::new();
     };
@@ -157,5 +163,5 @@ pub(super) fn leftovers(subject: &Subject) -> Vec<String> {
              pg_drop_replication_slot('{slot}')"
         )
     });
-    rows.into_iter().chain(slots).collect()
+    rows.into_iter().chain(slots).map(|text| WarningKind::NextStep.warning(text)).collect()
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use perennial_types::WarningKind;
 use perennial_types::sql_catalog::{self as stored, Kind, Name};
 
 use super::dependents::Index;
@@ -98,13 +99,15 @@ impl Session {
         let new = self.catalog.table(&subject.path).and_then(|table| table.output());
         match (old, new) {
             (Some(old), Some(new)) if old != new => {
-                self.warnings.push(format!(
+                self.warnings.push(WarningKind::NextStep.warning(format!(
                     "`{name}` is now written to {new}. Its old rows stay in {old}; move readers outside the catalog, \
                      and then delete those rows"
-                ));
-                self.warn_of_aliases(&old);
+                )));
+                self.check_aliases(subject, &old, rebuild)?;
             }
-            (None, Some(new)) => self.warnings.push(format!("`{name}` is written to {new}")),
+            (None, Some(new)) => {
+                self.warnings.push(WarningKind::NextStep.warning(format!("`{name}` is written to {new}")))
+            }
             _ => {}
         }
         Ok((entry, job))
@@ -188,25 +191,31 @@ impl Session {
                 let (name, input) = (&reader.name, &entry.name);
                 let problem = format!("the materialized table `{name}` would keep the old rows of `{input}`");
                 refuse_unless_forced(subject, is_forced, problem, "add CASCADE")?;
-                self.warnings.push(format!(
+                self.warnings.push(WarningKind::NextStep.warning(format!(
                     "`{name}` reads `{input}`; rebuild it next, with ALTER MATERIALIZED TABLE {name} REBUILD CASCADE"
-                ));
+                )));
             }
         }
         Ok(())
     }
 
-    /// Names the tables that are declared over an output which is no longer written, and their readers.
-    fn warn_of_aliases(&mut self, output: &str) {
-        let Some(catalog) = &self.catalog.stored else { return };
+    /// Names the tables that are declared over an output which is no longer written. Refuses to cut off the jobs that read those.
+    fn check_aliases(&mut self, subject: &Subject, output: &str, rebuild: Rebuild) -> Result<(), SqlError> {
+        let Some(catalog) = &self.catalog.stored else { return Ok(()) };
         for alias in catalog.entries.iter().filter(|entry| entry.kind == Kind::Table) {
-            if path_of(&alias.name).and_then(|path| self.catalog.table(&path)?.output()).as_deref() == Some(output) {
-                for stale in [alias].into_iter().chain(readers(catalog, &alias.name)) {
-                    self.warnings
-                        .push(format!("`{}` still reads {output}, and gets no new rows from there", stale.name));
+            if path_of(&alias.name).and_then(|path| self.catalog.table(&path)?.output()).as_deref() != Some(output) {
+                continue;
+            }
+            for stale in [alias].into_iter().chain(readers(catalog, &alias.name)) {
+                let problem = format!("`{}` still reads {output}, and gets no new rows from there", stale.name);
+                if stale.kind == Kind::MaterializedTable {
+                    let remedy = format!("let it read `{}` instead of `{}`", subject.name, alias.name);
+                    refuse_unless_forced(subject, rebuild.is_forced, format!("after the rebuild, {problem}"), &remedy)?;
                 }
+                self.warnings.push(WarningKind::NextStep.warning(problem));
             }
         }
+        Ok(())
     }
 }
 

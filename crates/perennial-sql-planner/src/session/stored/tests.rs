@@ -1,5 +1,7 @@
 mod rebuild;
 
+use perennial_types::Warning;
+
 use super::*;
 use crate::session::tests::AnyConnector;
 use crate::table::Changes;
@@ -80,6 +82,7 @@ fn another_session_uses_and_changes_the_stored_objects() {
         ("CREATE TEMPORARY TABLE t LIKE orders; ALTER CONNECTION shop SET ('password' = 'new'); TABLE t", "'new'"),
         ("ALTER CONNECTION shop RESET ('url', 'password')", "at least one option"),
         (alter, "Asia/Taipei"),
+        ("CREATE OR ALTER MATERIALIZED TABLE revenue AS SELECT customer, 1 AS n FROM orders", "Asia/Taipei"),
         (&format!("{alter}; DROP VIEW big; DESCRIBE revenue"), "customer,n"),
         ("ALTER MATERIALIZED TABLE revenue AS SELECT * FROM revenue", "there is no table or view `revenue`"),
         ("CREATE OR ALTER TABLE orders (customer INT, total INT, more INT); DESCRIBE big", "customer,total,more"),
@@ -183,7 +186,7 @@ fn only_its_materialized_table_advances_a_replication_slot() {
         let table = "CREATE TABLE changes (n INT) WITH ('hostname' = 'db', 'slot.name' = 'a')";
         let shown = run(&mut Session::new(), &mut shop(), &format!("USE CATALOG cluster; {table}; {first}; {script}"));
         assert!(
-            shown.starts_with(if is_refused { "the materialized table `a` reads" } else { "SET" }),
+            shown.starts_with(if is_refused { "the materialized table `a` reads" } else { "CREATE CATALOG" }),
             "{script}: {shown}"
         );
     }
@@ -230,7 +233,7 @@ fn warnings(script: &str) -> (String, stored::Catalog) {
             _ => {}
         }
     }
-    (session.warnings().join("\n"), catalog)
+    (Vec::from_iter(session.warnings().iter().map(Warning::text)).join("\n"), catalog)
 }
 
 fn in_topic(name: &str, topic: &str, query: &str) -> String {

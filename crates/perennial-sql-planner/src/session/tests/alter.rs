@@ -73,7 +73,7 @@ fn views_follow_their_table_and_are_named_if_they_become_invalid() {
     let mut session = Session::of(&format!("{TABLES}{views}"));
     session.run("q.sql", "ALTER TABLE default_database.sink RENAME n TO m").unwrap();
     let [first, second] = session.warnings() else { panic!("{:?}", session.warnings()) };
-    assert!(first.contains("the view `v` is not valid") && second.contains("the view `w` is not valid"));
+    assert!(first.text().contains("the view `v` is not valid") && second.text().contains("the view `w` is not valid"));
     let Err(error) = session.run("q.sql", "TABLE w") else { panic!("the view is valid") };
     assert!(error.message.contains("no longer valid"), "{error}");
 

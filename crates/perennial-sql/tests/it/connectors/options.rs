@@ -6,6 +6,7 @@ use perennial::{Args, StreamExecutionEnvironment};
 use perennial_sql::{execute, interval_warnings, warnings};
 use perennial_sql_planner::physical::Operator;
 use perennial_sql_planner::{Action, Job, Session};
+use perennial_types::{Warning, WarningKind};
 
 use super::assert_fails;
 
@@ -144,7 +145,7 @@ fn a_stored_table_with_a_misspelled_property_gives_a_job_and_a_warning() {
     session.load_catalog(Default::default()).unwrap();
     let statements = session.load("test.sql", "EXPLAIN INSERT INTO t SELECT n FROM s").unwrap();
     let Action::Explain(job) = execute(&mut session, &statements[0]).unwrap() else { panic!("no plan") };
-    let warnings = warnings(&job.plan).join("\n");
+    let warnings = Vec::from_iter(warnings(&job.plan).iter().map(Warning::text)).join("\n");
     assert!(warnings.contains("did you mean `group.id`?") && warnings.contains("`write.upsert.enable`"), "{warnings}");
     let args = Args::new(vec!["--script".into(), job.script]);
     perennial_sql::job::build(&StreamExecutionEnvironment::local(), &args).unwrap();
@@ -161,10 +162,9 @@ fn what_can_go_wrong_later_gets_a_warning() {
             "SELECT n FROM t /*+ OPTIONS('properties.sasl.mechanisms' = 'PLAIN') */",
             "`sasl.mechanisms` of `t` is unknown",
         ),
-        ("SELECT SUM(n) FROM t /*+ OPTIONS('format' = 'debezium-json') */", "cdc-events-duplicate"),
     ] {
         let warnings = warnings(&explained(&format!("{tables} EXPLAIN {statement}")).plan);
-        assert!(matches!(&warnings[..], [only] if only.contains(expected)), "{statement}: {warnings:?}");
+        assert!(matches!(&warnings[..], [only] if only.text().contains(expected)), "{statement}: {warnings:?}");
     }
 }
 
@@ -242,7 +242,7 @@ fn options_of_flinks_search_connectors_are_accepted() {
     ];
     for (options, expected) in table {
         let warnings = warnings(&explained(&script("s", options)).plan);
-        let fits = |(warning, part): (&String, &&str)| warning.contains(part);
+        let fits = |(warning, part): (&Warning, &&str)| warning.text().contains(part);
         assert!(
             warnings.len() == expected.len() && warnings.iter().zip(*expected).all(fits),
             "{options}: {warnings:?}"
@@ -272,7 +272,11 @@ fn a_debezium_option_gets_a_warning_if_its_value_changes_nothing() {
             )
         };
         let warnings = warnings(&explained(&script(harmless)).plan);
-        assert_eq!(warnings, [format!("the option `debezium.{key}` of `t` has no effect, and can be removed")]);
+        assert_eq!(
+            warnings,
+            [WarningKind::NoEffect
+                .warning(format!("the option `debezium.{key}` of `t` has no effect, and can be removed"))]
+        );
         if let Some((value, hint)) = refused {
             assert_fails(&script(value), hint);
         }
@@ -319,7 +323,7 @@ fn the_warning_about_idle_file_readers_applies_only_to_parallel_sources() {
     let table = format!("(ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH ({FILES}, 'source.monitor-interval' = '1 s')");
     let warnings = explained(&format!("CREATE TABLE t {table}; EXPLAIN {READ}")).plan.warnings();
     assert!(
-        matches!(&warnings[..], [only] if perennial_types::frozen_text::is_parallelism_warning(only)),
+        matches!(&warnings[..], [only] if perennial_types::frozen_text::is_parallelism_warning(only.text())),
         "{warnings:?}"
     );
 }

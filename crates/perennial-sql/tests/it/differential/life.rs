@@ -168,9 +168,10 @@ impl<'a> Life<'a> {
         for name in NAMES {
             let key = if name == "keyed" { " PRIMARY KEY NOT ENFORCED" } else { "" };
             let format = if name == "appended" { "json" } else { "debezium-json" };
+            let exact = if name == "unkeyed" { super::tables::EXACT } else { "" };
             script += &format!(
                 "CREATE TABLE all_{name} (id INT{key}, a INT, b INT, s STRING)
-                WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = '{format}', 'source.monitor-interval' = '10 ms');
+                WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = '{format}', 'source.monitor-interval' = '10 ms'{exact});
                 CREATE VIEW {name} AS SELECT * FROM all_{name} WHERE id < {FIRST_MARKER};",
                 self.dir.join(name).display()
             );

@@ -10,9 +10,6 @@ use super::tables::NAMES;
 /// PostgreSQL's average of integers has a fraction. To Perennial this is a comment.
 const TRUNCATE: &str = "/* TRUNC */";
 
-/// An aggregate of no rows has no result in a stream, so an uncorrelated `(SELECT COUNT(*) …)` is null and not 0.
-const UNLESS_EMPTY: &str = " /* unless empty */";
-
 /// The text before and after an argument. The result is a whole number, so both engines compute it without rounding.
 const PERCENTILE: &str = "PERCENTILE(4 * ";
 const PERCENTAGE: &str = ", 0.25";
@@ -21,13 +18,13 @@ const PERCENTAGE: &str = ", 0.25";
 const TABLES_MAX: usize = 5;
 
 pub(super) fn for_postgres(query: &str) -> String {
-    let query = query.replace(TRUNCATE, "TRUNC").replace(UNLESS_EMPTY, " HAVING COUNT(*) > 0");
+    let query = query.replace(TRUNCATE, "TRUNC");
     query.replace(PERCENTILE, "percentile_cont(0.25) WITHIN GROUP (ORDER BY 4 * ").replace(PERCENTAGE, "")
 }
 
 /// In batch mode an aggregate of no rows has a result, as in PostgreSQL.
 pub(super) fn with_empty_groups(query: &str) -> String {
-    query.replace(UNLESS_EMPTY, "").replace(" HAVING COUNT(*) > 0", "")
+    query.replace(" HAVING COUNT(*) > 0", "")
 }
 
 pub(super) struct Generator {
@@ -268,13 +265,12 @@ impl Generator {
         let correlated = format!(" WHERE {}{}", self.correlation(), self.maybe("AND", &["x", "y"]));
         let any = if self.one_in(3) { correlated.clone() } else { self.filter(&["y"]) };
         let is_independent = self.one_in(3);
-        let unless_empty = if is_independent { UNLESS_EMPTY } else { "" };
         let by_key = if is_independent { self.filter(&["y"]) } else { format!(" WHERE {}", self.equality()) };
         let value = self.number(&["x"]);
         let column = self.column(&["y"]);
         let test = match self.rng.u32(..8) {
             0 | 1 => format!("{not}EXISTS (SELECT 1 FROM {y}{correlated})"),
-            2 => format!("{value} <= (SELECT {} FROM {y}{by_key}{unless_empty})", self.call("y")),
+            2 => format!("{value} <= (SELECT {} FROM {y}{by_key})", self.call("y")),
             3 => format!("({value} {not}IN (SELECT {column} FROM {y}{by_key}) OR {})", self.condition(&["x"])),
             5 if self.one_in(2) => {
                 let sign = self.pick(&["<", "<=", ">", ">="]);

@@ -10,6 +10,9 @@ use super::pattern::{self, Pattern};
 /// A changelog with a primary key, one with duplicates, and an insert-only table.
 pub(super) const NAMES: [&str; 3] = ["keyed", "unkeyed", "appended"];
 
+/// The option without which no state may count a changelog that has no primary key.
+pub(super) const EXACT: &str = ", 'scan.cdc-events-duplicate' = 'false'";
+
 /// The statements that create the tables in each engine.
 #[derive(Default)]
 pub(super) struct Definitions {
@@ -26,9 +29,10 @@ pub(super) fn write(rng: &mut Rng, dir: &Path) -> Definitions {
         let path = dir.join(format!("{name}.json"));
         std::fs::write(&path, lines.iter().map(|line| line.to_string() + "\n").collect::<String>()).unwrap();
         let key = if name == "keyed" { " PRIMARY KEY NOT ENFORCED" } else { "" };
+        let exact = if name == "unkeyed" { EXACT } else { "" };
         definitions.perennial += &format!(
             "CREATE TABLE {name} (id INT{key}, a INT, b INT, s STRING) \
-             WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = '{format}');\n",
+             WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = '{format}'{exact});\n",
             path.display()
         );
         definitions.postgres += &view(name, rows);

@@ -120,6 +120,9 @@ SELECT first_id AS a, last_id AS b, k AS c FROM orders MATCH_RECOGNIZE (
     AFTER MATCH SKIP PAST LAST ROW PATTERN (s u* e) DEFINE u AS u.v > s.v, e AS e.v < s.v
 );
 
+-- a count in a subquery
+SELECT id AS a, k AS b, (SELECT COUNT(*) FROM accounts WHERE MOD(v, 7) = 0) AS c FROM orders WHERE MOD(id, 10) = 0;
+
 -- a sort in batch mode
 SELECT id AS a, k AS b, v AS c FROM orders ORDER BY v OFFSET 3 ROWS;
 

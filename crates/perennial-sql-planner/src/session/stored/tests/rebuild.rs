@@ -25,7 +25,8 @@ fn planned(script: &str) -> String {
             _ => Vec::new(),
         };
         let names = Vec::from_iter(entries.iter().map(|entry| entry.name.to_string())).join(" ");
-        shown = format!("[{names}] {scripts} {}", session.warnings().join("\n"));
+        shown =
+            format!("[{names}] {scripts} {}", Vec::from_iter(session.warnings().iter().map(Warning::text)).join("\n"));
         for entry in entries {
             catalog.set(&entry.name.clone(), Some(*entry));
         }
@@ -67,6 +68,10 @@ fn a_rebuild_gets_an_unused_output_and_names_what_it_leaves_behind() {
         (format!("{REBUILD} CASCADE; {}", into("z", "")), "'z-generation-1'"),
         (format!("{REBUILD} CASCADE; SHOW CREATE MATERIALIZED TABLE z"), "-- rebuilt in the topic z-generation-1"),
         (format!("CREATE TABLE same LIKE z; {REBUILD} CASCADE"), "`same` still reads the topic z"),
+        (
+            format!("CREATE TABLE same LIKE z; {}; {REBUILD} CASCADE", in_topic("c", "c", "SELECT total FROM same")),
+            "let it read `z` instead of `same`, or accept this with REBUILD FORCE",
+        ),
         (into("other", "REBUILD CASCADE"), "'other-generation-1'"),
         (
             format!("{}; {}", with("other", postgres, ""), with("t", postgres, "REBUILD FORCE")),
