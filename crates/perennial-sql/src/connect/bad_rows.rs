@@ -60,7 +60,9 @@ pub(super) fn of_source(
         old: None,
         read: 0,
     };
-    context.rejecting(rows.transform(OperatorSetup::new("BadRows").stateless(), check).require_chaining())
+    // The watermarks of splits are stored under a uid that is generated from the operator before them, otherwise a `Map`.
+    let checked = rows.transform(OperatorSetup::new("Map").stateless(), check);
+    context.rejecting(checked.name("BadRows").require_chaining())
 }
 
 /// Whether each consumer of the step builds new rows, and so drops the values after the columns.
@@ -94,6 +96,7 @@ impl SourceCheck {
             mark::take(row, self.width, &self.rejector).emit(out);
             return Ok(true);
         }
+        let time = self.time.as_ref().map_or(Ok(()), |time| time.compute(row));
         // It may have only its key, and a key without a row does no harm.
         if row.kind.is_retraction() && self.mode != Mode::Pairs {
             return Ok(false);
@@ -102,7 +105,7 @@ impl SourceCheck {
             self.rejector.reject(row, format_args!("column `{name}`: it is NOT NULL, but the value is null"), out)?;
             return Ok(true);
         }
-        let Some(Err(error)) = self.time.as_ref().map(|time| time.compute(row)) else { return Ok(false) };
+        let Err(error) = time else { return Ok(false) };
         self.rejector.at(Stage::EventTime).reject(row, error, out)?;
         Ok(true)
     }

@@ -164,6 +164,7 @@ impl ProgramErrors {
         };
         let output = |(expr, column): (&Expr, &Field)| match &expr.kind {
             ExprKind::Call(perennial_sql_expr::overflow::CHECK_FUNCTION, _) => format!("column `{}`", column.name),
+            _ if column.name == expr.display(input) => format!("expression ({})", shown(expr)),
             _ => format!("column `{}` ({})", column.name, shown(expr)),
         };
         Self {

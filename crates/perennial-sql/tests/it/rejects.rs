@@ -401,3 +401,16 @@ fn chaos_counts_the_input_without_writing_the_table_and_copies_it() {
     assert!(tables.rejects("stage").is_empty());
     assert_eq!(script.stored_tables(true), [("results".to_owned(), None), ("rejects".to_owned(), None)]);
 }
+
+#[test]
+fn the_watermarks_of_a_source_keep_their_uid() {
+    let tables = Tables::new();
+    let ddl = tables.source("t", "n INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts", "csv", "");
+    let [off, on] = ["", ON].map(|option| {
+        let script = tables.script(&format!("{option} {ddl}"), "SELECT n, ts FROM t");
+        let mut operators =
+            crate::signatures::plan("job", &script, None).vertices.into_iter().flat_map(|vertex| vertex.operators);
+        operators.find(|operator| operator.name == "Watermarks").unwrap().uid
+    });
+    assert_eq!(off, on);
+}
