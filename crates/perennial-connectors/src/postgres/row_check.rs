@@ -120,6 +120,8 @@ fn limits(ty: &str, labels: &[String]) -> Vec<Limit> {
         "real" | "double precision" => vec![Limit::Number],
         "character" | "character varying" => count(length).map(Limit::Chars).into_iter().chain([no_nul]).collect(),
         "uuid" => vec![Limit::Uuid],
+        // It keeps a NUL as an escape, unlike `jsonb`.
+        "json" => Vec::new(),
         _ if !labels.is_empty() => vec![Limit::Labels(labels.to_vec())],
         _ => vec![no_nul],
     }
