@@ -116,7 +116,9 @@ impl Load {
     fn click(&mut self, flaw: Option<Flaw>) -> Result<()> {
         let id = self.clicks;
         self.clicks += 1;
-        let (ms, divisor) = (START_MS + id * 10, self.random.u64(1..5));
+        // The window gets only the quotient and the time, so the quotient has to identify a row without a time.
+        let divisor = if flaw == Some(Flaw::EventTime) { 1 } else { self.random.u64(1..5) };
+        let ms = START_MS + id * 10;
         let mut click = json!({"id": id, "divisor": divisor, "label": "ok", "ms": ms});
         if let Some(flaw) = flaw {
             let (field, value, stage) = match flaw {
