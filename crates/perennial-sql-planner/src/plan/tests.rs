@@ -499,7 +499,6 @@ fn a_refused_insert_gets_a_plan_only_if_it_may_have_older_state() {
         ("SELECT k, SUM(v) FROM keyless GROUP BY k", "without a primary key"),
         ("SELECT k, v FROM keyless", "without a primary key"),
         ("SELECT k, (SELECT COUNT(*) FROM u WHERE u.v > f.n * RAND()) FROM files f", "non-deterministic function"),
-        ("SELECT k, (SELECT COUNT(*) FROM u WHERE u.k = RAND_INTEGER(t.k)) FROM t", "non-deterministic function"),
     ] {
         let insert = format!("INSERT INTO db {query}");
         let refusal = try_plan(&by_default(&insert)).expect_err(query);

@@ -115,8 +115,9 @@ fn signature(state: &StateLayout) -> BTreeSet<&str> {
     names
 }
 
-/// The version alone makes no other plan.
+/// The version alone makes no other plan, and neither does the time at which a batch query is planned.
 fn without_planner_version(mut graph: JobGraph) -> JobGraph {
+    graph.config.remove(perennial_types::config::options::PIPELINE_SQL_QUERY_TIME.key);
     for operator in graph.vertices.iter_mut().flat_map(|vertex| &mut vertex.operators) {
         let Some(mut definition) = operator.definition() else { continue };
         (definition.planner_version, definition.differs_from_planner_2, definition.refusal) = (None, false, None);

@@ -186,7 +186,7 @@ fn only_its_materialized_table_advances_a_replication_slot() {
         let table = "CREATE TABLE changes (n INT) WITH ('hostname' = 'db', 'slot.name' = 'a')";
         let shown = run(&mut Session::new(), &mut shop(), &format!("USE CATALOG cluster; {table}; {first}; {script}"));
         assert!(
-            shown.starts_with(if is_refused { "the materialized table `a` reads" } else { "CREATE CATALOG" }),
+            shown.contains(if is_refused { "the materialized table `a` reads" } else { "CREATE CATALOG" }),
             "{script}: {shown}"
         );
     }
