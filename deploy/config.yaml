@@ -433,6 +433,11 @@
 # Takes a string.
 # pipeline.sql.connections: ~
 
+# The current time of a SQL job in batch mode, in milliseconds since 1970. Unless it is given, the job sets it when it
+# is planned.
+# Takes a whole number.
+# pipeline.sql.query-time: ~
+
 # Statements of a SQL job without their passwords, for the web UI. The job sets this option itself.
 # Takes a string.
 # pipeline.sql.script: ~

@@ -33,7 +33,7 @@ fn a_script_runs_without_a_cluster_up_to_its_first_error() -> Result<()> {
     let mut command = sql(directory.path());
     let output =
         command.env("TZ", "Asia/Taipei").args(["-i", "init.sql"]).stdin(File::open(path("query.sql"))?).output()?;
-    ensure!(output.stdout == b"{\"op\":\"+I\",\"s\":\"1970-01-01 08:00:07\"}\n", "{output:?}");
+    ensure!(output.stdout == b"{\"op\":\"+I\",\"s\":\"1970-01-01 00:00:07\"}\n", "{output:?}");
     ensure!(output.status.code() == Some(1) && str::from_utf8(&output.stderr)?.contains("<stdin>:3:8"), "{output:?}");
     Ok(())
 }

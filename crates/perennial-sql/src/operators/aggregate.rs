@@ -11,6 +11,7 @@ mod layout;
 pub(super) mod model;
 mod multisets;
 mod numeric;
+pub(crate) mod overflow;
 mod percentile;
 #[cfg(test)]
 mod tests;

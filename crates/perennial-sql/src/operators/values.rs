@@ -7,7 +7,7 @@ use super::Context;
 
 /// The expressions are evaluated when the job runs, so that `NOW()` and errors behave as in any other query.
 pub(crate) fn build(env: &StreamExecutionEnvironment, rows: &[Vec<Expr>], context: &Context<'_>) -> DataStream<Row> {
-    let compile = |row: &Vec<Expr>| row.iter().map(|expr| Evaluator::new(expr, &context.settings.zone)).collect();
+    let compile = |row: &Vec<Expr>| row.iter().map(|expr| Evaluator::new(expr, context.settings)).collect();
     let rows: Vec<Vec<Evaluator>> = rows.iter().map(compile).collect();
     let indexes = env.from_collection(0..rows.len() as u64).name(&context.name).uid(&context.step.uid);
     context.definition.into_iter().for_each(|definition| _ = indexes.defined_as(definition));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::guards::renamed;
-use super::time_zone::normalized_key;
+use super::time_zone::{normalized_key, of_windows};
 use super::{Code, Conversion, Layout, Mismatch, Shape, TypeLayout, Types};
 use crate::{DecodeError, Key, OperatorId, OperatorInfo, Record};
 
@@ -71,6 +71,13 @@ pub struct WrittenState<'a> {
     pub types: (&'a str, &'a str),
     /// Its key, if it had one, and its value. None of a state that was written before they were kept.
     pub layout: Option<(Option<&'a Layout>, &'a Layout)>,
+}
+
+impl WrittenState<'_> {
+    /// The time zone of its SQL windows. All names of UTC are given as `UTC`.
+    pub fn time_zone(&self) -> Option<String> {
+        of_windows(self.layout?.0?)
+    }
 }
 
 /// Why an operator cannot read a state. No restart helps.

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 use perennial::testing::Harness;
-use perennial_sql_expr::{DataType, Row, Value};
+use perennial_sql_expr::{DataType, Row, Value, overflow};
 use perennial_sql_planner::calls::{AggregateCall, AggregateFunction};
 use perennial_test_seeds::seeds;
 
@@ -105,7 +105,7 @@ fn a_retraction_undoes_an_overflow() {
     let row = Row::insert(vec![Value::Decimal(largest)]);
     let mut table = Table::new();
     (0..4).for_each(|_| apply(&mut table, query.send(row.clone())));
-    assert_eq!(table, [[Value::Null]]);
+    assert_eq!(table, [[overflow::marker("399999999999999999999999999999999999996")]]);
     (0..3).for_each(|_| apply(&mut table, query.send(retraction(row.clone()))));
     assert_eq!(table, [row.values]);
 }
