@@ -452,6 +452,11 @@
 # Takes `true` or `false`.
 # pipeline.watermark-alignment.allow-unaligned-source-splits: false
 
+# How far a timestamp may be ahead of the clock and still advance the watermark. Later records are processed, and
+# counted in `numFutureTimestamps`. With 0, there is no limit.
+# Takes a duration such as `100 ms`, `10 s`, `5 min`.
+# pipeline.watermark.max-future-skew: 1 d
+
 # Directory for the files that a process keeps. By default, a directory below `io.tmp.dirs`, except for
 # `jobmanager.data-dir`.
 # Takes a string.

@@ -6,6 +6,7 @@ use perennial_types::Key;
 
 use crate::TaskClock;
 use crate::timers::{Timer, Timers};
+use crate::windows::progress::Progress;
 
 /// The key at hand, how far time is, and the timers of the key. Flink's `Context` and `OnTimerContext`.
 pub struct KeyContext<'a, K> {
@@ -14,6 +15,7 @@ pub struct KeyContext<'a, K> {
     pub(super) watermark: i64,
     pub(super) clock: &'a TaskClock,
     pub(super) timers: &'a mut Timers<K>,
+    pub(super) progress: &'a mut Progress,
     pub(super) late_records: &'a mut usize,
 }
 
@@ -37,6 +39,13 @@ impl<K: Key> KeyContext<'_, K> {
     /// Adds one to the operator's `numLateRecordsDropped`. The log gets a warning at the first, and at each tenfold total.
     pub fn count_late_record(&mut self) {
         *self.late_records += 1;
+    }
+
+    /// For a timer that also emits or removes what is due after its own time, up to the watermark. A restore that corrects the watermark
+    /// does not lower it below `timestamp`.
+    #[inline]
+    pub fn note_fired(&mut self, timestamp: i64) {
+        self.progress.note_fired(timestamp);
     }
 
     /// What the clock of the machine says, in ms since 1970.

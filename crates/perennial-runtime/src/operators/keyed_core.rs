@@ -75,7 +75,7 @@ impl<K: Key, U> CallScope<K, U> {
         }
         let mut state = KeyState::new(value);
         let watermark = restored.of_key(key, *watermark);
-        let mut context = KeyContext { key, timestamp, watermark, clock, timers, late_records };
+        let mut context = KeyContext { key, timestamp, watermark, clock, timers, progress: restored, late_records };
         outputs.call(|out| function(&mut context, &mut state, out))?;
         let has_state = !state.is_absent(is_made || is_expired);
         let is_written = state.is_written();

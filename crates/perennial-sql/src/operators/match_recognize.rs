@@ -83,6 +83,7 @@ impl MatchFunction {
             if next.is_none_or(|next| next > now) {
                 break next;
             }
+            next.into_iter().for_each(|time| call.key.note_fired(time));
             if next == deadline {
                 self.matcher.expire(progress);
             } else if let Some((_, (time, row))) = pending.pop_first() {
@@ -127,8 +128,7 @@ impl RowFunction<Partition> for MatchFunction {
             return self.run(now, state, call);
         };
         let time = event_time(&row.values, column);
-        // A corrected watermark can be behind the rows that the matcher has.
-        if time <= call.key.current_watermark() || !state.progress.is_empty() && time < state.progress.time() {
+        if time <= call.key.current_watermark() {
             return call.reject_late(&row);
         }
         self.buffer(&row, time, state);

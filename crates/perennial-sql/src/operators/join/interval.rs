@@ -103,7 +103,10 @@ impl RowFunction<JoinState> for IntervalJoin {
         for side in [Side::Left, Side::Right] {
             let entries = state.side(side);
             for _ in 0..ROWS_PER_CALL {
-                let Some((_, entry)) = entries.pop_first_if(|(time, _)| self.expiry(side, *time) <= now) else { break };
+                let Some(((time, _), entry)) = entries.pop_first_if(|(time, _)| self.expiry(side, *time) <= now) else {
+                    break;
+                };
+                call.key.note_fired(self.expiry(side, time));
                 if self.matcher.appears_alone(side, entry.matches) {
                     self.matcher.emit_alone(side, entry.row.row()?, 0, call.out);
                 }

@@ -23,6 +23,8 @@ pub(super) struct TemporalJoin {
     pub(super) right: usize,
     /// The number of columns of the versioned table.
     pub(super) right_width: usize,
+    /// A version whose time is null is a bad row.
+    pub(super) requires_version_time: bool,
     pub(super) ttl_ms: Option<i64>,
     /// The left side is a changelog, so the output is the input of [`results`](crate::operators::sorted::results).
     pub(super) stores_results: bool,
@@ -37,6 +39,12 @@ impl RowFunction<JoinState> for TemporalJoin {
         state: &mut KeyState<'_, JoinState>,
         mut call: Call<'_, '_>,
     ) -> Result<(), UserError> {
+        let is_version = call.side == Side::Right && !row.kind.is_retraction();
+        if is_version && self.requires_version_time && row.get(self.right).is_null() {
+            call.reject(Stage::EventTime, &row, TimeError::Null)?;
+            // A bad version ends the previous one.
+            row.kind = RowKind::Delete;
+        }
         if !self.matcher.can_match(call.side, &row) {
             if call.side == Side::Left {
                 self.emit(row, None, call.out);
@@ -49,7 +57,7 @@ impl RowFunction<JoinState> for TemporalJoin {
             Side::Right if row.kind == RowKind::UpdateBefore => return Ok(()),
             Side::Right => {
                 let watermark = deletions::take_watermark(&mut row, self.right_width);
-                let Some(time) = self.time_of_change(&row, &state.right, &mut call)? else { return Ok(()) };
+                let Some(time) = self.time_of_change(&row, &state.right)? else { return Ok(()) };
                 self.withdraw_postponement(time, state)?;
                 let has_old_time = state.right.last().is_some_and(|((latest, _), _)| *latest == time);
                 let is_postponed = has_old_time && row.get(self.right).as_millis().is_some() && watermark > time;
@@ -78,8 +86,10 @@ impl RowFunction<JoinState> for TemporalJoin {
         let watermark = call.key.current_watermark();
         for _ in 0..ROWS_PER_CALL {
             if let Some(((time, _), entry)) = state.left.pop_first_if(|(time, _)| *time <= watermark) {
+                call.key.note_fired(time);
                 self.join(entry.row.row()?, time, &state.right, &mut call)?;
-            } else if superseded_at(&state.right).is_some_and(|time| time <= watermark) {
+            } else if let Some(time) = superseded_at(&state.right).filter(|time| *time <= watermark) {
+                call.key.note_fired(time);
                 state.right.pop_first();
             } else {
                 break;
@@ -107,19 +117,14 @@ impl RowFunction<JoinState> for TemporalJoin {
 impl TemporalJoin {
     /// When a change of the versioned table takes effect; none if it deletes nothing. A deletion may have only the key. Any time for it
     /// would be a guess, which decides the match of the rows after the latest version.
-    fn time_of_change(&self, row: &Row, versions: &Entries, call: &mut Call<'_, '_>) -> Result<Option<i64>, UserError> {
+    fn time_of_change(&self, row: &Row, versions: &Entries) -> Result<Option<i64>, UserError> {
         match (row.get(self.right).as_millis(), versions.last()) {
             (None, Some(((latest, _), entry))) if !entry.row.row()?.kind.is_retraction() => {
                 if self.accepts_inexact_output {
                     return Ok(Some(*latest));
-                } else if !call.has_rejects_table() {
-                    return Err(SuppressRestarts::new(TimeError::UntimedDeletion).into());
                 }
-                // The deletion itself is bad, not the row that it retracts.
-                call.reject(Stage::EventTime, row, TimeError::UntimedDeletion)?;
-                let deletion = call.rejected.pop();
-                call.rejected.extend(deletion.map(|deletion| deletion.on_its_own()));
-                Ok(None)
+                // A rejects table cannot take the deletion, because later rows would still join the deleted version.
+                Err(SuppressRestarts::new(TimeError::UntimedDeletion).into())
             }
             (time, _) => Ok(time),
         }

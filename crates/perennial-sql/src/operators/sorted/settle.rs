@@ -64,6 +64,7 @@ impl RowFunction<Sorted> for Settle {
             }
             self.order.unregister(&row, state)?;
             state.rows.pop_first();
+            call.key.note_fired(time);
             call.out.push(row);
         }
         state.clear();

@@ -50,6 +50,7 @@ impl RowFunction<Sorted> for TemporalSort {
                 break;
             }
             state.rows.pop_first();
+            call.key.note_fired(time);
             state.emitted_until = state.emitted_until.max(Some(time));
             call.out.push(row);
         }
