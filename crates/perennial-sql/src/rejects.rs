@@ -29,8 +29,8 @@ use crate::verify::ChaosTest;
 pub(crate) const HINT: &str =
     "to write such rows to a table and continue, SET 'table.exec.errors.table' = 'rejects' before an INSERT";
 
-/// The most characters of a row that an error quotes.
-const EXCERPT_CHARS: usize = 300;
+/// The most bytes of a row that an error quotes.
+pub(crate) const EXCERPT_BYTES: usize = 300;
 
 /// It has no watermark, which would differ between two runs.
 pub(crate) const LATE: &str = "the row is late: the watermark has passed its event time";
@@ -82,9 +82,13 @@ impl Rejected {
         Self { kind: kind.symbol().to_owned(), is_repetition: kind.is_retraction(), ..self }
     }
 
-    /// Marks a retraction that is bad in itself, although its row was good.
-    pub(crate) fn on_its_own(self) -> Self {
+    /// Marks a retraction whose row was not rejected.
+    fn on_its_own(self) -> Self {
         Self { is_repetition: false, ..self }
+    }
+
+    fn is_retraction(&self) -> bool {
+        self.kind.starts_with('-')
     }
 
     /// What a job without a rejects table fails with.
@@ -122,20 +126,28 @@ pub(crate) fn count_read<U>(rows: u64, out: &mut Collector<'_, U>) {
 
 /// The error of a job without a rejects table.
 #[derive(Debug, thiserror::Error)]
-#[error("{error}; the row is {row}; {HINT}")]
-struct BadRow {
-    error: String,
-    row: String,
+enum BadRow {
+    #[error("{error}; the row is {row}; {HINT}")]
+    Addition { error: String, row: String },
+    /// A rejects table is no remedy: it would leave the row in the results.
+    #[error(
+        "{error}; the row is {row}, in a retraction; if an earlier query or option has accepted this row, deploy that again"
+    )]
+    Retraction { error: String, row: String },
 }
 
 impl From<Rejected> for BadRow {
-    fn from(Rejected { raw, error, .. }: Rejected) -> Self {
-        let raw = String::from_utf8_lossy(&raw);
-        let mut characters = raw.chars();
-        let mut row: String = characters.by_ref().take(EXCERPT_CHARS).collect();
-        row.extend(characters.next().map(|_| '…'));
-        Self { error, row }
+    fn from(rejected: Rejected) -> Self {
+        let is_retraction = rejected.is_retraction();
+        let (row, error) = (cut(&String::from_utf8_lossy(&rejected.raw), EXCERPT_BYTES), rejected.error);
+        if is_retraction { Self::Retraction { error, row } } else { Self::Addition { error, row } }
     }
+}
+
+/// The start of a text, with an ellipsis if there is more.
+pub(crate) fn cut(text: &str, bytes_max: usize) -> String {
+    let (start, rest) = text.split_at(text.floor_char_boundary(bytes_max));
+    format!("{start}{}", if rest.is_empty() { "" } else { "…" })
 }
 
 /// Decides what becomes of the bad rows of one operator. Cheap to clone.
@@ -265,7 +277,7 @@ impl Context<'_> {
 /// The columns of a step, without names for those that a source leaves null.
 pub(crate) fn shown_columns(step: &Step) -> Vec<Field> {
     let mut columns = step.columns.clone();
-    if let Operator::Source(Source { table, usage }) = &step.operator {
+    if let Operator::Source(Source { table, usage, .. }) = &step.operator {
         for (index, (field, column)) in columns.iter_mut().zip(&table.columns).enumerate() {
             if usage.get(index) == Some(&Usage::Unused) || matches!(column.kind, ColumnKind::Computed(_)) {
                 field.name.clear();

@@ -19,7 +19,7 @@ use super::{Input, Scan, TableSource};
 use crate::declaration::describe_column;
 use crate::operators::table_copy::{self, TableCopy};
 use crate::options::{OptionSpec, Options};
-use crate::rejects::{HINT, mark};
+use crate::rejects::{EXCERPT_BYTES, HINT, cut, mark};
 
 const ONE_QUERY: &str = "No effect: the snapshot is read with a single resumable query";
 
@@ -237,7 +237,8 @@ impl Decoder {
         let raw = serde_json::Value::Object(fields.collect()).to_string();
         let table = format!("{}.{}", row.schema_name(), row.table_name());
         if !self.marks_bad_rows {
-            return Err(SuppressRestarts::new(format!("{error}; the row of {table} is {raw:.300}; {HINT}")).into());
+            let raw = cut(&raw, EXCERPT_BYTES);
+            return Err(SuppressRestarts::new(format!("{error}; the row of {table} is {raw}; {HINT}")).into());
         }
         let position =
             format!("{table}:{}", row.commit_ms().map_or_else(|| "snapshot".to_owned(), |ms| ms.to_string()));

@@ -205,8 +205,7 @@ fn is_transactional_by_default(table: &Table, needs_transactions: bool) -> bool 
 /// Refuses a sink that would never commit, because its job neither ends nor takes checkpoints.
 fn check_commits(env: &StreamExecutionEnvironment, target: &Target<'_>, steps: &[Step]) -> Result<(), SqlError> {
     let &Target { table, zone, needs_transactions, is_backfill, .. } = target;
-    let is_disabled = env.option(CHECKPOINTING_INTERVAL.key).is_some() && env.checkpointing_interval().is_none();
-    if is_disabled
+    if has_disabled_checkpoints(env)
         && !is_backfill
         && is_transactional_by_default(table, needs_transactions)
         && !are_bounded(steps, zone)
@@ -216,6 +215,11 @@ fn check_commits(env: &StreamExecutionEnvironment, target: &Target<'_>, steps: &
             .hint("set execution.checkpointing.interval above 0, or 'sink.delivery-guarantee' to 'at-least-once'"));
     }
     Ok(())
+}
+
+/// A job that sets no interval gets that of its cluster.
+pub(crate) fn has_disabled_checkpoints(env: &StreamExecutionEnvironment) -> bool {
+    env.option(CHECKPOINTING_INTERVAL.key).is_some() && env.checkpointing_interval().is_none()
 }
 
 /// The rows of a table, with its watermarks if `has_watermarks`.

@@ -63,7 +63,7 @@ pub(super) fn expressions(operator: &mut Operator) -> Vec<&mut Expr> {
     }
 }
 
-fn without_guards(expr: &Expr) -> Expr {
+pub(super) fn without_guards(expr: &Expr) -> Expr {
     expr.replace(&mut |part| {
         let kind = match (&part.kind, part.operands()) {
             (ExprKind::Call("TRY_CAST", _), [operand]) => ExprKind::Call("CAST", vec![without_guards(operand)]),

@@ -18,10 +18,10 @@ use self::deferred::{HeldRows, ProgramId};
 use self::migrate::NulledErrors;
 use super::Context;
 use super::paths::{Path, Reads, move_back, move_to, path};
-use crate::rejects::{Rejector, Stage};
+use crate::rejects::{Rejector, Stage, cut};
 
-/// The most characters of an expression that an error quotes.
-const EXPRESSION_CHARS_MAX: usize = 100;
+/// The most bytes of an expression that an error quotes.
+const EXPRESSION_BYTES_MAX: usize = 100;
 
 /// Whether it only renames the columns of its input.
 pub(crate) fn is_identity(calc: &Calc, input_width: usize) -> bool {
@@ -157,11 +157,7 @@ struct ProgramErrors {
 
 impl ProgramErrors {
     fn new(&Spec { step, calc, defers_errors }: &Spec<'_>, input: &[Field]) -> Self {
-        let shown = |expr: &Expr| {
-            let text = secrets::extract(&expr.display(input)).0;
-            let (start, rest) = text.split_at(text.floor_char_boundary(EXPRESSION_CHARS_MAX));
-            format!("{start}{}", if rest.is_empty() { "" } else { "…" })
-        };
+        let shown = |expr: &Expr| cut(&secrets::extract(&expr.display(input)).0, EXPRESSION_BYTES_MAX);
         let output = |(expr, column): (&Expr, &Field)| match &expr.kind {
             ExprKind::Call(perennial_sql_expr::overflow::CHECK_FUNCTION, _) => format!("column `{}`", column.name),
             _ if column.name == expr.display(input) => format!("expression ({})", shown(expr)),

@@ -53,9 +53,18 @@ pub(crate) fn build(
         }
         JoinStrategy::Temporal(left, right) => {
             let right_width = context.input_columns(1).len();
-            let function =
-                TemporalJoin { matcher, left, right, right_width, ttl_ms, stores_results, accepts_inexact_output };
-            requiring_times(Keyed::new(function), Time::Event(left), Time::Event(right))
+            let requires_version_time = context.required_time(1, Time::Event(right)).is_some();
+            let function = TemporalJoin {
+                matcher,
+                left,
+                right,
+                right_width,
+                requires_version_time,
+                ttl_ms,
+                stores_results,
+                accepts_inexact_output,
+            };
+            Keyed::new(function).requiring_time(Side::Left, context.required_time(0, Time::Event(left)))
         }
     };
     // The other strategies hold rows that wait for a watermark, which must not expire.

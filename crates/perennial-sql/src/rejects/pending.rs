@@ -72,7 +72,7 @@ impl KeyedProcessFunction<Identity, Rejected, Option<Pending>, ()> for PendingEr
             // Its row has passed without an error, or the job has never seen it.
             (None, true) => {
                 state.clear();
-                self.raise(change, out)?;
+                self.raise(change.on_its_own(), out)?;
             }
         }
         Ok(())

@@ -10,10 +10,12 @@ use perennial_sql_expr::{DataType, Row, Timestamp, Value};
 use perennial_sql_planner::SqlError;
 use perennial_sql_planner::physical::{Operator, Plan, Settings, Step};
 use perennial_sql_planner::rejects::{Content, RejectsTable};
+use perennial_sql_planner::session::options::ERRORS_MAX_RATE;
 use perennial_sql_planner::table::{Changes, Table, TableOption};
+use perennial_types::config::options::PIPELINE_SQL_BACKFILL;
 use perennial_types::layout::SQL_REJECTS_UID;
 
-use super::{Rejected, Rejects, Report, rate};
+use super::{Rejected, Rejects, Report, cut, rate};
 use crate::connect;
 use crate::operators::Context;
 use crate::verify::ChaosTest;
@@ -38,6 +40,14 @@ pub(super) fn build(
 ) -> Result<(), SqlError> {
     let env = reports.environment();
     let table = &*rejects.table;
+    // Without checkpoints, each sink commits when its own input ends. A backfill replaces its output, so it can be repeated.
+    let is_backfill = env.option(PIPELINE_SQL_BACKFILL.key).is_some_and(|value| value == "true");
+    if is_bounded && rejects.max_rate < 1.0 && connect::has_disabled_checkpoints(env) && !is_backfill && test.is_none()
+    {
+        let message = "a bounded job without checkpoints commits its output before its rate of rejected rows is known";
+        return Err(SqlError::new(table.span, message)
+            .hint(format!("set execution.checkpointing.interval above 0, or '{ERRORS_MAX_RATE}' to '100%'")));
+    }
     let encoder = Encoder {
         columns: rejects.contents.iter().copied().zip(table.columns.iter().map(|column| column.ty.clone())).collect(),
         job_name: test.is_none().then(|| env.job_name()),
@@ -115,11 +125,6 @@ impl Encoder {
 /// PostgreSQL refuses the character 0.
 fn text(text: &str) -> Value {
     Value::String(text.replace('\0', "\u{fffd}").into())
-}
-
-fn cut(text: &str, bytes_max: usize) -> String {
-    let (start, rest) = text.split_at(text.floor_char_boundary(bytes_max));
-    format!("{start}{}", if rest.is_empty() { "" } else { "…" })
 }
 
 /// Text as it is, and other bytes as a binary literal.

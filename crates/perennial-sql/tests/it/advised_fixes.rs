@@ -141,6 +141,44 @@ fn state_remembers_that_its_job_has_rejected_updates() {
 }
 
 #[test]
+fn a_table_with_rejected_updates_keeps_its_checks() {
+    let source = |columns: &str, option: &str| {
+        format!(
+            "CREATE TABLE u ({columns}) WITH ('scan.cdc-events-duplicate' = 'false'{option}) LIKE cdc (OVERWRITING OPTIONS);
+            SELECT k, COUNT(*) FROM u GROUP BY k"
+        )
+    };
+    let timed = |cast: &str, delay: &str| {
+        source(&format!("ts AS {cast}(s AS TIMESTAMP(3)), WATERMARK FOR ts AS ts - INTERVAL '{delay}' SECOND"), "")
+    };
+    for edit in [
+        timed("{|TRY_}CAST", "1"),
+        source("z AS k", "{|, 'debezium-json.ignore-parse-errors' = 'true'}"),
+        "CREATE TABLE n (x INT {NOT NULL|}) WITH ('connector' = 'print'); INSERT INTO n SELECT x FROM cdc".to_owned(),
+    ] {
+        let [old, new] = versions(&edit);
+        deploy_in_turn(&[&old, &format!("{REJECTS} {new}")]).expect(&edit);
+        let error = deploy_in_turn(&[&format!("{REJECTS} {old}"), &format!("{REJECTS} {new}")]).expect_err(&edit);
+        assert!(error.contains("rows that the job has skipped"), "{edit}: {error}");
+    }
+    let [old, new] = versions(&format!("{REJECTS} {}", timed("CAST", "{1|2}")));
+    deploy_in_turn(&[&old, &new]).unwrap();
+}
+
+#[test]
+fn state_remembers_that_it_may_have_rows_which_a_rejects_table_would_not_retract() {
+    for edit in [
+        "SET 'table.exec.integer-overflow' = '{wrap|error}'; SELECT k, SUM(x * y) FROM cdc GROUP BY k",
+        "SELECT k, COUNT(*) + MAX(x / {NULLIF(y, 0)|y}) FROM cdc GROUP BY k",
+    ] {
+        let [tolerant, strict] = versions(edit);
+        let error = deploy_in_turn(&[&tolerant, &strict, &strict, &format!("{REJECTS} {strict}")]).expect_err(edit);
+        assert!(error.contains("would take their retractions"), "{edit}: {error}");
+        deploy_in_turn(&[&tolerant, &strict, &format!("{REJECTS} {tolerant}")]).expect(edit);
+    }
+}
+
+#[test]
 fn a_fixed_job_continues_its_results_past_the_bad_row() {
     for (edit, bad, expected) in [
         ("SELECT k, SUM(x / {y|NULLIF(y, 0)}) FROM cdc GROUP BY k", r#""x": 7, "y": 0"#, "1|13.0"),

@@ -310,6 +310,54 @@ fn a_rejected_version_ends_the_previous_one_in_a_temporal_join() {
 }
 
 #[test]
+fn a_rejected_version_without_a_time_fails_a_temporal_join_that_has_the_previous_one() {
+    let time = "ts AS TO_TIMESTAMP_LTZ(s, 0), WATERMARK FOR ts AS ts - INTERVAL '1' HOUR";
+    let query = "SELECT t.s, r.n FROM t JOIN rates FOR SYSTEM_TIME AS OF t.ts AS r ON t.id = r.id";
+    let (first, untimed) = (json!({ "id": 1, "s": 10, "n": 1 }), json!({ "id": 1, "n": 2 }));
+    let log = change(None, Some(&first)) + &change(Some(&first), Some(&untimed));
+    let declare = |tables: &Tables| {
+        tables.source("rates", &format!("id INT PRIMARY KEY NOT ENFORCED, s INT, n INT, {time}"), "debezium-json", &log)
+            + &tables.source("t", &format!("id INT, s INT, {time}"), "csv", "1,15\n")
+    };
+    let tables = Tables::new();
+    let error = error_of(&tables.script(&format!("{ON} {}", declare(&tables)), query));
+    assert!(error.contains("has no event time") && error.contains("accept-inexact-output"), "{error}");
+
+    let tables = Tables::new();
+    let ddl = declare(&tables) + "SET 'execution.state-recovery.accept-inexact-output' = 'true';";
+    assert_eq!(tables.run(&ddl, query), [""; 0]);
+    assert_eq!(tables.rejects("stage, table_name"), ["event-time|rates, t"]);
+}
+
+#[test]
+fn a_retraction_whose_row_was_not_rejected_is_a_bad_row_on_its_own() {
+    for (bad, stage) in [(json!("bad"), "decoding"), (json!(0), "expression")] {
+        let tables = Tables::new();
+        let log = change(None, Some(&json!({ "n": 2 }))) + &change(Some(&json!({ "n": bad })), None);
+        let ddl = tables.source("t", "n INT", "debezium-json", log);
+        let insert =
+            "CREATE TABLE hole (n INT) WITH ('connector' = 'blackhole'); INSERT INTO hole SELECT 6 / n FROM t;";
+        let rejects =
+            format!("CREATE TABLE rejects (stage STRING, error STRING) WITH ({});", tables.with("rejects", "json"));
+        table(&format!("{ON} {ddl} {rejects} {insert}"));
+        assert_eq!(table(&format!("{rejects} SELECT stage FROM rejects")), [stage]);
+        if stage == "expression" {
+            let error = error_of(&format!("{} {ddl} {insert}", tables.outputs()));
+            assert!(error.contains("in a retraction") && !error.contains(HINT), "{error}");
+        }
+    }
+}
+
+#[test]
+fn a_bounded_job_without_checkpoints_cannot_limit_the_rate() {
+    let tables = Tables::new();
+    let ddl = tables.source("t", "n INT", "csv", "1\nx\n") + BATCH + "SET 'execution.checkpointing.interval' = '0';";
+    let error = error_of(&tables.script(&format!("{HINT}; {ddl}"), "SELECT n, n FROM t"));
+    assert!(error.contains("without checkpoints") && error.contains("'100%'"), "{error}");
+    assert_eq!(tables.run(&ddl, "SELECT n, n FROM t"), ["1|1"]);
+}
+
+#[test]
 fn a_job_fails_above_the_rate() {
     let rows = String::from_iter((0..1000).map(|n| format!("{}\n", n % 20)));
     for (rate, fails) in [("", false), ("5%", false), ("4.9 %", true)] {
