@@ -6,6 +6,7 @@
 mod fields;
 mod format;
 mod head;
+mod header_row;
 #[cfg(feature = "csv")]
 mod message;
 mod reader;

@@ -30,6 +30,10 @@ pub(crate) fn convert(
         (Value::Timestamp(time), T::TimestampLtz(_), T::TimestampLtz(digits)) => {
             Value::Timestamp(time.truncate(*digits))
         }
+        // A `TIME` holds only milliseconds, even if its type promises more digits.
+        (Value::Timestamp(time), _, T::Time(digits @ 4..)) if time.truncate(*digits).nanos != 0 => {
+            return Err(EvalError::cast(&text::format(value, from, zone), to));
+        }
         _ if is_temporal(from) => from_local(to_local(value, from, zone), to, zone),
         (Value::Bool(truth), ..) => fitting(from_integer(i64::from(*truth), to, false))?,
         (Value::Int(number), ..) => fitting(from_integer(*number, to, *wraps_integers))?,

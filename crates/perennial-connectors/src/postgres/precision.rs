@@ -17,6 +17,8 @@ pub(super) struct NarrowColumn {
     /// Of an array, that of its elements.
     precision: Precision,
     is_array: bool,
+    /// Whether the server ignores the offset or zone of a time.
+    drops_zone: bool,
 }
 
 impl NarrowColumn {
@@ -37,7 +39,13 @@ impl NarrowColumn {
             _ if ty.starts_with("character varying") => Precision::Chars(modifier?.parse().ok()?),
             _ => return None,
         };
-        Some(Self { index, is_key, precision, is_array: ty.ends_with("[]") })
+        Some(Self {
+            index,
+            is_key,
+            precision,
+            is_array: ty.ends_with("[]"),
+            drops_zone: ty.contains("without time zone"),
+        })
     }
 
     pub(super) fn keeps(&self, json: &str) -> bool {
@@ -54,13 +62,26 @@ impl NarrowColumn {
     }
 
     pub(super) fn keeps_text(&self, text: &str) -> bool {
+        let keeps = |text: &str| self.precision.keeps(text) && !(self.drops_zone && has_zone(text));
         match (text.starts_with('{'), self.is_array, self.precision) {
-            (true, true, _) => elements(text).iter().all(|element| self.precision.keeps(element)),
+            (true, true, _) => elements(text).iter().all(|element| keeps(element)),
             // The server skips the punctuation of an array in a time, and the offset with it.
             (true, false, Precision::Time(_) | Precision::Timestamp(_) | Precision::Days) => false,
-            _ => self.precision.keeps(text),
+            _ => keeps(text),
         }
     }
+}
+
+/// Whether a time has an offset or a zone other than UTC. An offset with seconds does not count: SQL adds one to each timestamp,
+/// whose local time is meant for a column without a zone.
+fn has_zone(text: &str) -> bool {
+    let Some((_, rest)) = text.split_once(':') else { return false };
+    if let Some((_, offset)) = rest.split_once(['+', '-']) {
+        return offset.matches(':').count() < 2 && offset.contains(|digit| ('1'..='9').contains(&digit));
+    }
+    let is_harmless =
+        |word: &str| ["", "Z", "UTC", "GMT", "AM", "PM", "AD", "BC"].iter().any(|it| it.eq_ignore_ascii_case(word));
+    !rest.split(|letter: char| !letter.is_ascii_alphabetic()).all(is_harmless)
 }
 
 /// The elements of an array literal such as `{{1,"a \" b"}}`.
@@ -83,6 +104,27 @@ pub(super) fn elements(literal: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_column_without_a_zone_refuses_an_offset() {
+        let keeps = |ty, text: &str| NarrowColumn::new(0, false, ty).unwrap().keeps_text(text);
+        for (zone, is_kept) in [
+            ("", true),
+            ("Z", true),
+            ("+00:00", true),
+            (" PM", true),
+            ("+02:00:00", true),
+            ("+02:00", false),
+            (".5 -05", false),
+            (" PST", false),
+        ] {
+            let (time, timestamp) = (format!("10:00:00{zone}"), format!("2026-01-01 10:00:00{zone}"));
+            assert_eq!(keeps("time without time zone", &time), is_kept, "{zone}");
+            assert_eq!(keeps("timestamp(3) without time zone", &timestamp), is_kept, "{zone}");
+            assert_eq!(keeps("timestamp without time zone[]", &format!("{{\"{timestamp}\"}}")), is_kept, "{zone}");
+            assert!(keeps("timestamp with time zone", &timestamp), "{zone}");
+        }
+    }
 
     #[test]
     fn each_element_of_an_array_is_checked() {

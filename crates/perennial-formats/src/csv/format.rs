@@ -228,8 +228,8 @@ pub(super) struct Columns {
     pub(super) count: usize,
     /// In the order of the record: the partition column's value, for a field that the row does not have.
     pub(super) partition: Vec<Option<String>>,
-    /// The header as it is written, if it names several fields.
-    pub(super) header: Option<String>,
+    /// The header, if it has several names.
+    pub(super) header: Option<super::header_row::HeaderRow>,
 }
 
 /// Where a row ends of which some lines were read.

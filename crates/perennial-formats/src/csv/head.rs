@@ -1,5 +1,6 @@
 //! What a CSV file says of itself before its first record.
 
+use super::header_row::HeaderRow;
 use super::reader::texts;
 use super::{Columns, CsvFormat, CsvReader, CsvRow, CsvRowError};
 use crate::Partition;
@@ -89,8 +90,10 @@ impl CsvFile {
             return Ok(false);
         }
         // Concatenated files repeat their header.
-        if let Some(header) = self.columns.header.as_ref().filter(|header| header.as_bytes() == row) {
-            if !self.fits(header) {
+        if let Some(header) = &self.columns.header
+            && header.is_repeated_by(row, &self.format)?
+        {
+            if !self.fits(&String::from_utf8_lossy(row)) {
                 return Ok(false);
             }
             self.repeats_header = true;
@@ -147,7 +150,8 @@ impl CsvFile {
             self.format.expect_header();
         }
         self.format.delimiter = candidate.delimiter;
-        self.columns = Columns { header: (candidate.named > 1).then_some(row), ..columns };
+        let header = if candidate.named > 0 { HeaderRow::new(row, &candidate.columns) } else { None };
+        self.columns = Columns { header, ..columns };
         let may_be_title = candidate.named == 1 && !candidate.missing.is_empty();
         self.expected = if may_be_title { Expected::FullerHeader } else { Expected::Records };
         // A title or a note fills few columns, or has other types than a record.

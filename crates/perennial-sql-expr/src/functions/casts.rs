@@ -6,9 +6,9 @@ use super::signature::string_literal;
 use super::strings::{pad, split_at};
 use super::{Call, Checked, Compiled, Function, Signature, compiled, rewritten, strict};
 use crate::coercion::{is_infallible, is_temporal, is_unchanged};
-use crate::convert::convert;
+use crate::convert::{convert, from_local, to_local};
 use crate::evaluator::Node;
-use crate::{DataType, Expr};
+use crate::{DataType, EvalContext, Expr, Value, Zone};
 
 pub(super) fn table() -> Vec<Function> {
     vec![
@@ -20,12 +20,13 @@ pub(super) fn table() -> Vec<Function> {
         )
         .fallible_if(can_fail)
         .overflowing_if(can_overflow),
-        strict(
+        compiled(
             "TRY_CAST(x AS type)",
             "Converts to the type; null where `CAST` is an error.",
             |s| Err(s.mismatch()),
-            |a| Ok(convert(a.value(0), a.ty(0), a.result, a.context).unwrap_or_default()),
-        ),
+            try_cast,
+        )
+        .with_legacy_form_if(has_legacy_value),
         strict("CAST(x AS VARCHAR(n))", "Converts to a string of at most `n` characters.", check_length, |a| {
             string(split_at(a.str(0), a.count(1)).0)
         })
@@ -57,8 +58,42 @@ fn can_fail(cast: &Expr) -> bool {
 fn can_overflow(cast: &Expr) -> bool {
     cast.operands().iter().any(|operand| match (&operand.ty, &cast.ty) {
         (from, DataType::String) => *from == DataType::Bytes,
+        (from, DataType::Time(4..)) => from.is_timestamp(),
         (from, to) => !is_unchanged(from, to) && !is_temporal(to) && *to != DataType::Double,
     })
+}
+
+/// Whether the legacy form of a `TRY_CAST` may give a value where `CAST` is an error.
+fn has_legacy_value(cast: &Expr) -> bool {
+    can_overflow(cast)
+        && !matches!(cast.ty, DataType::Decimal(..) | DataType::Boolean)
+        && cast.operands().iter().all(|operand| !matches!(operand.ty, DataType::String | DataType::Boolean))
+}
+
+fn try_cast(mut call: Call) -> Compiled {
+    let [operand] = call.take();
+    let (from, to) = (call.ty(0).clone(), call.expr.ty.clone());
+    // The option to wrap integers may change while a job keeps its state, so it must not decide the value.
+    let is_legacy = call.context.has_legacy_functions;
+    let context = EvalContext { wraps_integers: is_legacy, ..call.context.clone() };
+    Ok(Node::function(move |row| {
+        let value = operand.eval(row)?;
+        let failed = |_| if is_legacy { legacy_value(&value, &from, &to, &context.zone) } else { Value::Null };
+        Ok(convert(&value, &from, &to, &context).unwrap_or_else(failed))
+    }))
+}
+
+/// What the legacy form of `TRY_CAST` makes of a value that fails even if integers wrap.
+#[cold]
+fn legacy_value(value: &Value, from: &DataType, to: &DataType, zone: &Zone) -> Value {
+    match (value, to) {
+        (Value::Float(number), DataType::Float) => Value::Float((*number as f32).into()),
+        (Value::Float(number), DataType::BigInt) => Value::Int(*number as i64),
+        (Value::Float(number), _) if to.is_integer() => Value::Int(to.wrap((*number as i32).into())),
+        (Value::Bytes(bytes), DataType::String) => Value::String(String::from_utf8_lossy(bytes).into()),
+        (Value::Timestamp(_), DataType::Time(_)) => from_local(to_local(value, from, zone), to, zone),
+        _ => Value::Null,
+    }
 }
 
 fn cast(mut call: Call) -> Compiled {

@@ -274,6 +274,30 @@ fn an_integer_result_is_exact_or_an_overflow_unless_it_may_wrap() {
     }
 }
 
+#[test]
+fn try_cast_gives_a_value_that_does_not_fit_only_in_its_legacy_form() {
+    let legacy = EvalContext { has_legacy_functions: true, ..EvalContext::default() };
+    let wrapping = EvalContext { wraps_integers: true, ..EvalContext::default() };
+    let micros = Value::Timestamp(Timestamp { millis: 123, nanos: 456_000 });
+    for (value, from, to, old) in [
+        (Value::Int(3_000_000_000), T::BigInt, T::Int, Value::Int(-1_294_967_296)),
+        (Value::Decimal(1280), T::Decimal(9, 1), T::TinyInt, Value::Int(-128)),
+        (Value::Float(1e10), T::Double, T::Int, Value::Int(i32::MAX.into())),
+        (Value::Float(f64::NAN), T::Double, T::BigInt, Value::Int(0)),
+        (Value::Float(1e39), T::Double, T::Float, Value::Float(f64::INFINITY)),
+        (Value::Bytes(vec![0xff]), T::Bytes, T::String, Value::String("\u{fffd}".into())),
+        (micros, T::Timestamp(6), T::Time(6), Value::Int(123)),
+    ] {
+        let (column, row) = (Expr::column(0, from), [value]);
+        assert!(evaluate(&cast(column.clone(), &to).unwrap(), &EvalContext::default(), &row).is_err(), "{row:?}");
+        let expr = try_cast(column, &to).unwrap();
+        let values = [&legacy, &wrapping, &EvalContext::default()].map(|it| evaluate(&expr, it, &row).unwrap());
+        assert_eq!(values, [old, Value::Null, Value::Null], "{row:?}");
+        assert!(has_legacy_form(&expr), "{expr:?}");
+    }
+    assert!(!has_legacy_form(&try_cast(Expr::column(0, T::String), &T::Int).unwrap()));
+}
+
 /// Keys in the state of release 0.1.5 have these values.
 #[test]
 fn legacy_functions_keep_their_values() {
@@ -286,6 +310,17 @@ fn legacy_functions_keep_their_values() {
         ("TO_DATE", &["20260230", "yyyyMMdd"], "2026-03-02", "NULL"),
         ("UNIX_TIMESTAMP", &["never"], "-9223372036854775808", "NULL"),
         ("UNIX_TIMESTAMP", &["1970-01-01 02:00:00+02:00"], "7200", "0"),
+        ("UNIX_TIMESTAMP", &["1970-01-01 02:00+02:00", "yyyy-MM-dd HH:mm"], "7200", "0"),
+        ("UNIX_TIMESTAMP", &["1970-01-01 01:00:00 PM"], "3600", "NULL"),
+        ("UNIX_TIMESTAMP", &["1970-01-01 01:00:00 PST"], "3600", "NULL"),
+        ("UNIX_TIMESTAMP", &["1970-01-01 01:00:00.5 "], "3600", "3600"),
+        ("TO_DATE", &["01/02/26", "dd/MM/yyyy"], "0026-02-01", "NULL"),
+        ("TO_DATE", &["01/02/0026", "dd/MM/yyyy"], "0026-02-01", "0026-02-01"),
+        ("TO_DATE", &["2026-01-01 00:30:00+02:00", "yyyy-MM-dd HH:mm:ss"], "2026-01-01", "2026-01-01"),
+        ("TO_DATE", &["2026-01-01 00:30+02:00", "yyyy-MM-dd HH:mmXXX"], "2025-12-31", "2026-01-01"),
+        ("DATE_FORMAT", &["2026-01-01 00:30:00+02:00", "yyyy-MM-dd HH"], "2026-01-01 00", "2026-01-01 00"),
+        ("TO_TIMESTAMP", &["2026-01-01 10:00:00.5 Z"], "NULL", "2026-01-01 10:00:00.500"),
+        ("TO_TIMESTAMP_LTZ", &["2026-01-01 10:00:00+02:00"], "NULL", "2026-01-01 08:00:00.000"),
         ("UNIX_TIMESTAMP", &["00.123456", "ss.SSSSSS"], "123", "0"),
         ("DATE_FORMAT", &["2026-13-01 00:00:00", "yyyy"], "2027", "NULL"),
         ("CONVERT_TZ", &["2026-07-01 12:00:00", "UTC", "PST"], "NULL", "2026-07-01 05:00:00"),

@@ -7,7 +7,7 @@ use super::signature::Parameter::{Integer, Number, Temporal, Text};
 use super::{Arguments, Call, Checked, Compiled, Evaluated, Function, Signature, clock, compiled, try_cast};
 use crate::calendar::{DAY, SECOND};
 use crate::pattern::date::{DatePattern, Dialect};
-use crate::pattern::date_parser::{DateParser, Parsed};
+use crate::pattern::date_parser::{DateParser, Parsed, whole_offset};
 use crate::zone::region_of_short_id;
 use crate::{DataType, EvalError, Expr, Timestamp, Value, Zone, decimal, text};
 
@@ -26,12 +26,14 @@ pub(super) fn table() -> Vec<Function> {
         .with_legacy_form_if(parses_text),
         compiled(
             "TO_DATE(string[, pattern])",
-            "Parses a date; null if it is invalid or does not exist. A time with an offset gives its date in UTC.",
+            "Parses a date; null if it is invalid or does not exist. An offset does not change the date.",
             check_to_date,
             |c| {
                 let parser = parser(&c, Dialect::SimpleDateFormat);
                 c.with_pattern(parser, |a, parser| {
-                    Ok(parser.parse(a.str(0)).map_or(Value::Null, |time| Value::Int(time.in_utc().div_euclid(DAY))))
+                    let Some(time) = parser.parse(a.str(0)) else { return Ok(Value::Null) };
+                    let millis = if a.context.has_legacy_functions { time.in_utc() } else { time.local };
+                    Ok(Value::Int(millis.div_euclid(DAY)))
                 })
             },
         )
@@ -132,7 +134,8 @@ fn format(call: Call) -> Compiled {
         let pattern = call.prepare(1, legacy_pattern)?;
         return call.strict(move |a| {
             let Some(time) = parser.parse(a.str(0)) else { return Ok(Value::Null) };
-            pattern.with(a.str(1), |pattern| string(pattern.format(Timestamp { millis: time.in_utc(), nanos: 0 }, 0)))
+            let local = Timestamp { millis: time.local, nanos: 0 };
+            pattern.with(a.str(1), |pattern| string(pattern.format(local, time.offset.unwrap_or(0))))
         });
     }
     call.with_pattern(
@@ -155,12 +158,24 @@ fn check_to_date(s: Signature) -> Checked {
 
 fn parse_time(a: &Arguments, parser: &DateParser) -> Option<Parsed> {
     let standard = || {
-        let time = text::parse_timestamp(a.str(0).trim_ascii())?;
-        Some(Parsed { local: time.millis, nanos: time.nanos, offset: None })
+        let written = a.str(0).trim_ascii();
+        let (time, offset) = match text::parse_timestamp(written) {
+            Some(time) => (time, None),
+            None if a.context.has_legacy_functions => return None,
+            None => parse_with_offset(written).map(|(time, offset)| (time, Some(offset)))?,
+        };
+        Some(Parsed { local: time.millis, nanos: time.nanos, offset })
     };
     let by_pattern = || parser.parse(a.str(0));
     let time = if a.str(1) == STANDARD { standard().or_else(by_pattern) } else { by_pattern().or_else(standard) }?;
     Some(Parsed { offset: time.offset.filter(|_| !a.context.has_legacy_functions), ..time })
+}
+
+/// Reads the default format with an offset after the time.
+fn parse_with_offset(written: &str) -> Option<(Timestamp, i64)> {
+    let (_, clock) = written.split_once(':')?;
+    let offset = clock.trim_start_matches(|it: char| it.is_ascii_digit() || matches!(it, ':' | '.'));
+    Some((text::parse_timestamp(written.strip_suffix(offset)?)?, whole_offset(offset.trim_ascii())?))
 }
 
 fn check_to_instant(s: Signature) -> Checked {

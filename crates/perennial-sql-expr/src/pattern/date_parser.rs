@@ -8,8 +8,10 @@ use crate::{EvalError, Zone};
 
 pub(crate) struct DateParser {
     pattern: DatePattern,
-    /// As in Java, a date that does not exist becomes a nearby one, and an offset after the pattern is ignored.
+    /// As in Java, a date that does not exist becomes a nearby one, and any text after the pattern is ignored.
     is_legacy: bool,
+    /// Whether the pattern has a time of day, whose meaning the text after it may change.
+    has_time: bool,
 }
 
 pub(crate) struct Parsed {
@@ -39,19 +41,19 @@ impl DateParser {
             let reason = "week-based years (`Y`), weeks and quarters cannot be read; the year is `yyyy`";
             return Err(EvalError::argument("date pattern", text, reason));
         }
-        Ok(Self { pattern, is_legacy })
+        Ok(Self { has_time: pattern.items.iter().any(is_time_field), pattern, is_legacy })
     }
 
     pub(crate) fn parse(&self, text: &str) -> Option<Parsed> {
-        let Self { pattern: DatePattern { items, dialect }, is_legacy } = self;
+        let Self { pattern: DatePattern { items, dialect }, is_legacy, has_time } = self;
         let (is_lenient, is_legacy) = (*dialect == Dialect::SimpleDateFormat, *is_legacy);
         let start = Reader { rest: text, is_lenient, is_legacy, year: 1970, month: 1, day: 1, ..Reader::default() };
         let mut read = start.read(items)?;
-        if is_lenient
-            && !is_legacy
-            && matches!(items.last(), Some(Item::Number(Number::Second | Number::Millisecond, _)))
-        {
-            read.offset = read.offset.or_else(|| trailing_offset(read.rest));
+        if is_lenient && !is_legacy && *has_time {
+            let rest = without_fraction(read.rest).trim_ascii();
+            if !rest.is_empty() {
+                read.offset = Some(whole_offset(rest).filter(|_| read.offset.is_none())?);
+            }
         }
         read.resolve()
     }
@@ -62,12 +64,18 @@ fn take_offset(text: &str) -> Option<(i64, &str)> {
     parse_offset(text).or_else(|| ["Z", "UTC", "GMT"].iter().find_map(|name| Some((0, text.strip_prefix(name)?))))
 }
 
-/// The offset in what follows the seconds of a time, such as `.123 +02:00`.
-fn trailing_offset(rest: &str) -> Option<i64> {
-    let rest = rest
-        .strip_prefix(['.', ','])
-        .map_or(rest, |fraction| fraction.trim_start_matches(|it: char| it.is_ascii_digit()));
-    take_offset(rest.trim_ascii()).filter(|(_, rest)| rest.is_empty()).map(|(offset, _)| offset)
+/// Reads a text that is nothing but an offset.
+pub(crate) fn whole_offset(text: &str) -> Option<i64> {
+    take_offset(text).filter(|(_, rest)| rest.is_empty()).map(|(offset, _)| offset)
+}
+
+fn without_fraction(rest: &str) -> &str {
+    rest.strip_prefix(['.', ',']).map_or(rest, |fraction| fraction.trim_start_matches(|it: char| it.is_ascii_digit()))
+}
+
+fn is_time_field(item: &Item) -> bool {
+    use Number::{Hour0To11, Hour0To23, Hour1To12, Hour1To24, Millisecond, Minute, Second};
+    matches!(item, Item::Number(Hour0To11 | Hour0To23 | Hour1To12 | Hour1To24 | Minute | Second | Millisecond, _))
 }
 
 fn is_readable(items: &[Item]) -> bool {
@@ -144,6 +152,10 @@ impl Reader<'_> {
             self.rest = self.rest.trim_start_matches([' ', '\t']);
             let length = self.rest.len();
             let number = take_number(&mut self.rest, 1, if adjacent.count() > 0 { count } else { 9 })?;
+            // Java would read `26` for `yyyy` as a year of the first century.
+            if field == Number::Year && count != 2 && length - self.rest.len() <= 2 && !self.is_legacy {
+                return None;
+            }
             // Java would read the microseconds in `.123456` as 123 seconds.
             let is_fraction = field == Number::Millisecond && !self.is_legacy;
             let excess = if is_fraction { (length - self.rest.len()).saturating_sub(3) } else { 0 };

@@ -50,6 +50,7 @@ fn titles_blank_rows_and_padding_around_a_header_are_ignored() {
         "Orders,\n,\nid, product\n1, pear \n, \n2, \" red \"\n,,,\n",
         "Exported,2026-03-01\nid;product\n1;pear\n;\n2;\" red \"",
         "Product,all\n,\nid,product\n1,pear\n2,\" red \"",
+        "id,product\n1,pear\n\"ID\", Product,\n2,\" red \"",
         "id,product\n1,pear\nid,product\n2,\" red \"",
     ] {
         assert_eq!(read(Csv::new().with_header(), message.as_bytes()), expected, "{message}");
@@ -67,6 +68,9 @@ fn rows_that_may_or_may_not_be_records_are_refused() {
     for (message, cause) in [
         ("ann,Oslo\nname,city\nbob,Rome", "could be a title or a record: \"ann,Oslo\""),
         ("name,city\nann,Oslo\nname,city", "line 3: field 1 `name`: the row repeats the header"),
+        ("name,city\nname,Oslo\nName,CITY", "line 3: field 1 `name`: the row repeats the header"),
+        ("id,name\n1,ann\nID,Name\n2,bob", "the row repeats the header"),
+        ("name,city\nann,Oslo\nCity,name\nRome,bob", "columns in another order"),
         ("City\nof March\nname,city\nann,Oslo", "two possible headers"),
     ] {
         let error = read(Csv::<Address>::new().with_header(), message.as_bytes()).unwrap_err();

@@ -81,6 +81,7 @@ pub(super) fn write(value: &Value, ty: &DataType, zone: &Zone) -> Option<String>
 }
 
 /// A `timestamp` column ignores the offset and a `timestamptz` column applies it, so the server's time zone never matters.
+/// The offset always has seconds: the sink refuses other offsets for a `timestamp` column.
 fn with_offset(local: Timestamp, instant_ms: i64) -> String {
     let mut text = String::new();
     text::write_timestamp(&mut text, local, 0);
@@ -127,18 +128,13 @@ pub(crate) fn read_text(text: &str, ty: &DataType, zone: &Zone) -> Option<Value>
             None
         }
         DataType::Time(_) if !text.contains(':') => None,
-        // A cast would make infinity of a number that is too large.
-        DataType::Float | DataType::Double => text::parse(text, ty, zone).filter(|value| {
-            !matches!(value, Value::Float(number) if number.is_infinite()) || text.ends_with("Infinity")
-        }),
         // A cast would drop the fraction.
         _ if ty.is_integer()
             && text.split_once('.').is_some_and(|(_, fraction)| fraction.contains(|digit| digit != '0')) =>
         {
             None
         }
-        // A cast makes null of a decimal that does not fit.
-        _ => text::parse(text, ty, zone).filter(|value| !value.is_null()),
+        _ => text::parse(text, ty, zone),
     }
 }
 
