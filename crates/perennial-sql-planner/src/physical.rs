@@ -274,6 +274,8 @@ pub struct Source {
     pub table: Arc<Table>,
     /// For each column. Includes what the watermark reads.
     pub usage: Vec<Usage>,
+    /// Whether the planner has chosen to read this changelog as upserts, without an option that asks for it.
+    pub is_keyed_by_planner: bool,
 }
 
 /// A filter and a projection, both over the input.

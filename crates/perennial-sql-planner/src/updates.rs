@@ -35,6 +35,35 @@ pub fn is_applied_by_key(steps: &[Step], step: &Step) -> bool {
     })
 }
 
+/// Whether the step is the `Normalize` of a source that [the planner has keyed](crate::physical::Source::is_keyed_by_planner).
+pub fn is_added_by_planner(steps: &[Step], step: &Step) -> bool {
+    let input = |step: &Step| steps.get(*step.inputs.first()?);
+    let mut path = std::iter::successors(input(step), |step| input(step));
+    let origin = path.find(|step| !matches!(step.operator, Operator::Calc(_))).map(|step| &step.operator);
+    matches!((&step.operator, origin), (Operator::Normalize(_), Some(Operator::Source(it))) if it.is_keyed_by_planner)
+}
+
+/// Whether the step is such a `Normalize` with no state between it and its sink, which may have rows that the job has not read.
+///
+/// A rejected row becomes a deletion of its key, which a sink without a key would take for a row to subtract.
+pub fn retracts_unknown_rows(steps: &[Step], step: &Step, rejects_rows: bool) -> bool {
+    fn only_copies(steps: &[Step], step: &Step, needs_key: bool) -> bool {
+        consumers(steps, step).all(|(consumer, _)| match &consumer.operator {
+            Operator::Sink(table) => !needs_key || !table.primary_key.is_empty(),
+            operator => operator.is_stateless() && only_copies(steps, consumer, needs_key),
+        })
+    }
+    is_added_by_planner(steps, step) && only_copies(steps, step, rejects_rows)
+}
+
+/// Whether a `Normalize` of this source may [retract unknown rows](retracts_unknown_rows), and so use the old rows of updates.
+pub fn uses_old_rows(steps: &[Step], step: &Step) -> bool {
+    consumers(steps, step).any(|(consumer, _)| match consumer.operator {
+        Operator::Calc(_) => uses_old_rows(steps, consumer),
+        _ => retracts_unknown_rows(steps, consumer, false),
+    })
+}
+
 /// The steps before this one that compute updates of their own, as opposed to passing on those of a table.
 fn revising_steps<'a>(steps: &'a [Step], step: &'a Step) -> Vec<&'a Step> {
     let mut found = Vec::new();

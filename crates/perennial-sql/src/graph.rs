@@ -270,7 +270,8 @@ mod tests {
                 watermark: None,
                 options: Vec::new(),
             };
-            let operator = Operator::Source(Source { table: table.into(), usage: Vec::new() });
+            let operator =
+                Operator::Source(Source { table: table.into(), usage: Vec::new(), is_keyed_by_planner: false });
             let step = Step {
                 operator,
                 inputs: Vec::new(),

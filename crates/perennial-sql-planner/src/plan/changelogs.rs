@@ -7,7 +7,7 @@ use crate::SqlError;
 use crate::physical::{Operator, Plan, Settings, Source, Step};
 use crate::session::options::REPEATED_CHANGES;
 use crate::table::{Changes, Connectors, TABLE_REPEATS_CHANGES, Table};
-use crate::updates::{consumers, is_applied_by_key};
+use crate::updates::{consumers, is_added_by_planner, is_applied_by_key};
 
 /// Reads the selected changelogs as upserts if they have a primary key, so that neither repeated changes nor their old rows matter.
 pub(super) struct ByKey<'a> {
@@ -57,6 +57,21 @@ pub(super) fn to_read_by_key(plan: &Plan) -> Result<Vec<&Table>, SqlError> {
         }
     }
     Ok(tables)
+}
+
+/// Marks the sources that only the planner's selection reads by key, and removes the TTL of their `Normalize`s.
+///
+/// An expired row could not be retracted, although the state that counts it lives on, such as the sum of a busy group.
+pub(super) fn mark_keyed_sources(plan: &mut Plan, selects: &dyn Fn(&Table) -> bool) {
+    for step in plan.steps.iter_mut().filter(|step| step.changes == Changes::Upsert) {
+        if let Operator::Source(Source { table, is_keyed_by_planner, .. }) = &mut step.operator {
+            *is_keyed_by_planner = selects(table) && has_repeats(table, &plan.settings) != Some(true);
+        }
+    }
+    let added = Vec::from_iter(plan.steps.iter().map(|step| is_added_by_planner(&plan.steps, step)));
+    for (step, _) in plan.steps.iter_mut().zip(added).filter(|(_, is_added)| *is_added) {
+        step.ttls = [None; 2];
+    }
 }
 
 /// Whether some state counts the changes of a step.

@@ -6,12 +6,11 @@
 use perennial_sql_expr::{DataType, Expr, ExprKind, Field, Value, functions};
 
 use super::exprs::{self, Columns};
-use crate::calls::AggregateFunction;
 use crate::logical::{Node, Relation};
 
-/// Adds the placeholders of subqueries in streaming mode. Returns the columns that are 0 until such a subquery gets its first row.
+/// Adds the placeholders of subqueries in streaming mode. Returns the columns that may be 0 until such a subquery gets its first row.
 ///
-/// A division by such a column gives null instead of an error, or `x / (SELECT COUNT(*) …)` would fail whenever `x` arrives first.
+/// A divisor that reads such a column gives null for 0 instead of an error, or `x / (SELECT COUNT(*) …)` would fail whenever `x` arrives first.
 pub(super) fn keep_in_subqueries(relation: &mut Relation) -> Columns {
     let (mut zeros, mut offset) = (Columns::new(), 0);
     for input in &mut relation.inputs {
@@ -21,15 +20,17 @@ pub(super) fn keep_in_subqueries(relation: &mut Relation) -> Columns {
     match &mut relation.node {
         Node::Aggregate { keys, calls, keeps_empty_groups, .. } => {
             let keeps_empty_groups = *keeps_empty_groups;
-            let counts = calls.iter().map(|call| keeps_empty_groups && call.function == AggregateFunction::Count);
-            zeros = positions(keys.iter().map(|key| zeros.contains(key)).chain(counts));
+            let results = calls
+                .iter()
+                .map(|call| keeps_empty_groups || call.arguments.iter().any(|column| zeros.contains(column)));
+            zeros = positions(keys.iter().map(|key| zeros.contains(key)).chain(results));
             if keeps_empty_groups {
                 add_placeholders(relation);
             }
         }
         Node::Project(projection) => {
             projection.iter_mut().for_each(|expr| guard_divisors(expr, &zeros));
-            zeros = positions(projection.iter().map(|expr| is_zero(expr, &zeros)));
+            zeros = positions(projection.iter().map(|expr| reads_any(expr, &zeros)));
         }
         Node::Filter(condition) | Node::Join { condition, .. } => guard_divisors(condition, &zeros),
         Node::Match(_) => zeros.clear(),
@@ -43,20 +44,15 @@ fn positions(flags: impl Iterator<Item = bool>) -> Columns {
     flags.enumerate().filter_map(|(column, is_set)| is_set.then_some(column)).collect()
 }
 
-/// Whether the expression is 0 while those columns are.
-fn is_zero(expr: &Expr, zeros: &Columns) -> bool {
-    match exprs::as_call(expr) {
-        Some(("*", factors)) => factors.iter().any(|factor| is_zero(factor, zeros)),
-        Some(("CAST" | "/" | "COALESCE" | "IFNULL", [first, ..])) => is_zero(first, zeros),
-        _ => expr.as_column().is_some_and(|column| zeros.contains(&column)),
-    }
+fn reads_any(expr: &Expr, columns: &Columns) -> bool {
+    !exprs::reads([expr]).is_disjoint(columns)
 }
 
 fn guard_divisors(expr: &mut Expr, zeros: &Columns) {
     let ExprKind::Call(name, operands) = &mut expr.kind else { return };
     operands.iter_mut().for_each(|operand| guard_divisors(operand, zeros));
     if let ("/" | "%" | "MOD", [_, divisor]) = (*name, operands.as_mut_slice())
-        && is_zero(divisor, zeros)
+        && reads_any(divisor, zeros)
         && let Ok(zero) = functions::cast(Expr::literal(Value::Int(0), DataType::Int), &divisor.ty)
         && let Ok(guarded) = functions::call("NULLIF", vec![divisor.clone(), zero])
     {

@@ -69,7 +69,8 @@ pub(crate) fn plan(bound: Vec<Output>, settings: &Settings, connectors: &dyn Con
         return Ok(Plan { version: 3, differs_from_second_version, ..plan });
     }
     let selects = |table: &Table| by_key.iter().any(|it| (&it.database, &it.name) == (&table.database, &table.name));
-    let plan = plan_as_second_version(outputs, settings, &ByKey { connectors, selects: &selects })?;
+    let mut plan = plan_as_second_version(outputs, settings, &ByKey { connectors, selects: &selects })?;
+    changelogs::mark_keyed_sources(&mut plan, &selects);
     Ok(Plan { version: 3, differs_from_second_version: true, ..plan })
 }
 

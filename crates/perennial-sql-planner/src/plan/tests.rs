@@ -493,6 +493,22 @@ fn a_changelog_is_read_by_key_unless_its_consumers_need_only_the_key() {
 }
 
 #[test]
+fn the_last_rows_of_a_changelog_expire_only_if_an_option_asks_for_them() {
+    for (table, expires) in
+        [("cdc", false), ("cdc /*+ OPTIONS('scan.cdc-events-duplicate' = 'true') */", true), ("latest", true)]
+    {
+        for query in
+            ["SELECT v, SUM(k) FROM $ GROUP BY v", "SELECT /*+ STATE_TTL('t' = '2 h') */ 1 FROM t JOIN $ USING (v)"]
+        {
+            let query = query.replace('$', table);
+            let steps = plan(&by_default(&format!("SET 'table.exec.state.ttl' = '1 h'; {query}"))).steps;
+            let normalize = steps.iter().find(|step| matches!(step.operator, Operator::Normalize(_))).unwrap();
+            assert_eq!(normalize.has_ttl(), expires, "{query}");
+        }
+    }
+}
+
+#[test]
 fn a_refused_insert_gets_a_plan_only_if_it_may_have_older_state() {
     let savepoint = "SET 'execution.state-recovery.path' = '/savepoint';";
     for (query, reason) in [

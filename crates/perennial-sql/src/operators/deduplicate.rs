@@ -3,7 +3,7 @@
 use perennial::{DataStream, KeyState, Record, TimeDomain, Timer, UserError};
 use perennial_sql_expr::{Row, RowKind, Value};
 use perennial_sql_planner::physical::{Deduplicate, Time};
-use perennial_sql_planner::updates::{Expiry, expiry};
+use perennial_sql_planner::updates::{Expiry, expiry, is_added_by_planner, retracts_unknown_rows};
 
 use super::keyed::{Call, Keyed, RowFunction, Side};
 use super::rows::StoredRow;
@@ -32,8 +32,12 @@ pub(crate) fn normalize(rows: &DataStream<Row>, keys: &[usize], context: &Contex
     let setup = context.keyed_setup(keys, &format!("last upsert of {}", context.describe_rows(0)));
     let expiry = expiry(context.steps, context.step);
     let ttl = context.ttl().filter(|_| expiry != Expiry::Never);
-    let forwards_deletions = ttl.is_some() && expiry == Expiry::ForwardsDeletions;
-    let function = KeepLast { forwards_deletions, ..KeepLast::new(Time::Processing, context) };
+    // A rejected row is unknown too, but has never reached the sink.
+    let retracts_unknown = retracts_unknown_rows(context.steps, context.step, context.rejects.is_enabled())
+        && !context.rejects.is_enabled();
+    let forwards_deletions = (ttl.is_some() && expiry == Expiry::ForwardsDeletions) || retracts_unknown;
+    let gets_old_rows = is_added_by_planner(context.steps, context.step);
+    let function = KeepLast { forwards_deletions, gets_old_rows, ..KeepLast::new(Time::Processing, context) };
     context.identify(&key_by(rows, keys, ttl).transform(setup, Keyed::new(function)))
 }
 
@@ -50,8 +54,10 @@ struct KeepLast {
     time: Time,
     /// With a TTL, an unchanged row is emitted again to keep downstream state alive.
     skips_unchanged: bool,
-    /// Emits the deletion of a key without a row too, because the row may have expired.
+    /// Emits the deletion of a key without a row too, because the row may have expired or be older than the job.
     forwards_deletions: bool,
+    /// A `-U` is no deletion, but precedes the `+U` of its key. It matters only for a key without a row.
+    gets_old_rows: bool,
     /// A temporal join needs a row that is older than the kept one too, as the version of its time.
     emits_older_versions: bool,
 }
@@ -59,20 +65,27 @@ struct KeepLast {
 impl KeepLast {
     fn new(time: Time, context: &Context<'_>) -> Self {
         let (skips_unchanged, emits_older_versions) = (!context.refreshes_state(), context.is_versioned);
-        Self { time, skips_unchanged, forwards_deletions: false, emits_older_versions }
+        Self { time, skips_unchanged, forwards_deletions: false, gets_old_rows: false, emits_older_versions }
     }
 }
 
 impl RowFunction<Kept> for KeepLast {
     fn on_row(&self, mut row: Row, state: &mut KeyState<'_, Kept>, call: Call<'_, '_>) -> Result<(), UserError> {
         let old = if let Kept::Row(old) = &**state { Some(old.row()?.values) } else { None };
+        let forwards_update = self.gets_old_rows && self.forwards_deletions && old.is_none();
+        if self.gets_old_rows && row.kind == RowKind::UpdateBefore {
+            call.out.extend(forwards_update.then_some(row));
+            return Ok(());
+        }
         if row.kind.is_retraction() {
             let old = old.or(self.forwards_deletions.then_some(row.values));
             call.out.extend(old.map(|old| Row::new(RowKind::Delete, old)));
             state.clear();
             return Ok(());
         }
-        row.kind = RowKind::Insert;
+        if !forwards_update {
+            row.kind = RowKind::Insert;
+        }
         if let Some(old) = old {
             let is_ignored = match self.time {
                 Time::Event(column) => event_time(&row.values, column) < event_time(&old, column),

@@ -11,7 +11,7 @@ use perennial_sql_expr::{Field, Row, RowKey, Value, Zone, text};
 use perennial_sql_planner::physical::{Source, Usage};
 use perennial_sql_planner::session::options::REPEATED_CHANGES;
 use perennial_sql_planner::table::{Changes, ColumnKind};
-use perennial_sql_planner::updates::is_applied_by_key;
+use perennial_sql_planner::updates::{is_applied_by_key, uses_old_rows};
 
 use super::Context;
 use crate::formats::OldRows;
@@ -21,6 +21,7 @@ const STATE: &str = "key-only rows";
 /// What the consumers of a source need of its before images.
 pub(crate) fn needed(context: &Context<'_>) -> OldRows {
     match context.step.changes {
+        Changes::Upsert if uses_old_rows(context.steps, context.step) => OldRows::Optional,
         Changes::Upsert => OldRows::Omitted,
         _ if is_applied_by_key(context.steps, context.step) => OldRows::Optional,
         _ => OldRows::Whole,
@@ -44,7 +45,7 @@ pub(super) struct Check {
 
 impl Check {
     /// `None` if the source's old rows are always whole, or are not needed.
-    pub(super) fn new(Source { table, usage }: &Source, context: &Context<'_>) -> Option<Self> {
+    pub(super) fn new(Source { table, usage, .. }: &Source, context: &Context<'_>) -> Option<Self> {
         let physical = table.columns.iter().enumerate().filter(|(_, column)| column.kind == ColumnKind::Physical);
         let physical = physical.map(|(index, _)| index);
         (!table.is_captured() && needed(context) == OldRows::Whole).then(|| Self {
@@ -70,8 +71,12 @@ impl Check {
 
     pub(super) fn snapshot(&self, state: &mut FunctionSnapshotContext) {
         if !self.key_only_rows.is_empty() {
-            state.union_list_state(STATE, [Vec::from_iter(self.key_only_rows.iter().copied())]);
+            state.union_list_state(STATE, [self.stored()]);
         }
+    }
+
+    fn stored(&self) -> Vec<u16> {
+        self.key_only_rows.iter().copied().collect()
     }
 
     /// Also makes the unread columns null.
@@ -123,5 +128,33 @@ impl Check {
         ))?;
         self.runtime = None;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_types::layout::encoded;
+
+    use super::*;
+
+    #[test]
+    fn key_only_rows_keep_their_bytes() {
+        let stored = |key: Vec<usize>, others: Vec<usize>| {
+            let mut check = Check {
+                table: String::new(),
+                fields: Vec::new(),
+                zone: Zone::default(),
+                key,
+                others,
+                unread: Vec::new(),
+                key_only_rows: BTreeSet::new(),
+                runtime: None,
+            };
+            check.apply(&mut Row::insert(vec![Value::Null, Value::Int(7)])).unwrap();
+            encoded(&check.stored())
+        };
+        assert_eq!(STATE, "key-only rows");
+        assert_eq!(stored(Vec::new(), vec![0, 1]), [1, 0, 0, 0, 1, 0]);
+        assert_eq!(stored(vec![1], vec![0]), [1, 0, 0, 0, 228, 68]);
     }
 }

@@ -83,12 +83,15 @@ impl Script {
     pub fn count_input(&self, is_cancelled: fn() -> bool) -> Result<u64, TableError> {
         let mut largest = 0;
         for step in &self.plan.steps {
-            if let Operator::Source(Source { table, usage }) = &step.operator
+            if let Operator::Source(Source { table, usage, .. }) = &step.operator
                 && !ignores_throttling(table)
             {
                 // The watermark may call a function whose code is in another executable.
-                let source =
-                    Source { table: Table { watermark: None, ..(**table).clone() }.into(), usage: usage.clone() };
+                let source = Source {
+                    table: Table { watermark: None, ..(**table).clone() }.into(),
+                    usage: usage.clone(),
+                    is_keyed_by_planner: false,
+                };
                 let step = Step { operator: Operator::Source(source), ..step.clone() };
                 let mut count = 0;
                 scan(&step, &self.plan.settings, is_cancelled, &mut |_| count += 1)
@@ -234,7 +237,11 @@ fn physical_columns(table: &Table) -> Result<Step, SqlError> {
     let usage =
         table.columns.iter().map(|it| if it.kind == ColumnKind::Physical { Usage::Whole } else { Usage::Unused });
     Ok(Step {
-        operator: Operator::Source(Source { table: table.clone().into(), usage: usage.collect() }),
+        operator: Operator::Source(Source {
+            table: table.clone().into(),
+            usage: usage.collect(),
+            is_keyed_by_planner: false,
+        }),
         inputs: Vec::new(),
         columns: table.fields(),
         changes: Registry.source(table)?,

@@ -61,6 +61,48 @@ fn a_keyed_changelog_is_right_by_default() {
 }
 
 #[test]
+fn a_filtered_copy_retracts_rows_that_the_job_has_not_read() {
+    let changes = ["d 1,open,1 -", "u 2,open,2 2,done,2", "u 3,open,3 3,open,4", "u 3,-,- 3,open,5", "d 3,-,- -"];
+    let copy = "INSERT INTO copied SELECT * FROM orders WHERE note = 'open';";
+    let written = |directory: &Path, sink: &str, column: &str| {
+        let files =
+            fs::read_dir(directory.join(sink)).unwrap().map(|file| fs::read_to_string(file.unwrap().path()).unwrap());
+        let change = |line: &str| {
+            let event: serde_json::Value = serde_json::from_str(line).unwrap();
+            if event["op"] == "d" {
+                format!("-{}", event["before"][column])
+            } else {
+                format!("+{}", event["after"][column])
+            }
+        };
+        Vec::from_iter(String::from_iter(files).lines().map(change)).join(" ")
+    };
+    for has_sum in [false, true] {
+        let (directory, mut script) = orders(KEY, &changes);
+        let directory = directory.path();
+        for (sink, columns) in
+            [("copied", format!("id INT {KEY}, note STRING, amount INT")), ("totals", "total INT".into())]
+        {
+            script += &format!(
+                "CREATE TABLE {sink} ({columns})
+                WITH ('connector' = 'filesystem', 'path' = '{}/{sink}', 'format' = 'debezium-json');",
+                directory.display()
+            );
+        }
+        let sum = if has_sum { format!("INSERT INTO totals {SUM} WHERE note = 'open';") } else { String::new() };
+        run_script(&format!("SET 'parallelism.default' = '1'; {script} EXECUTE STATEMENT SET BEGIN {copy} {sum} END;"))
+            .unwrap();
+        assert_eq!(written(directory, "copied", "amount"), "-1 -2 -3 +4 -4 +5 -5");
+        if has_sum {
+            assert_eq!(written(directory, "totals", "total"), "+4 -4 +5 -5");
+        }
+    }
+    // The result of a query starts empty.
+    let (_directory, ddl) = orders(KEY, &changes);
+    assert_eq!(table(&format!("{ddl} SELECT * FROM orders")), ["2|done|2"]);
+}
+
+#[test]
 fn an_incomplete_before_image_fails_a_job_that_does_not_read_by_key() {
     for key in [KEY, ""] {
         for (change, reason) in

@@ -57,6 +57,26 @@ fn a_ratio_that_was_infinite_leaves_no_trace_in_sum_and_average() {
 }
 
 #[test]
+fn a_divisor_may_be_zero_until_its_subquery_has_rows() {
+    for divisor in [
+        "($ WHERE k = 1) + ($ WHERE k = 2)",
+        "($) - ($ WHERE k = 4)",
+        "ABS(-($ WHERE k < 3))",
+        "ROUND(($ WHERE k < 3), 0)",
+        "CASE WHEN ($) > 0 THEN 4 ELSE 0 END",
+        "SELECT COALESCE(MAX(k), 0) FROM r",
+    ] {
+        let divisor = divisor.replace('$', "SELECT COUNT(*) FROM r");
+        for query in [
+            format!("SELECT k * 4 / ({divisor}) FROM l WHERE v = 3"),
+            format!("SELECT MAX(k) * 4 / MAX(d) FROM (SELECT k, ({divisor}) AS d FROM l)"),
+        ] {
+            assert_eq!(crate::connectors::table(&format!("{VIEWS} {query}")), ["3"], "{query}");
+        }
+    }
+}
+
+#[test]
 fn rewritten_queries_give_the_rows_that_the_standard_defines() {
     for (query, expected) in CASES.trim().lines().map(|line| line.split_once(" ==> ").unwrap()) {
         let results = run_script(&format!("{VIEWS} {query};")).unwrap_or_else(|error| panic!("{error}"));

@@ -160,7 +160,7 @@ fn retracts_if(is_updating: bool) -> Changes {
 }
 
 fn scan(table: &Arc<Table>, relation: &Relation, context: Context<'_>) -> Result<Stream, SqlError> {
-    let source = Operator::Source(Source { table: Arc::clone(table), usage: Vec::new() });
+    let source = Operator::Source(Source { table: Arc::clone(table), usage: Vec::new(), is_keyed_by_planner: false });
     let mut tree =
         Tree { columns: table.fields(), ..relation.tree(source, Vec::new(), context.connectors.source(table)?) };
     if tree.changes == Changes::Upsert {

@@ -88,7 +88,7 @@ pub fn replication_slots(
 fn groups(plan: &Plan, is_query: bool) -> Result<Vec<Group<'_>>, SqlError> {
     let mut groups: Vec<Group<'_>> = Vec::new();
     for step in &plan.steps {
-        let Operator::Source(Source { table, usage }) = &step.operator else { continue };
+        let Operator::Source(Source { table, usage, .. }) = &step.operator else { continue };
         if !table.is_captured() {
             continue;
         }
