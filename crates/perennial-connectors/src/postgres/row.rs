@@ -71,7 +71,7 @@ impl FieldMapping {
         }
         for (column, value) in columns.iter().zip(&mut values) {
             if self.has_pairs && value.get().starts_with('[') {
-                let (text, document) = serde_json::from_str(RawValue::get(*value))?;
+                let (text, document) = serde_json::from_str(RawValue::get(value))?;
                 *value = if types.get(column).is_some_and(|ty| ty == DOCUMENT_TEXT) { document } else { text };
             }
         }

@@ -86,10 +86,10 @@ impl MatchFunction {
             next.into_iter().for_each(|time| call.key.note_fired(time));
             if next == deadline {
                 self.matcher.expire(progress);
-            } else if let Some((_, (time, row))) = pending.pop_first() {
-                if let Some(failure) = self.matcher.push(progress, row.row()?, time)? {
-                    call.reject(Stage::Expression, &row.row()?, failure)?;
-                }
+            } else if let Some((_, (time, row))) = pending.pop_first()
+                && let Some(failure) = self.matcher.push(progress, row.row()?, time)?
+            {
+                call.reject(Stage::Expression, &row.row()?, failure)?;
             }
         };
         progress.trim();

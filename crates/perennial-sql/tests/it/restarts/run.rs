@@ -318,8 +318,10 @@ impl<'a> Run<'a> {
         let mut rows = Vec::new();
         for line in committed_lines(&self.dir.path().join(REJECTS)) {
             let row: Value = serde_json::from_str(&line).unwrap();
-            let [stage, table, raw] = ["stage", "table_name", "raw_row"].map(|column| row[column].as_str().unwrap());
-            let id = serde_json::from_str::<Value>(raw).map_or_else(|_| raw.to_owned(), |raw| raw["id"].to_string());
+            let [stage, table, raw] =
+                ["stage", "table_name", "raw_row"].map(|column| row.get(column).unwrap().as_str().unwrap());
+            let id = serde_json::from_str::<Value>(raw)
+                .map_or_else(|_| raw.to_owned(), |raw| raw.get("id").unwrap_or(&Value::Null).to_string());
             rows.extend((stage != "late").then(|| (format!("{stage}|{table}|{id}"), 1)));
         }
         count(rows)
