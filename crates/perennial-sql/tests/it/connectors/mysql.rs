@@ -170,7 +170,8 @@ fn values_that_do_not_fit_fail(server: &Server) {
     let epoch = declare(server, "instants", "ts TIMESTAMP_LTZ(3)") + "INSERT INTO t SELECT TO_TIMESTAMP_LTZ(0, 3)";
     assert_fails(&epoch, "make the column a DATETIME");
     assert_eq!(table(&read("z DATE").replace("shop?", "shop?zeroDateTimeBehavior=CONVERT_TO_NULL&")), ["NULL"]);
-    assert_fails(&(declare(server, "odd", "s STRING") + "INSERT INTO t VALUES ('abc')"), "too long for column 's'");
+    let too_long = declare(server, "odd", "s STRING") + "INSERT INTO t VALUES ('abc')";
+    assert_fails(&too_long, "column `s`: the value `abc` is too long for the type `varchar(2)`");
 }
 
 fn upserts_keep_other_columns_and_child_rows(server: &Server) {
