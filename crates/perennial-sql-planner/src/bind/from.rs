@@ -69,6 +69,10 @@ pub(crate) fn without_hints(name: &ast::ObjectName) -> Result<ast::ObjectName> {
     Ok(split_hints(&syntax::path(name))?.0.to_vec().into())
 }
 
+pub(crate) fn hinted_options(name: &ast::ObjectName) -> Result<Vec<TableOption>> {
+    Ok(split_hints(&syntax::path(name))?.1)
+}
+
 fn split_hints(mut path: &[Ident]) -> Result<(&[Ident], Vec<TableOption>)> {
     let mut options = Vec::new();
     while let [name @ .., last] = path

@@ -39,7 +39,7 @@ use sqlparser::ast;
 pub use self::aggregate::AGGREGATES;
 use self::block::{Block, Clause};
 pub(crate) use self::build::parses_submilliseconds;
-pub(crate) use self::from::{hinted, without_hints};
+pub(crate) use self::from::{hinted, hinted_options, without_hints};
 pub use self::function::is_reserved_function_name;
 pub(crate) use self::insert::insert;
 use self::limits::Budget;

@@ -8,6 +8,8 @@ use crate::parse::statement::{CatalogOptions, Pipeline, Target};
 use crate::table::Connectors;
 use crate::{Span, SqlError, bind};
 
+const UPSERT_OPTIONS: [&str; 2] = ["write.upsert.enabled", "upsert-enabled"];
+
 /// Tables inherit their catalog's options, and would store the unknown ones as properties. Returns a warning.
 pub(super) fn remove_ignored_options(options: &mut CatalogOptions, connectors: &dyn Connectors) -> Option<Warning> {
     let ignored = options.iceberg.as_mut()?.extract_if(.., |(key, _)| connectors.ignores_iceberg_option(key));
@@ -19,7 +21,8 @@ pub(super) fn remove_ignored_options(options: &mut CatalogOptions, connectors: &
 }
 
 impl Session {
-    /// A primary key is part of a sink's state, and release 0.1.4 discovered none. So a job gets the keys only if it needs them.
+    /// A primary key is part of a sink's state, and the appending jobs of release 0.1.5 discovered none. So an `INSERT` that turns
+    /// upserts off gets the key only if it needs it.
     pub(super) fn job_with_discovered_sinks(
         &mut self,
         pipeline: &Pipeline,
@@ -50,9 +53,13 @@ impl Session {
         connectors: &dyn Connectors,
     ) -> Result<(), SqlError> {
         let Pipeline::Inserts(inserts) = pipeline else { return Ok(()) };
-        inserts
-            .iter()
-            .try_for_each(|insert| self.catalog.discover(bind::without_hints(&insert.table)?, key, connectors))
+        inserts.iter().try_for_each(|insert| {
+            let appends = bind::hinted_options(&insert.table)?.iter().any(|option| {
+                UPSERT_OPTIONS.contains(&option.key.as_str()) && option.value.eq_ignore_ascii_case("false")
+            });
+            let key = if appends { key } else { DiscoveredKey::Always };
+            self.catalog.discover(bind::without_hints(&insert.table)?, key, connectors)
+        })
     }
 
     /// Returns a warning if that fails. It is no error, because the catalog may be reachable only from TaskManagers.
