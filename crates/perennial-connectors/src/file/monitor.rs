@@ -129,13 +129,12 @@ impl FileEnumerator {
         let changed = self.seen.changed_without_prefix(&files);
         if !changed.is_empty() {
             let names = changed.iter().take(LOGGED_NAMES_MAX).map(|file| String::from_utf8_lossy(&file.path));
-            let problem = format!(
-                "files have another size or time than when release 0.1.5 read them, so rows may be missing ({} in all): {}. \
-                 Remove such a file, or rename it to have all of it read, and restore the job",
+            // That release stored no content to compare, and a copy of the directory has other times too.
+            tracing::warn!(
+                "files that changed before the upgrade are not read again ({} in all): {}. Rename a file to have it read",
                 changed.len(),
                 Vec::from_iter(names).join(", ")
             );
-            self.context.as_ref().ok_or("the file source is not open")?.on_inexact_output(&problem)?;
         }
         let now = Instant::now();
         for path in self.seen.list(files, now) {
@@ -335,25 +334,6 @@ mod tests {
         fs::rename(&path, directory.path().join("more")).unwrap();
         enumerator.restore(state).unwrap();
         assert_eq!(look(&mut enumerator).unwrap(), ["more 0..3"]);
-    }
-
-    #[test]
-    fn a_file_that_has_changed_since_an_earlier_release_read_it_fails_the_job() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("orders");
-        fs::write(&path, "1\n").unwrap();
-        let mut first = enumerator(directory.path());
-        look(&mut first).unwrap();
-        // That release wrote no prefixes: their version, and one of 18 bytes.
-        let mut state = first.snapshot().unwrap();
-        state.iter_mut().for_each(|element| element.truncate(element.len() - 19));
-        let mut restored = enumerator(directory.path());
-        restored.restore(state.clone()).unwrap();
-        assert!(look(&mut restored).unwrap().is_empty());
-        fs::write(&path, "1\n2\n").unwrap();
-        restored.restore(state).unwrap();
-        let error = look(&mut restored).unwrap_err();
-        assert!(error.is::<SuppressRestarts>() && error.to_string().contains("rows may be missing"), "{error}");
     }
 
     #[test]

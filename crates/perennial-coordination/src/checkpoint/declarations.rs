@@ -16,7 +16,7 @@ pub(super) fn changes(old: &Definition, new: &Definition, has_consumer: impl Fn(
         false if new.is_materialized => (Severity::NeedsFlag, "so the table would not have the result of its query"),
         false => (Severity::Note, "which applies only to later rows"),
     };
-    let at_other_location = match new.scope.ends_with("/sink") && !new.is_materialized {
+    let in_other_database = match new.scope.ends_with("/sink") && !new.is_materialized {
         true => (Severity::NeedsFlag, "but writes only later rows there"),
         false => (severity, consequence),
     };
@@ -24,8 +24,6 @@ pub(super) fn changes(old: &Definition, new: &Definition, has_consumer: impl Fn(
     // Another name alone still means the same rows, and another address alone a server that has moved.
     if before.address != now.address && (before.name != now.name || !is_source) {
         let [from, to] = [before, now].map(|table| format!("`{}` at {}", table.name, table.address));
-        let (severity, consequence) =
-            if share_server(&before.address, &now.address) { (severity, consequence) } else { at_other_location };
         found.push((format!("changes its table from {from} to {to}, {consequence}"), severity));
     }
     for key in BTreeSet::from_iter(before.options.keys().chain(now.options.keys())) {
@@ -46,7 +44,7 @@ pub(super) fn changes(old: &Definition, new: &Definition, has_consumer: impl Fn(
                 consequence,
             ),
             // The database or the schema of a URL.
-            DefinitionPart::Other(_) => at_other_location,
+            DefinitionPart::Other(_) => in_other_database,
             _ => (severity, consequence),
         };
         if from != to {
@@ -65,12 +63,6 @@ pub(super) fn changes(old: &Definition, new: &Definition, has_consumer: impl Fn(
         });
     }
     found
-}
-
-/// Whether two lists of servers belong to one cluster.
-fn share_server(one: &str, other: &str) -> bool {
-    let servers = |list: &str| BTreeSet::from_iter(list.split([',', ';']).map(|server| server.trim().to_owned()));
-    !servers(one).is_disjoint(&servers(other))
 }
 
 /// Whether a value of `scan.startup.*` asks for certain rows. The others mean to continue, which a restored source does.
@@ -173,11 +165,9 @@ mod tests {
             sink.table.as_mut().unwrap().options.insert("database".to_owned(), database.to_owned());
             sink
         };
-        for (address, database, expected) in [
-            ("b:1, c:1", "shop", Severity::Note),
-            ("c:1", "shop", Severity::NeedsFlag),
-            ("a:1,b:1", "other", Severity::NeedsFlag),
-        ] {
+        for (address, database, expected) in
+            [("c:1", "shop", Severity::Note), ("a:1,b:1", "other", Severity::NeedsFlag)]
+        {
             let found = changes(&sink("a:1,b:1", "shop"), &sink(address, database), || false);
             assert!(matches!(found[..], [(_, severity)] if severity == expected), "{address} {database}: {found:?}");
         }
