@@ -169,7 +169,7 @@ pub enum CannotRestore {
         /// In ms since 1970.
         watermark: i64,
     },
-    /// A table computes its watermark in another way, and the old one has closed windows that lie in the future.
+    /// A table computes its watermark in another way, and the old one has closed windows that are in the future.
     #[error(
         "a table's watermark has changed, but the stored watermark of `{uid}` is {} UTC and has closed windows that lie in the \
          future, so their rows would be dropped as late. To discard the watermark and accept repeated windows, set {}=true. \

@@ -32,7 +32,7 @@ impl Horizon {
         time <= self.latest || time <= self.advance()
     }
 
-    /// The same for the time of a record, which is counted if it lies beyond.
+    /// The same for the time of a record, which is counted if it exceeds the limit.
     #[inline(always)]
     pub(super) fn admits(&mut self, time: i64) -> bool {
         let is_within = self.contains(time);

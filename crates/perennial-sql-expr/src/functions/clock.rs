@@ -1,4 +1,4 @@
-//! The current time, which a streaming job reads anew for each row, and a batch query once.
+//! The current time, which a streaming job reads for each row, and a batch query once.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

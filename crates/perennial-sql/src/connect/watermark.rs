@@ -175,7 +175,7 @@ impl Formula {
         }
     }
 
-    /// The time that must not lie in the future if the row is to advance the watermark. A formula may read any column.
+    /// The time that must not be in the future if the row is to advance the watermark. A formula may read any column.
     #[inline]
     fn checked_time(&self, row: &Row, time_column: usize) -> i64 {
         let time = row.get(time_column).as_millis();
