@@ -24,6 +24,7 @@ use saved::Statement;
 pub(crate) use saved::{Saved, in_cluster, path_of};
 use sqlparser::ast::{self, Ident, ObjectName};
 
+use self::column_order::PositionalInput;
 use crate::logical::Relation;
 use crate::parse::statement::{Object, Target};
 use crate::parse::table::{Declaration, Like};
@@ -70,7 +71,7 @@ pub(crate) struct Definition {
     /// What a view reads, directly or not.
     dependencies: Dependencies,
     /// The tables and views whose columns a view takes by position.
-    positional_inputs: BTreeSet<Path>,
+    positional_inputs: Vec<PositionalInput>,
 }
 
 impl Definition {
@@ -304,6 +305,7 @@ impl Catalog {
         }
         self.created += 1;
         let dependencies = self.used.take();
+        let positional_inputs = self.positional_inputs();
         self.definitions.insert(
             key,
             Definition {
@@ -315,7 +317,7 @@ impl Catalog {
                 number: self.created,
                 nodes,
                 dependencies,
-                positional_inputs: if self.column_order.matters() { self.named() } else { BTreeSet::new() },
+                positional_inputs,
             },
         );
         Ok(())

@@ -3,6 +3,7 @@
 use perennial_types::sql_catalog::{self as stored, CATALOG, DEFAULT_DATABASE, Name};
 use serde::{Deserialize, Serialize};
 
+use super::column_order::PositionalInput;
 use super::{Catalog, Definition, Namespace, Namespaces, Path};
 use crate::parse::statement::{Command, parse};
 use crate::script::Sources;
@@ -22,12 +23,16 @@ pub(super) struct Statement {
     is_temporary: bool,
     context: Namespace,
     sql: String,
+    /// Other sessions do not see this one's views, so nothing keeps them from moving the columns of a stored input.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    positional_inputs: Vec<PositionalInput>,
 }
 
 impl Statement {
     fn of((path, is_temporary): &(Path, bool), definition: &Definition) -> Self {
         let (context, sql) = (definition.context.clone(), definition.sql.clone());
-        Self { path: path.clone(), is_temporary: *is_temporary, context, sql }
+        let positional_inputs = definition.positional_inputs.clone();
+        Self { path: path.clone(), is_temporary: *is_temporary, context, sql, positional_inputs }
     }
 }
 
@@ -91,6 +96,7 @@ impl Catalog {
                 is_temporary: false,
                 context: in_cluster(&entry.context),
                 sql: secrets::insert(&text.sql, &text.secrets).unwrap_or_default(),
+                positional_inputs: Vec::new(),
             };
             match &entry.name {
                 Name::Database(name) => _ = catalog.namespaces.databases.insert(in_cluster(name)),
@@ -124,9 +130,14 @@ impl Catalog {
 
     fn create(
         &mut self,
-        Statement { path, context, sql, .. }: &Statement,
+        Statement { path, context, sql, positional_inputs, .. }: &Statement,
         sources: &mut Sources,
     ) -> Result<(), SqlError> {
+        if let Some((column, input)) = self.moved_input(positional_inputs) {
+            let message =
+                format!("the column `{column}` of `{input}` has moved, and the view takes columns by position");
+            return Err(SqlError::new(Span::default(), message));
+        }
         self.begin_statement();
         self.namespaces.current = context.clone();
         match parse(&sources.definition(&path.name, sql))? {

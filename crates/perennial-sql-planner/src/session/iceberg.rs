@@ -79,13 +79,17 @@ impl Session {
         connectors: &dyn Connectors,
     ) -> Result<(), SqlError> {
         let may_exist = target.is_conditional || self.options.has_savepoint();
-        match self.catalog.iceberg_table(target) {
-            Some(table) if !may_exist && connectors.has_rows(table) == Some(true) => Err(SqlError::new(
-                name_span(&target.name),
-                format!("the Iceberg table `{}` already exists", table.name),
-            )
-            .hint("to add rows, use INSERT INTO; to continue an earlier job, restore its savepoint")),
-            _ => Ok(()),
-        }
+        let Some(table) = self.catalog.iceberg_table(target).filter(|_| !may_exist) else { return Ok(()) };
+        let (problem, hint) = match connectors.has_rows(table) {
+            Some(false) => return Ok(()),
+            Some(true) => {
+                ("already exists", "to add rows, use INSERT INTO; to continue an earlier job, restore its savepoint")
+            }
+            None => (
+                "cannot be checked for existing rows",
+                "make sure that its catalog can be read from here, and try again; or use CREATE TABLE and INSERT INTO",
+            ),
+        };
+        Err(SqlError::new(name_span(&target.name), format!("the Iceberg table `{}` {problem}", table.name)).hint(hint))
     }
 }

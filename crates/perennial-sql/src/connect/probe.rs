@@ -1,5 +1,4 @@
-//! Asks the store of a new materialized table about its output. The planner may not reach what TaskManagers reach, so a missing answer
-//! is not an error.
+//! Asks the store of a new materialized table about its output.
 
 use std::path::Path;
 use std::sync::mpsc::sync_channel;
@@ -13,8 +12,8 @@ use perennial_types::local_path;
 use super::jdbc::Database;
 use super::{elasticsearch, iceberg, kafka};
 
-/// Well below the default of `jobmanager.plan-timeout`.
-const ROWS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Below the default of `jobmanager.plan-timeout`.
+const ROWS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Levels of partition directories that are searched.
 const DEPTH_MAX: usize = 8;

@@ -74,18 +74,19 @@ fn check_start(subject: &Subject, operator: &Operator) -> Result<(), SqlError> {
 fn check_empty(subject: &Subject, sink: &Table, connectors: &dyn Connectors) -> Result<(), SqlError> {
     let Some(output) = sink.output() else { return Ok(()) };
     // Only TaskManagers have the credentials of an object store.
-    let (problem, alternative) = if sink.value("path").is_some_and(|path| local_path(path).is_err()) {
-        ("cannot be checked for existing rows. With any", "if it is empty")
-    } else if connectors.has_rows(sink) == Some(true) {
-        ("has rows already. With them", "to keep them")
-    } else {
-        return Ok(());
+    let is_remote = sink.value("path").is_some_and(|path| local_path(path).is_err());
+    let (rebuild, unchecked) =
+        ("write REBUILD before AS to replace the rows", "cannot be checked for existing rows. With any");
+    let (problem, remedy, alternative) = match (!is_remote).then(|| connectors.has_rows(sink)) {
+        Some(Some(false)) => return Ok(()),
+        Some(Some(true)) => ("has rows already. With them", rebuild, "to keep them"),
+        Some(None) => {
+            (unchecked, "make sure that it exists and can be read from here, and try again", "if it is empty")
+        }
+        None => (unchecked, rebuild, "if it is empty"),
     };
     let error = subject.error(format!("{output} {problem}, `{}` would differ from its query", subject.name));
-    Err(error.hint(format!(
-        "write REBUILD before AS to replace the rows; {alternative}, SET '{}' = 'true'",
-        STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key
-    )))
+    Err(error.hint(format!("{remedy}; {alternative}, SET '{}' = 'true'", STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key)))
 }
 
 /// Queries read a table's old files and messages with its new declaration.
@@ -99,7 +100,9 @@ fn check_layout(subject: &Subject, old: &Table, new: &Table) -> Result<(), SqlEr
         "another PARTITIONED BY"
     } else if formats(old) != formats(new) {
         "another format"
-    } else if is_csv && (old.columns.len() != new.columns.len() || moved_column(&old.fields(), &new.fields()).is_some())
+    } else if is_csv
+        && (old.columns.len() != new.columns.len()
+            || moved_column(old.fields().iter().map(|it| &it.name), &new.fields()).is_some())
     {
         "other CSV fields"
     } else {

@@ -301,6 +301,9 @@ fn a_statement_that_would_make_a_table_differ_from_its_query_is_refused() {
     let after = |format, second: String| format!("{}; {second}", files("", "/a", format, "customer, total"));
     let accept = "SET 'execution.state-recovery.accept-inexact-output' = 'true'";
     let (used, in_s3) = (in_topic("a", "used", "SELECT 1 AS n"), files("", "s3://bucket/a", "csv", "total"));
+    let silent = first.replace("'topic'", "'uri' = 'http://silent', 'topic'");
+    let lake = "CREATE CATALOG lake WITH ('type' = 'iceberg', 'catalog-type' = 'rest', 'uri' = 'http://silent');
+        CREATE DATABASE IF NOT EXISTS lake.db";
     for (script, reason) in [
         (format!("{first}; {}", in_topic("b", "a", "SELECT 1 AS total")), "`a` must be the only writer of the topic a"),
         (format!("{first}; CREATE TABLE t LIKE a; INSERT INTO t VALUES (1)"), "the only writer"),
@@ -314,6 +317,9 @@ fn a_statement_that_would_make_a_table_differ_from_its_query_is_refused() {
         (used.replace(" AS SELECT", " REBUILD AS SELECT"), ""),
         (in_s3.clone(), "s3://bucket/a cannot be checked"),
         (format!("{accept}; {in_s3}"), ""),
+        (silent.clone(), "cannot be checked for existing rows"),
+        (format!("{accept}; {silent}"), ""),
+        (format!("{lake}; CREATE TABLE lake.db.t AS SELECT 1 AS n"), "cannot be checked for existing rows"),
         (of_clicks(""), "consumer group `all`"),
         (of_clicks(", 'scan.startup.mode' = 'group-offsets'"), ""),
         (first.replace("'topic'", "'properties.transaction.timeout.ms' = '60000', 'topic'"), "too rare"),
@@ -368,6 +374,41 @@ fn no_column_moves_below_a_view_that_takes_columns_by_position() {
         }
         assert_outcome(&format!("{create}; CREATE OR ALTER TABLE t (y INT, x INT)"), reason);
     }
+}
+
+#[test]
+fn a_view_of_a_session_is_invalid_while_a_stored_column_that_it_takes_by_position_has_moved() {
+    for view in ["TEMPORARY VIEW v", "VIEW default_catalog.default_database.v"] {
+        for input in ["orders", "big"] {
+            let (mut session, mut catalog) = (Session::new(), shop());
+            let create = format!("USE CATALOG cluster; CREATE {view} (a, b) AS TABLE cluster.default_database.{input}");
+            assert_eq!(run(&mut session, &mut catalog, &create), "ok");
+            let query = format!("SELECT a FROM {}", view.rsplit(' ').next().unwrap());
+            for (change, is_valid) in
+                [("total INT FIRST", false), ("total BIGINT", false), ("customer INT FIRST", true)]
+            {
+                let alter = format!("USE CATALOG cluster; ALTER TABLE orders MODIFY {change}");
+                assert_eq!(run(&mut Session::new(), &mut catalog, &alter), "ok");
+                // The gateway resumes a session for each statement.
+                let mut resumed = Session::new();
+                resumed.resume(&session.objects(), catalog.clone()).unwrap();
+                for session in [&mut resumed, &mut session] {
+                    let shown = run(session, &mut catalog, &query);
+                    let expected = if is_valid { "'table-name' = 'orders'" } else { "has moved" };
+                    assert!(shown.contains(expected), "{create}; {alter}: {shown}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_saved_session_has_the_columns_that_its_views_take_by_position() {
+    let (mut session, mut catalog) = (Session::new(), shop());
+    run(&mut session, &mut catalog, "USE CATALOG cluster; CREATE TEMPORARY VIEW v (a, b) AS TABLE orders");
+    let path = r#"{"namespace":{"catalog":"cluster","database":"default_database"},"name":"orders"}"#;
+    let expected = format!(r#""positional_inputs":[{{"path":{path},"columns":["customer","total"]}}]"#);
+    assert!(session.objects().contains(&expected), "{}", session.objects());
 }
 
 #[test]

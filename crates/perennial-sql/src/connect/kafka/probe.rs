@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use perennial::UserError;
 use perennial_kafka::consumer::find_positions;
+use perennial_kafka::kafka_protocol::ResponseError;
 use perennial_kafka::settings::Settings;
 use perennial_kafka::{Cluster, Start, TopicPartition};
 use perennial_sql_planner::table::Table;
@@ -21,12 +22,15 @@ fn connect(table: &Table) -> Result<(Cluster, Settings), UserError> {
     Ok((Cluster::new(settings.bootstrap.clone(), settings.dial.clone()), settings))
 }
 
-/// Whether any topic of a table has a record. A missing topic is an error.
+/// Whether any topic of a table has a record. A missing topic has none.
 pub(in crate::connect) fn has_records(table: &Table, timeout: Duration) -> Result<bool, UserError> {
     let (mut cluster, settings) = connect(table)?;
     let mut partitions = Vec::new();
     for topic in split_list(table.value("topic").unwrap_or_default()) {
-        let numbers = cluster.partitions(topic)?;
+        let numbers = cluster.persist(timeout, |cluster| match cluster.partitions(topic) {
+            Err(error) if error.code() == Some(ResponseError::UnknownTopicOrPartition) => Ok(Vec::new()),
+            numbers => numbers,
+        })?;
         partitions.extend(numbers.into_iter().map(|partition| TopicPartition { topic: topic.into(), partition }));
     }
     let mut offsets = |start: Start| {

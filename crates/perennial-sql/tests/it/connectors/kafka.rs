@@ -4,7 +4,7 @@ use perennial_kafka::Cluster;
 use perennial_kafka::producer::await_commits;
 use perennial_test_servers::kafka::broker;
 
-use super::{COUNTED, COUNTS, NUMBERS, assert_fails, assert_round_trip, await_rows, start, table};
+use super::{COUNTED, COUNTS, NUMBERS, assert_fails, assert_round_trip, await_rows, has_rows, start, table};
 use crate::batch_mode::{BATCH, rows};
 use crate::rejects::Tables;
 
@@ -24,6 +24,14 @@ fn all_types_round_trip() {
     for format in ["json", "avro"] {
         assert_round_trip(&with("kafka", format, format));
     }
+}
+
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn a_missing_topic_has_no_rows() {
+    let servers = broker().address.to_string();
+    let options = [("connector", "kafka"), ("topic", "never-created"), ("properties.bootstrap.servers", &servers)];
+    assert_eq!(has_rows(&options), Some(false));
 }
 
 #[test]
