@@ -39,6 +39,30 @@ impl RowKind {
     }
 }
 
+impl Record for RowKind {
+    const FIXED_BYTES: Option<usize> = Some(1);
+
+    #[inline]
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(*self as u8);
+    }
+
+    #[inline]
+    fn decode(input: &mut &[u8]) -> Result<Self, DecodeError> {
+        match u8::decode(input)? {
+            0 => Ok(Self::Insert),
+            1 => Ok(Self::UpdateBefore),
+            2 => Ok(Self::UpdateAfter),
+            3 => Ok(Self::Delete),
+            _ => Err(DecodeError::Invalid("row kind")),
+        }
+    }
+
+    fn shape(types: &mut Types) -> Shape {
+        u8::shape(types)
+    }
+}
+
 /// One change of a table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Row {
@@ -64,13 +88,7 @@ impl Row {
     /// Decodes a row with capacity for `spare` more columns.
     #[inline]
     pub fn decode_with_spare(input: &mut &[u8], spare: usize) -> Result<Self, DecodeError> {
-        let kind = match u8::decode(input)? {
-            0 => RowKind::Insert,
-            1 => RowKind::UpdateBefore,
-            2 => RowKind::UpdateAfter,
-            3 => RowKind::Delete,
-            _ => return Err(DecodeError::Invalid("row kind")),
-        };
+        let kind = RowKind::decode(input)?;
         let values = encoding::read_list(&mut encoding::read_framed(input)?, 0, spare).ok_or(encoding::INVALID)?;
         Ok(Self { kind, values })
     }
@@ -88,7 +106,7 @@ impl Record for Row {
     const OWNED_TEXTS: Option<usize> = Some(1);
 
     fn encode(&self, out: &mut Vec<u8>) {
-        out.push(self.kind as u8);
+        self.kind.encode(out);
         encoding::write_framed(out, |out| encoding::write_list::<false>(&self.values, out));
     }
 

@@ -144,6 +144,8 @@ pub struct Settings {
     pub truncates_parsed_times: Option<bool>,
     /// `table.exec.errors.table`. A `SELECT` has none.
     pub rejects: Option<RejectsTable>,
+    /// That option is set, but the plan is a `SELECT`.
+    pub ignores_rejects_table: bool,
     /// The materialized table that the plan fills.
     pub materialized_table: Option<String>,
     /// The generation of that table, once it has been rebuilt.

@@ -2,6 +2,7 @@
 
 mod volatile;
 
+pub use self::volatile::varying_columns;
 use crate::physical::{Join, JoinStrategy, Operator, Step};
 use crate::table::Changes;
 

@@ -57,9 +57,6 @@ pub(crate) fn of(plan: &Plan) -> Vec<Option<Definition>> {
             definition.unguarded_parts = unguarded.parts;
         }
     }
-    for definition in definitions.iter_mut().flatten() {
-        definition.skips_errors = plan.settings.rejects.is_some() && !definition.fallible.is_empty();
-    }
     definitions
 }
 
@@ -92,10 +89,10 @@ fn as_written(plan: &Plan) -> (Vec<Option<Definition>>, Vec<Meaning>) {
         if plan.first_version.is_some() && matches!(step.operator, Operator::Sink(_)) {
             parts.insert(DefinitionPart::PlannerVersion.to_string(), "2".to_owned());
         }
-        meaning.fallible = fallible::of_input(step, &inputs);
+        meaning.fallible = fallible::of_input(step, &inputs, plan);
         definitions.push((!step.operator.is_stateless()).then(|| {
             let mut definition = definition(step, &inputs, parts);
-            definition.fallible = fallible::hash(&meaning.fallible, step, plan);
+            definition.fallible = fallible::stored(&meaning.fallible, step, plan);
             meaning.fallible = fallible::of_output(step, &meaning);
             definition
         }));

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 
 use perennial::{DataStream, Key, StreamExecutionEnvironment};
 use perennial_sql_expr::{Row, RowKey, RowKind};
-use perennial_sql_planner::physical::{Calc, Join, JoinStrategy, Operator, Plan, Step};
+use perennial_sql_planner::physical::{Calc, Join, JoinStrategy, Operator, Plan, Settings, Step};
 use perennial_sql_planner::table::Changes;
+use perennial_sql_planner::updates::is_applied_by_key;
 use perennial_sql_planner::{Span, SqlError};
 use perennial_types::layout::Definition;
 
@@ -27,6 +28,8 @@ pub(crate) fn build(
 ) -> Result<Option<DataStream<Row>>, SqlError> {
     let plan = &query_time::fix(env, plan);
     let mut definitions = definition::of(plan);
+    let query_time_ms = query_time::if_read(plan);
+    definitions.iter_mut().flatten().for_each(|definition| definition.query_time_ms = query_time_ms);
     // The last step is a sink. Whoever deploys the job sees only its graph.
     if let Some(Some(last)) = definitions.last_mut() {
         last.warnings = connect::warnings(plan).iter().map(|warning| warning.text().to_owned()).collect();
@@ -34,8 +37,19 @@ pub(crate) fn build(
     let (definitions, demands) = (&definitions, Demands::of(plan, test.is_some()));
     let readers = connect::Readers::add(env, plan)?;
     let rejects = &Rejects::new(plan);
-    let mut graph =
-        Graph { env, plan, test, definitions, demands, readers, rejects, streams: BTreeMap::new(), result: None };
+    let settings = &plan.settings_by_step();
+    let mut graph = Graph {
+        env,
+        plan,
+        settings,
+        test,
+        definitions,
+        demands,
+        readers,
+        rejects,
+        streams: BTreeMap::new(),
+        result: None,
+    };
     for (index, step) in plan.steps.iter().enumerate() {
         // A `Calc` may have been built with an earlier one.
         if !graph.streams.contains_key(&index) {
@@ -49,6 +63,8 @@ pub(crate) fn build(
 struct Graph<'a> {
     env: &'a StreamExecutionEnvironment,
     plan: &'a Plan,
+    /// Those of each step.
+    settings: &'a [Settings],
     test: Option<&'a ChaosTest>,
     definitions: &'a [Option<Definition>],
     demands: Vec<Demands>,
@@ -59,7 +75,11 @@ struct Graph<'a> {
     result: Option<DataStream<Row>>,
 }
 
-impl Graph<'_> {
+impl<'a> Graph<'a> {
+    fn settings(&self, index: usize) -> &'a Settings {
+        self.settings.get(index).unwrap_or(&self.plan.settings)
+    }
+
     fn add(&mut self, index: usize, step: &Step) -> Result<(), SqlError> {
         let plan = self.plan;
         let demands = self.demands.get(index).copied().unwrap_or_default();
@@ -74,7 +94,7 @@ impl Graph<'_> {
                 .last()
                 .and_then(|input| self.demands.get(*input))
                 .is_some_and(|it| it.has_lone_retractions),
-            ..Context::new(step, &plan.steps, &plan.settings, plan.describe(index), self.rejects)
+            ..Context::new(step, &plan.steps, self.settings(index), plan.describe(index), self.rejects)
         };
         let mut inputs: Vec<_> = step.inputs.iter().filter_map(|input| self.streams.get(input)).cloned().collect();
         if let (Operator::Join(Join { strategy: JoinStrategy::Temporal(..), .. }), [_, right], [_, input]) =
@@ -143,7 +163,9 @@ impl Graph<'_> {
         let spec = |index: usize, step, calc| calc::Spec {
             step,
             calc,
+            settings: self.settings(index),
             defers_errors: self.demands.get(index).is_some_and(|demands| demands.defers_errors),
+            is_applied_by_key: is_applied_by_key(&self.plan.steps, step) || step.changes == Changes::Upsert,
         };
         let mut indexes = vec![index];
         let mut siblings = Vec::new();
@@ -177,7 +199,13 @@ impl Graph<'_> {
             uid: format!("{}/check", aggregating.uid),
             ..aggregating.clone()
         };
-        let spec = calc::Spec { step, calc, defers_errors: demands.defers_overflows(aggregating, context.steps) };
+        let spec = calc::Spec {
+            step,
+            calc,
+            settings: context.settings,
+            defers_errors: demands.defers_overflows(aggregating, context.steps),
+            is_applied_by_key: is_applied_by_key(context.steps, aggregating),
+        };
         let name = "CheckOverflow".to_owned();
         calc::build(rows, spec, &[], &Context { step, inputs: vec![aggregating], name, definition: None, ..context })
             .remove(0)

@@ -2,11 +2,15 @@
 //!
 //! An operator hands a bad row to its [`Rejector`], which emits it to a side output. [`Rejects`] collects those outputs while the graph
 //! is built, and leads them through the check of the [`rate`] to the table. They follow the checkpoints' barriers like any other stream,
-//! so the table is as exact as its sink. A retraction has the values of its row and fails in the same way, so rejecting needs no state.
+//! so the table is as exact as its sink.
+//!
+//! The operators that reject keep no state for it. Three operators at the end do: for [`pending`] errors, for the rejected rows that
+//! [`retractions`] have to match, and for the rate.
 
 pub(crate) mod mark;
 mod pending;
 mod rate;
+mod retractions;
 mod table;
 
 use std::cell::RefCell;
@@ -17,8 +21,10 @@ use std::sync::{Arc, LazyLock};
 use perennial::{Collector, DataStream, OutputTag, Record, SuppressRestarts, UserError};
 use perennial_sql_expr::{Field, Row, RowKind, Value, Zone};
 use perennial_sql_planner::SqlError;
-use perennial_sql_planner::physical::{Lookup, Operator, Plan, Source, Step, Usage};
-use perennial_sql_planner::table::ColumnKind;
+use perennial_sql_planner::physical::{Lookup, Operator, Plan, Settings, Source, Step, Usage};
+use perennial_sql_planner::table::{Changes, ColumnKind};
+use perennial_sql_planner::updates::varying_columns;
+use perennial_types::layout::encoded;
 
 use crate::connect::is_bounded;
 use crate::operators::Context;
@@ -26,8 +32,32 @@ use crate::print::json::{self, Times};
 use crate::verify::ChaosTest;
 
 /// Ends the error of a row that a rejects table would take.
-pub(crate) const HINT: &str =
-    "to write such rows to a table and continue, SET 'table.exec.errors.table' = 'rejects' before an INSERT";
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Hint {
+    #[default]
+    SetOption,
+    /// The option is set already.
+    UseInsert,
+}
+
+impl Hint {
+    pub(crate) fn of(settings: &Settings) -> Self {
+        if settings.ignores_rejects_table { Self::UseInsert } else { Self::SetOption }
+    }
+}
+
+impl Display for Hint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::SetOption => {
+                "to write such rows to a table and continue, SET 'table.exec.errors.table' = 'rejects' before an INSERT"
+            }
+            Self::UseInsert => {
+                "a SELECT does not use the rejects table; to continue past such rows, run the query as an INSERT"
+            }
+        })
+    }
+}
 
 /// The most bytes of a row that an error quotes.
 pub(crate) const EXCERPT_BYTES: usize = 300;
@@ -68,35 +98,42 @@ pub(crate) struct Rejected {
     table: String,
     operator: String,
     position: Option<String>,
-    /// The symbol of the change.
-    kind: String,
+    kind: RowKind,
     /// Whether it retracts a row that has been rejected.
     is_repetition: bool,
     raw: Vec<u8>,
     error: String,
+    /// What a row and its retraction have in common. `None` if dropping a retraction cannot leave its row in the results.
+    identity: Option<Vec<u8>>,
 }
 
 impl Rejected {
     /// The same row as another change.
     pub(crate) fn with_kind(self, kind: RowKind) -> Self {
-        Self { kind: kind.symbol().to_owned(), is_repetition: kind.is_retraction(), ..self }
+        Self { kind, is_repetition: kind.is_retraction(), ..self }
     }
 
-    /// Marks a retraction whose row was not rejected.
-    fn on_its_own(self) -> Self {
-        Self { is_repetition: false, ..self }
+    /// For a row whose retraction is passed on as a deletion of its key.
+    pub(crate) fn applied_by_key(self) -> Self {
+        Self { identity: None, ..self }
     }
 
-    fn is_retraction(&self) -> bool {
-        self.kind.starts_with('-')
+    fn excerpt(&self) -> String {
+        cut(&String::from_utf8_lossy(&self.raw), EXCERPT_BYTES)
     }
 
     /// What a job without a rejects table fails with.
-    pub(crate) fn into_error(self) -> UserError {
+    pub(crate) fn into_error(self, hint: Hint) -> UserError {
+        let (row, error) = (self.excerpt(), self.error);
+        let error = if self.kind.is_retraction() {
+            BadRow::Retraction { error, row }
+        } else {
+            BadRow::Addition { error, row, hint }
+        };
         match self.stage {
             // After a restart, intermediate results can be other ones, and a user's function can succeed.
-            Stage::Expression => BadRow::from(self).into(),
-            _ => SuppressRestarts::new(BadRow::from(self)).into(),
+            Stage::Expression => error.into(),
+            _ => SuppressRestarts::new(error).into(),
         }
     }
 
@@ -127,21 +164,13 @@ pub(crate) fn count_read<U>(rows: u64, out: &mut Collector<'_, U>) {
 /// The error of a job without a rejects table.
 #[derive(Debug, thiserror::Error)]
 enum BadRow {
-    #[error("{error}; the row is {row}; {HINT}")]
-    Addition { error: String, row: String },
-    /// A rejects table is no remedy: it would leave the row in the results.
+    #[error("{error}; the row is {row}; {hint}")]
+    Addition { error: String, row: String, hint: Hint },
+    /// A rejects table is no remedy: the job would [still fail](retractions).
     #[error(
         "{error}; the row is {row}, in a retraction; if an earlier query or option has accepted this row, deploy that again"
     )]
     Retraction { error: String, row: String },
-}
-
-impl From<Rejected> for BadRow {
-    fn from(rejected: Rejected) -> Self {
-        let is_retraction = rejected.is_retraction();
-        let (row, error) = (cut(&String::from_utf8_lossy(&rejected.raw), EXCERPT_BYTES), rejected.error);
-        if is_retraction { Self::Retraction { error, row } } else { Self::Addition { error, row } }
-    }
 }
 
 /// The start of a text, with an ellipsis if there is more.
@@ -155,7 +184,10 @@ pub(crate) fn cut(text: &str, bytes_max: usize) -> String {
 pub(crate) struct Rejector {
     stage: Stage,
     is_enabled: bool,
+    hint: Hint,
     origin: Arc<Origin>,
+    /// The columns of [`Rejected::identity`], if rows have one.
+    identifying: Option<Arc<[usize]>>,
 }
 
 #[derive(Default)]
@@ -171,6 +203,19 @@ impl Rejector {
     /// Whether the job has a rejects table.
     pub(crate) fn is_enabled(&self) -> bool {
         self.is_enabled
+    }
+
+    pub(crate) fn hint(&self) -> Hint {
+        self.hint
+    }
+
+    /// The same for the output of these steps, side by side. If they retract whole rows, a rejected retraction has to match a rejected row.
+    pub(crate) fn matching(self, inputs: &[&Step], steps: &[Step]) -> Self {
+        let varying = inputs.iter().flat_map(|input| varying_columns(steps, input));
+        let columns = self.origin.columns.iter().zip(varying).enumerate();
+        let stable = columns.filter(|(_, (field, varies))| !field.name.is_empty() && !varies).map(|(index, _)| index);
+        let identifying = inputs.iter().any(|input| input.changes == Changes::Retract).then(|| stable.collect());
+        Self { identifying, ..self }
     }
 
     /// The same for another stage.
@@ -194,28 +239,43 @@ impl Rejector {
     #[cold]
     pub(crate) fn rejected(&self, row: &Row, cause: impl Display) -> Result<Rejected, UserError> {
         let rejected = self.describe(row, cause);
-        if self.is_enabled { Ok(rejected) } else { Err(rejected.into_error()) }
+        if self.is_enabled { Ok(rejected) } else { Err(rejected.into_error(self.hint)) }
     }
 
     /// Values beyond the columns are the row's [position](mark::append_position).
     #[cold]
     pub(crate) fn describe(&self, row: &Row, cause: impl Display) -> Rejected {
         let position = mark::position(row.values.get(self.origin.columns.len()..).unwrap_or_default());
-        self.with_raw(row.kind, self.json(&row.values), position, cause.to_string())
+        self.with_raw(row.kind, &row.values, self.json(&row.values), position, cause.to_string())
     }
 
-    fn with_raw(&self, kind: RowKind, raw: Vec<u8>, position: Option<String>, error: String) -> Rejected {
+    /// Input that cannot be decoded has no values, so all of a table's has one identity.
+    fn with_raw(
+        &self,
+        kind: RowKind,
+        values: &[Value],
+        raw: Vec<u8>,
+        position: Option<String>,
+        error: String,
+    ) -> Rejected {
         let Origin { table, operator, .. } = &*self.origin;
+        // A late retraction is dropped without a rejects table too, and its row may have been in time.
+        let is_late = self.stage == Stage::Late;
+        let identity = self.identifying.as_ref().filter(|_| !is_late).map(|columns| {
+            let mut bytes = encoded(&(self.stage, table.clone()));
+            columns.iter().filter_map(|column| values.get(*column)).for_each(|value| value.encode(&mut bytes));
+            bytes
+        });
         Rejected {
             stage: self.stage,
             table: table.clone(),
             operator: operator.clone(),
             position,
-            kind: kind.symbol().to_owned(),
-            // The row of a late retraction may have been in time.
-            is_repetition: kind.is_retraction() && self.stage != Stage::Late,
+            kind,
+            is_repetition: kind.is_retraction() && !is_late,
             raw,
             error,
+            identity,
         }
     }
 
@@ -241,12 +301,14 @@ impl Context<'_> {
             columns: columns.to_vec(),
             zone: self.settings.zone.clone(),
         };
-        Rejector { stage, is_enabled: self.rejects.is_enabled(), origin: Arc::new(origin) }
+        let (is_enabled, hint) = (self.rejects.is_enabled(), Hint::of(self.settings));
+        Rejector { stage, is_enabled, hint, origin: Arc::new(origin), identifying: None }
     }
 
     /// For the rows of an input.
     pub(crate) fn input_rejector(&self, stage: Stage, input: usize) -> Rejector {
-        self.rejector(stage, &self.inputs.get(input).map_or_else(Vec::new, |step| shown_columns(step)))
+        let input = self.inputs.get(input).copied();
+        self.rejector(stage, &input.map_or_else(Vec::new, shown_columns)).matching(input.as_slice(), self.steps)
     }
 
     /// Connects the bad rows of an operator to the rejects table, and returns the operator.
@@ -326,13 +388,17 @@ impl Rejects {
     /// Adds the operators that take the outputs, after all steps of the plan.
     pub(crate) fn build(&self, plan: &Plan, test: Option<&ChaosTest>) -> Result<(), SqlError> {
         if let [first, others @ ..] = self.pending.take().as_slice() {
-            self.add(&pending::build(&first.union(others), self.is_enabled));
+            self.add(&pending::build(&first.union(others), self.is_enabled, Hint::of(&plan.settings)));
         }
         // `perennial chaos` counts the good rows of a source with such a plan, and must not write to the table.
         let is_query = plan.steps.iter().any(|step| step.operator == Operator::Collect);
         match (&plan.settings.rejects, self.reports.take().as_slice()) {
             (Some(table), [first, others @ ..]) if !is_query => {
-                table::build(&first.union(others), table, plan, self.is_bounded, test)
+                let mut reports = first.union(others);
+                if plan.steps.iter().any(|step| step.changes == Changes::Retract) {
+                    reports = retractions::build(&reports);
+                }
+                table::build(&reports, table, plan, self.is_bounded, test)
             }
             _ => Ok(()),
         }

@@ -20,7 +20,7 @@ use std::marker::PhantomData;
 use serde::{Deserialize, Serialize};
 
 pub use conversion::{Conversion, Mismatch};
-pub use definition::{Definition, DefinitionPart, TableDeclaration, WatermarkDeclaration};
+pub use definition::{Definition, DefinitionPart, Fallible, TableDeclaration, WatermarkDeclaration};
 pub use older_plan::OlderPlan;
 pub use state::{
     MigrateValue, Migration, REQUESTS, SPLITS, SQL_REJECTS_UID, SQL_SIGNATURE, StateLayout, TRANSACTIONS, Unreadable,

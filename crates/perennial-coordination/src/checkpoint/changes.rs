@@ -104,7 +104,9 @@ pub fn differences(taken: &Taken<'_>, graph: &JobGraph) -> Vec<Difference> {
         };
         let before = moves.origin(operator.id).and_then(|id| stored.get(&id));
         if let Some(old) = before.and_then(|before| before.definition()) {
-            skipped_rows::change(&old, &now).into_iter().for_each(|text| add(text.to_owned(), Severity::NeedsFlag));
+            skipped_rows::change(old.fallible, now.fallible)
+                .into_iter()
+                .for_each(|text| add(text.to_owned(), Severity::NeedsFlag));
             let is_consumer = |other: Definition| other.retracting_sources.contains(&operator.uid);
             let has_consumer = || defined(graph).filter_map(OperatorInfo::definition).any(is_consumer);
             declarations::changes(&old, &now, has_consumer)

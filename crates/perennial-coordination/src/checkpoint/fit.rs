@@ -171,8 +171,8 @@ pub enum CannotRestore {
     },
     /// A table computes its watermark in another way, and the old one has closed windows that are in the future.
     #[error(
-        "a table's watermark has changed, but the stored watermark of `{uid}` is {} UTC and has closed windows that lie in the \
-         future, so their rows would be dropped as late. To discard the watermark and accept repeated windows, set {}=true. \
+        "a table's watermark has changed, but the stored watermark of `{uid}` is {} UTC and has closed windows that have not \
+         ended yet, so their rows would be dropped as late. To discard the watermark and accept repeated windows, set {}=true. \
          Otherwise restore an earlier savepoint, or start without state and with empty sinks",
         utc(*watermark), STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key
     )]
@@ -253,6 +253,7 @@ fn described(plan: &OlderPlan) -> &'static str {
     match plan {
         OlderPlan::TruncatedTimes => "a plan in which TO_TIMESTAMP_LTZ parses only milliseconds",
         OlderPlan::TimeZone(_) => "a plan in another time zone",
+        OlderPlan::QueryTime(_) => "a plan with another current time",
         _ => "an older plan of this query",
     }
 }

@@ -435,6 +435,8 @@ impl Session {
             plan.settings.rejects = self.rejects_table(&plan, span, connectors)?;
             self.check_slots(&plan, span)?;
             self.check_single_writer(&plan, span)?;
+        } else {
+            plan.settings.ignores_rejects_table = self.rejects_table_name().is_some();
         }
         let script = [self.options.statements(), self.catalog.standalone(text)].concat().join(";\n") + ";";
         check_size("the statement with its tables and views", script.len())?;

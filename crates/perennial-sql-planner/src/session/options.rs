@@ -231,6 +231,7 @@ impl Options {
             is_batch,
             truncates_parsed_times: None,
             rejects: None,
+            ignores_rejects_table: false,
             materialized_table: None,
             generation: None,
             zone: self.0.get(TIME_ZONE).and_then(|name| Zone::parse(name)).unwrap_or_default(),

@@ -10,6 +10,10 @@ use crate::table::{Connectors, Table};
 use crate::{Span, SqlError, bind};
 
 impl Session {
+    pub(super) fn rejects_table_name(&self) -> Option<&String> {
+        self.options.0.get(ERRORS_TABLE).filter(|name| !name.is_empty())
+    }
+
     /// The rejects table of the `INSERT` at `span`. It becomes part of the job's script.
     pub(super) fn rejects_table(
         &self,
@@ -17,7 +21,7 @@ impl Session {
         span: Span,
         connectors: &dyn Connectors,
     ) -> Result<Option<RejectsTable>, SqlError> {
-        let Some(name) = self.options.0.get(ERRORS_TABLE).filter(|name| !name.is_empty()) else { return Ok(None) };
+        let Some(name) = self.rejects_table_name() else { return Ok(None) };
         let unusable = |problem: &str| {
             SqlError::new(span, format!("the rejects table `{name}` of '{ERRORS_TABLE}' cannot be used: {problem}"))
         };

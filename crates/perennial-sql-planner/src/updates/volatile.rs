@@ -4,6 +4,7 @@ use perennial_sql_expr::Expr;
 use perennial_sql_expr::functions::is_deterministic;
 
 use crate::physical::{AssignWindows, Operator, Step, Time, WindowAggregate, Windowing};
+use crate::table::ColumnKind;
 
 /// Whether a sink's primary key depends on the clock, on chance or on a lookup. A replay then writes other rows, and leaves the first ones.
 pub(super) fn has_volatile_key(steps: &[Step], sink: &Step) -> bool {
@@ -14,6 +15,19 @@ pub(super) fn has_volatile_key(steps: &[Step], sink: &Step) -> bool {
         volatile.push(columns);
     }
     inputs(&volatile, sink).iter().any(|input| table.primary_key.iter().any(|column| is_set(input, *column)))
+}
+
+/// For each column of a step, whether a retraction may have another value there than its row, as with a Kafka offset or `NOW()`.
+pub fn varying_columns(steps: &[Step], step: &Step) -> Vec<bool> {
+    match &step.operator {
+        Operator::Source(source) => source.table.columns.iter().map(|it| it.kind != ColumnKind::Physical).collect(),
+        operator if operator.is_stateless() => {
+            let inputs = step.inputs.iter().filter_map(|input| steps.get(*input));
+            let inputs = Vec::from_iter(inputs.map(|input| varying_columns(steps, input)));
+            volatile_columns(step, &Vec::from_iter(inputs.iter().map(Vec::as_slice)))
+        }
+        _ => vec![false; step.columns.len()],
+    }
 }
 
 fn inputs<'a>(volatile: &'a [Vec<bool>], step: &Step) -> Vec<&'a [bool]> {

@@ -49,14 +49,17 @@ pub(super) fn of_source(
     let required = columns.filter(|(index, column)| {
         checks_nulls && column.not_null && column.kind == ColumnKind::Physical && scan.uses(*index)
     });
+    let has_whole_retractions = mode == Mode::Pairs && scan.old_rows == OldRows::Whole;
+    let rejector = context.rejector(Stage::Decoding, &rejects::shown_columns(context.step));
     let check = SourceCheck {
         mode,
+        has_whole_retractions,
         width: scan.table.columns.len(),
         key: scan.table.primary_key.clone(),
         required: required.map(|(index, column)| (index, column.name.clone())).collect(),
         time,
         keeps_position: mode == Mode::Copy || is_only_projected(context),
-        rejector: context.rejector(Stage::Decoding, &rejects::shown_columns(context.step)),
+        rejector: if has_whole_retractions { rejector.matching(&[context.step], context.steps) } else { rejector },
         old: None,
         read: 0,
     };
@@ -76,6 +79,8 @@ fn is_only_projected(context: &Context<'_>) -> bool {
 #[derive(Clone)]
 struct SourceCheck {
     mode: Mode,
+    /// Otherwise the consumers use only their keys.
+    has_whole_retractions: bool,
     width: usize,
     key: Vec<usize>,
     /// The `NOT NULL` columns, with their names.
@@ -98,7 +103,7 @@ impl SourceCheck {
         }
         let time = self.time.as_ref().map_or(Ok(()), |time| time.compute(row));
         // It may have only its key, and a key without a row does no harm.
-        if row.kind.is_retraction() && self.mode != Mode::Pairs {
+        if row.kind.is_retraction() && !self.has_whole_retractions {
             return Ok(false);
         }
         if let Some((_, name)) = self.required.iter().find(|(column, _)| row.get(*column).is_null()) {

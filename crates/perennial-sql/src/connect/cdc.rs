@@ -19,7 +19,7 @@ use super::{Input, Scan, TableSource};
 use crate::declaration::describe_column;
 use crate::operators::table_copy::{self, TableCopy};
 use crate::options::{OptionSpec, Options};
-use crate::rejects::{EXCERPT_BYTES, HINT, cut, mark};
+use crate::rejects::{EXCERPT_BYTES, Hint, cut, mark};
 
 const ONE_QUERY: &str = "No effect: the snapshot is read with a single resumable query";
 
@@ -158,6 +158,7 @@ pub(super) struct Decoder {
     dialect: Dialect,
     zone: Zone,
     marks_bad_rows: bool,
+    hint: Hint,
 }
 
 impl Decoder {
@@ -216,7 +217,8 @@ impl Decoder {
         options.accepts_other_server = table.is_upsert && on_change == Some(true);
         options.key_lacks_schema = key_lacks(|value| matches!(value, Metadata::Schema));
         options.key_lacks_table = key_lacks(|value| matches!(value, Metadata::Table));
-        Ok(Self { width, columns, metadata: filled, copy, options, dialect, zone, marks_bad_rows: scan.marks_bad_rows })
+        let &Scan { marks_bad_rows, hint, .. } = scan;
+        Ok(Self { width, columns, metadata: filled, copy, options, dialect, zone, marks_bad_rows, hint })
     }
 
     /// The columns that the source has to read.
@@ -238,7 +240,7 @@ impl Decoder {
         let table = format!("{}.{}", row.schema_name(), row.table_name());
         if !self.marks_bad_rows {
             let raw = cut(&raw, EXCERPT_BYTES);
-            return Err(SuppressRestarts::new(format!("{error}; the row of {table} is {raw}; {HINT}")).into());
+            return Err(SuppressRestarts::new(format!("{error}; the row of {table} is {raw}; {}", self.hint)).into());
         }
         let position =
             format!("{table}:{}", row.commit_ms().map_or_else(|| "snapshot".to_owned(), |ms| ms.to_string()));

@@ -11,7 +11,7 @@ use perennial_types::error_chain;
 
 use super::Scan;
 use crate::formats::{Format, Reader, Salvage};
-use crate::rejects::{HINT, mark};
+use crate::rejects::{Hint, mark};
 
 /// The columns that are neither computed nor metadata, with their indexes.
 pub(super) fn physical(table: &Table) -> impl Iterator<Item = (usize, &Column)> {
@@ -79,6 +79,7 @@ pub(super) struct Layout<M> {
     casts: Vec<(usize, Evaluator)>,
     /// See [`Scan::marks_bad_rows`].
     pub(super) marks_bad_rows: bool,
+    pub(super) hint: Hint,
     /// Set for a changelog whose bad rows are marked.
     salvage: Option<Box<Salvage>>,
 }
@@ -122,6 +123,7 @@ impl<M: Copy> Layout<M> {
         let layout = Self {
             width: scan.table.columns.len(),
             marks_bad_rows,
+            hint: scan.hint,
             salvage,
             positions,
             is_in_place,
@@ -154,7 +156,7 @@ impl<M: Copy> Layout<M> {
         if self.marks_bad_rows {
             FormatError::BadRecord(error)
         } else {
-            fatal(format!("{}; {HINT}", error_chain(&*error)))
+            fatal(format!("{}; {}", error_chain(&*error), self.hint))
         }
     }
 

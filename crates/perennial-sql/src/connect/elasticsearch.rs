@@ -21,7 +21,7 @@ use super::warnings::no_effect;
 use super::{ConnectorSpec, SINK_PARALLELISM, TableSink, Target};
 use crate::formats::{Documents, Format, Transport};
 use crate::options::{OptionSpec, Options};
-use crate::rejects::HINT;
+use crate::rejects::Hint;
 use id::DocumentId;
 use index::IndexPattern;
 
@@ -221,7 +221,7 @@ fn sink(&Target { table, zone, needs_transactions, ref explainer, .. }: &Target<
     let advice = if explainer.has_rejects_table() {
         "only the server can check this, so the row cannot go to the rejects table".to_owned()
     } else {
-        format!("if an id, a number or a boolean is at fault, then {HINT}")
+        format!("if an id, a number or a boolean is at fault, then {}", Hint::SetOption)
     };
     let explainer = explainer.clone();
     let sink = ElasticsearchSink::new(hosts(&options)?, move |row| {

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::formats::{Format, Transport};
 use crate::options::{OptionSpec, Options};
-use crate::rejects::{HINT, mark};
+use crate::rejects::mark;
 
 /// Files up to this size keep the order of their rows, on which `FIRST_VALUE` and deduplication depend.
 const BLOCK_BYTES: u64 = 64 << 20;
@@ -157,7 +157,8 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     } else if format.skips_bad_rows() {
         source.skip_bad_rows()
     } else {
-        source.with_recovery(|bad, _, _| Err(fatal(format!("{bad}; {HINT}"))))
+        let hint = scan.hint;
+        source.with_recovery(move |bad, _, _| Err(fatal(format!("{bad}; {hint}"))))
     };
     if let Some(charset) = options.text("source.charset") {
         source = source.with_charset(charset);

@@ -51,7 +51,7 @@ use crate::operators::sorted::results;
 use crate::operators::upserts::{self, Buffering};
 use crate::operators::{old_rows, table_copy};
 use crate::options::{OptionSpec, Options};
-use crate::rejects::Stage;
+use crate::rejects::{Hint, Stage};
 use crate::verify::ChaosTest;
 use sink_check::{Checks, Explainer};
 use watermark::Emit;
@@ -75,6 +75,8 @@ struct Scan<'a> {
     old_rows: OldRows,
     /// Whether bad rows are [marked](crate::rejects::mark) for a rejects table.
     marks_bad_rows: bool,
+    /// For the errors of rows that are not marked.
+    hint: Hint,
     nulled: NulledFields,
     predicate: Predicate,
 }
@@ -88,6 +90,7 @@ impl<'a> Scan<'a> {
             zone,
             old_rows: OldRows::Whole,
             marks_bad_rows: false,
+            hint: Hint::default(),
             nulled: NulledFields::new(&table.name),
             predicate: Predicate::Unknown,
         }
@@ -234,9 +237,15 @@ pub(crate) fn source(
     let table = &*source.table;
     let old_rows = old_rows::needed(context);
     let predicate = Predicate::of(source, context);
-    let marks_bad_rows = context.rejects.is_enabled();
-    let scan =
-        Scan { usage: &source.usage, old_rows, marks_bad_rows, predicate, ..Scan::new(table, &context.settings.zone) };
+    let (marks_bad_rows, hint) = (context.rejects.is_enabled(), Hint::of(context.settings));
+    let scan = Scan {
+        usage: &source.usage,
+        old_rows,
+        marks_bad_rows,
+        hint,
+        predicate,
+        ..Scan::new(table, &context.settings.zone)
+    };
     let TableSource { emit, is_serial, input, .. } = registry::source(&scan)?;
     let parallelism = parallelism(table, SCAN_PARALLELISM)?;
     let scale = |stream: DataStream<Row>| match parallelism {

@@ -105,6 +105,7 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let scan = Scan {
         usage: scan.usage,
         marks_bad_rows: scan.marks_bad_rows,
+        hint: scan.hint,
         ..Scan::new(scan.table, zone.as_ref().unwrap_or(scan.zone))
     };
     let decoder =

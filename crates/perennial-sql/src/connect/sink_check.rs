@@ -66,6 +66,7 @@ pub(super) fn add(
     };
     let upserts = (changes == Changes::Upsert && context.is_updating(0))
         .then(|| Upserts { values: outside_key(true), metadata: outside_key(false) });
+    let rejector = if upserts.is_some() { rejector } else { rejector.matching(&context.inputs, context.steps) };
     let rules = Rules {
         table: table.name.clone(),
         required,

@@ -127,7 +127,7 @@ pub(super) fn assign(
     let rejector = context.rejector(Stage::EventTime, &shown_columns(context.step));
     let prepare = move |mut row: Row| match time.compute(&mut row) {
         Ok(()) => Ok(row),
-        Err(error) => Err(rejector.describe(&row, error).into_error()),
+        Err(error) => Err(rejector.describe(&row, error).into_error(rejector.hint())),
     };
     // Outside the source's task, the rows of all splits would share one watermark.
     let timed = if context.rejects.is_enabled() {

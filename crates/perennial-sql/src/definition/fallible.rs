@@ -1,26 +1,25 @@
 //! What can fail on the updates that reach a step. While a job skips failing rows, a row and its retraction must fail alike, so a
-//! restore compares this as [`Definition::fallible`](perennial_types::layout::Definition::fallible).
+//! restore compares this as [`Fallible`].
 
 use std::collections::BTreeSet;
 
 use perennial::Key;
-use perennial_sql_expr::functions::{can_fail, can_fail_or_overflow};
-use perennial_sql_expr::{DataType, Expr, ExprKind, Field};
+use perennial_sql_expr::functions::{can_fail_or_overflow, has_legacy_form};
+use perennial_sql_expr::{ExprKind, Field};
 use perennial_sql_planner::physical::{Operator, Plan, Source, Step, Usage};
 use perennial_sql_planner::table::{Changes, ColumnKind, Table};
+use perennial_sql_planner::updates::is_applied_by_key;
+use perennial_types::layout::Fallible;
 
 use super::{Meaning, guards, set};
 use crate::connect::{option_spec, required_columns};
 use crate::declaration;
 use crate::operators::lineage::Lineage;
 
-/// The words that a restore reads before the hash. A source lets rows pass that a stricter declaration would reject.
-const TOLERANT: &str = "tolerant ";
-/// A call fails on an overflow that release 0.1.5 lets pass.
-const CHECKED: &str = "checked ";
+const IGNORE_PARSE_ERRORS: &str = "ignore-parse-errors";
 
 /// The calls since the previous stateful steps, the step's own included, and the types that those steps had to fit.
-pub(super) fn of_input(step: &Step, inputs: &[&Meaning]) -> BTreeSet<String> {
+pub(super) fn of_input(step: &Step, inputs: &[&Meaning], plan: &Plan) -> BTreeSet<String> {
     let mut found = BTreeSet::from_iter(inputs.iter().flat_map(|input| input.fallible.clone()));
     if step.changes == Changes::InsertOnly && inputs.iter().all(|input| input.retracting_sources.is_empty()) {
         return found;
@@ -28,9 +27,11 @@ pub(super) fn of_input(step: &Step, inputs: &[&Meaning]) -> BTreeSet<String> {
     let lineage = Lineage::of_columns(inputs.iter().flat_map(|input| input.columns.clone()).collect());
     for expr in guards::expressions(&mut step.operator.clone()) {
         expr.visit(&mut |part| {
-            if matches!(part.kind, ExprKind::Call(..)) && can_fail_or_overflow(part) {
+            let is_legacy_cast = plan.settings.has_legacy_functions
+                && matches!(part.kind, ExprKind::Call("TRY_CAST", _))
+                && has_legacy_form(part);
+            if is_legacy_cast || (matches!(part.kind, ExprKind::Call(..)) && can_fail_or_overflow(part)) {
                 found.insert(format!("{} {}", lineage.describe(part), part.ty));
-                found.extend(fails_only_by_overflow(part).then(|| CHECKED.to_owned()));
             }
         });
     }
@@ -41,38 +42,21 @@ pub(super) fn of_input(step: &Step, inputs: &[&Meaning]) -> BTreeSet<String> {
     found
 }
 
-/// Whatever its operands may do.
-fn fails_only_by_overflow(call: &Expr) -> bool {
-    let ExprKind::Call(name, operands) = &call.kind else { return false };
-    let plain =
-        |it: &Expr| if matches!(it.kind, ExprKind::Literal(_)) { it.clone() } else { Expr::column(0, it.ty.clone()) };
-    let alone = Expr { kind: ExprKind::Call(name, operands.iter().map(plain).collect()), ty: call.ty.clone() };
-    (call.ty.is_integer() || matches!(call.ty, DataType::Decimal(..)))
-        && can_fail_or_overflow(&alone)
-        && !can_fail(&alone)
+/// The keys of the table's options with this name, after any prefix, that are on.
+fn enabled<'a>(table: &'a Table, name: &'a str) -> impl Iterator<Item = String> {
+    let on = table.options.iter().filter(|option| option.value.trim().eq_ignore_ascii_case("true"));
+    on.filter(move |option| option_spec(table, &option.key).0 == name).map(|option| option.key.clone())
 }
 
 /// What decides which rows a source rejects, besides its types. The delay of its watermark does not.
 fn source_checks(step: &Step, table: &Table) -> BTreeSet<String> {
     let declared = declaration::of(&step.operator).and_then(|declaration| declaration.watermark);
     let mut found = BTreeSet::from_iter(declared.map(|watermark| format!("WATERMARK {}", watermark.expression)));
-    let mut is_tolerant = false;
-    if let Some(watermark) = &table.watermark {
-        let has_guard = |expr: &Expr| guards::without_guards(expr) != *expr;
-        is_tolerant = has_guard(&watermark.expr);
-        if let Some(ColumnKind::Computed(time)) = table.columns.get(watermark.column).map(|column| &column.kind) {
-            found.insert(format!("time {}", Lineage::of_columns(table.fields()).describe(time)));
-            is_tolerant |= has_guard(time);
-        }
+    let time = table.watermark.as_ref().and_then(|watermark| table.columns.get(watermark.column));
+    if let Some(ColumnKind::Computed(time)) = time.map(|column| &column.kind) {
+        found.insert(format!("time {}", Lineage::of_columns(table.fields()).describe(time)));
     }
-    for option in table.options.iter().filter(|option| option.value.trim().eq_ignore_ascii_case("true")) {
-        let (own_key, _) = option_spec(table, &option.key);
-        if matches!(own_key, "ignore-parse-errors" | "fail-on-missing-field") {
-            found.insert(option.key.clone());
-            is_tolerant |= own_key == "ignore-parse-errors";
-        }
-    }
-    found.extend(is_tolerant.then(|| TOLERANT.to_owned()));
+    found.extend(enabled(table, IGNORE_PARSE_ERRORS).chain(enabled(table, "fail-on-missing-field")));
     found
 }
 
@@ -95,13 +79,23 @@ pub(super) fn of_output(step: &Step, output: &Meaning) -> BTreeSet<String> {
     }
 }
 
-/// Empty if no retraction can harm the step.
-pub(super) fn hash(fallible: &BTreeSet<String>, step: &Step, plan: &Plan) -> String {
-    // Deleting a key that was never written has no effect.
-    if fallible.is_empty() || matches!(&step.operator, Operator::Sink(table) if !table.primary_key.is_empty()) {
-        return String::new();
+/// The stored form of what [`of_input`] has found.
+pub(super) fn stored(found: &BTreeSet<String>, step: &Step, plan: &Plan) -> Fallible {
+    let mut fallible = Fallible::default();
+    let skips_errors = plan.settings.rejects.is_some();
+    match &step.operator {
+        // Deleting a key that was never written has no effect.
+        Operator::Sink(table) if !table.primary_key.is_empty() => {}
+        Operator::Source(source) if step.changes == Changes::Retract && !is_applied_by_key(&plan.steps, step) => {
+            fallible.ignores_parse_errors = enabled(&source.table, IGNORE_PARSE_ERRORS).next().is_some();
+            fallible.skips_errors = skips_errors;
+        }
+        _ if found.is_empty() => {}
+        _ => {
+            let wrapping = plan.settings.wraps_integers.then(|| "wrapping".to_owned());
+            fallible.hash = Some(set(found.iter().cloned().chain(wrapping), ", ").key_hash());
+            fallible.skips_errors = skips_errors;
+        }
     }
-    let word = |word: &'static str| if fallible.contains(word) { word } else { "" };
-    let (source, overflow) = (word(TOLERANT), if plan.settings.wraps_integers { "wrapping " } else { word(CHECKED) });
-    format!("{source}{overflow}{:08x}", set(fallible.iter().cloned(), ", ").key_hash())
+    fallible
 }

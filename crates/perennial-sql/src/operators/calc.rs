@@ -33,8 +33,11 @@ pub(crate) fn is_identity(calc: &Calc, input_width: usize) -> bool {
 pub(crate) struct Spec<'a> {
     pub(crate) step: &'a Step,
     pub(crate) calc: &'a Calc,
+    pub(crate) settings: &'a Settings,
     /// An error counts only if its row remains at the end. Until then, the row is [held back](deferred).
     pub(crate) defers_errors: bool,
+    /// Its consumers need only the key of a retraction.
+    pub(crate) is_applied_by_key: bool,
 }
 
 /// One operator for `calc` and for `siblings`, which read the same input: separate ones would each get a copy of every row.
@@ -45,14 +48,14 @@ pub(crate) fn build(
     siblings: &[Spec<'_>],
     context: &Context<'_>,
 ) -> Vec<DataStream<Row>> {
-    let (settings, input) = (context.settings, context.input_columns(0));
+    let input = context.input_columns(0);
     let specs = || [&calc].into_iter().chain(siblings);
     let tags: Vec<OutputTag<Row>> = (0..siblings.len()).map(|index| OutputTag::new(&index.to_string())).collect();
     let operator = Calcs {
-        main: Program::new(calc.calc, settings),
+        main: Program::new(calc.calc, calc.settings),
         siblings: siblings
             .iter()
-            .map(|sibling| Program::new(sibling.calc, settings))
+            .map(|sibling| Program::new(sibling.calc, sibling.settings))
             .zip(tags.iter().cloned())
             .collect(),
         watermark: i64::MIN,
@@ -153,10 +156,11 @@ struct ProgramErrors {
     filter: String,
     outputs: Vec<String>,
     defers: bool,
+    is_applied_by_key: bool,
 }
 
 impl ProgramErrors {
-    fn new(&Spec { step, calc, defers_errors }: &Spec<'_>, input: &[Field]) -> Self {
+    fn new(&Spec { step, calc, defers_errors, is_applied_by_key, .. }: &Spec<'_>, input: &[Field]) -> Self {
         let shown = |expr: &Expr| cut(&secrets::extract(&expr.display(input)).0, EXPRESSION_BYTES_MAX);
         let output = |(expr, column): (&Expr, &Field)| match &expr.kind {
             ExprKind::Call(perennial_sql_expr::overflow::CHECK_FUNCTION, _) => format!("column `{}`", column.name),
@@ -167,6 +171,7 @@ impl ProgramErrors {
             filter: calc.filter.as_ref().map(|filter| format!("condition ({})", shown(filter))).unwrap_or_default(),
             outputs: calc.projection.iter().zip(&step.columns).map(output).collect(),
             defers: defers_errors,
+            is_applied_by_key,
         }
     }
 }
@@ -222,10 +227,22 @@ impl Failures {
         let Some(errors) = self.programs.get(port.number) else { return Err(error.into()) };
         let subject = output.and_then(|output| errors.outputs.get(output)).unwrap_or(&errors.filter);
         let cause = format!("{subject}: {error}");
-        if !errors.defers {
-            return self.rejector.reject(&row, cause, out);
+        let mut rejected =
+            if errors.defers { self.rejector.describe(&row, cause) } else { self.rejector.rejected(&row, cause)? };
+        if errors.is_applied_by_key {
+            rejected = rejected.applied_by_key();
+            // Its row may have passed, and deleting a key that was never written has no effect.
+            if row.kind.is_retraction()
+                && self.rejector.is_enabled()
+                && let (Some(values), _) = program.evaluate_with_nulls(&row, i64::MIN)
+            {
+                port.emit(Row::new(row.kind, values), out);
+            }
         }
-        let rejected = self.rejector.describe(&row, cause);
+        if !errors.defers {
+            rejected.emit(out);
+            return Ok(());
+        }
         self.held.apply(port.number, row, &rejected);
         rejected.defer(out);
         Ok(())
@@ -316,7 +333,7 @@ impl Operator<Row> for Calcs {
         self.failures.nulled.check()?;
         // Without checkpoints, a sink commits when its own input ends, which can precede the job's verdict.
         let remaining = self.failures.held.first_error().filter(|_| !self.failures.rejector.is_enabled());
-        remaining.map_or(Ok(()), |rejected| Err(rejected.clone().into_error()))
+        remaining.map_or(Ok(()), |rejected| Err(rejected.clone().into_error(self.failures.rejector.hint())))
     }
 }
 

@@ -13,8 +13,6 @@ use perennial::{DataStream, KeyState, MapState, Record, StateTtlConfig, UserErro
 use perennial_sql_expr::{EvalError, Evaluator, Row, RowKind, Value};
 use perennial_sql_planner::calls::JoinKind;
 use perennial_sql_planner::physical::{Join, JoinKey, JoinStrategy, Time};
-use perennial_types::config::ConfigValue;
-use perennial_types::config::options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT;
 
 use self::interval::IntervalJoin;
 use self::regular::RegularJoin;
@@ -36,8 +34,7 @@ pub(crate) fn build(
     let matcher = Matcher::new(join, context);
     let ttls_ms @ [_, ttl_ms] = context.ttls_ms();
     let stores_results = matches!(join.strategy, JoinStrategy::Temporal(..)) && context.is_updating(0);
-    let option = left.environment().option(STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key);
-    let accepts_inexact_output = option.and_then(|text| bool::parse(&text)) == Some(true);
+    let accepts_inexact_output = super::accepts_inexact_output(left.environment());
     let requiring_times = |operator: Keyed<JoinState>, left, right| {
         let operator = operator.requiring_time(Side::Left, context.required_time(0, left));
         operator.requiring_time(Side::Right, context.required_time(1, right))
@@ -250,8 +247,12 @@ struct Matcher {
 impl Matcher {
     fn new(join: &Join, context: &Context<'_>) -> Self {
         let condition = join.condition.as_ref().map(|condition| Evaluator::new(condition, context.settings));
-        let rejector =
+        let mut rejector =
             context.rejector(Stage::Expression, &[context.input_columns(0), context.input_columns(1)].concat());
+        // A temporal join retracts its stored results without testing them again.
+        if !matches!(join.strategy, JoinStrategy::Temporal(..)) {
+            rejector = rejector.matching(&context.inputs, context.steps);
+        }
         Self { kind: join.kind, keys: join.keys.clone(), condition, rejector, width: context.step.columns.len() }
     }
 

@@ -27,10 +27,15 @@ use std::any::TypeId;
 use std::collections::BTreeSet;
 
 use perennial::operator::{DynamicRecord, OperatorSetup, RecordLayout};
-use perennial::{DataStream, DecodeError, Key, KeySelector, KeyedStream, Record, Shape, StateTtlConfig, Types};
+use perennial::{
+    DataStream, DecodeError, Key, KeySelector, KeyedStream, Record, Shape, StateTtlConfig, StreamExecutionEnvironment,
+    Types,
+};
 use perennial_sql_expr::{Field, Row, RowKey, Value, Zone};
 use perennial_sql_planner::physical::{JoinStrategy, Operator, Settings, Step, Time, WindowEnd};
 use perennial_sql_planner::table::Changes;
+use perennial_types::config::ConfigValue;
+use perennial_types::config::options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT;
 use perennial_types::layout::Definition;
 use perennial_types::layout::SQL_SIGNATURE;
 
@@ -64,6 +69,11 @@ pub(crate) struct Context<'a> {
     /// Whether its last input [has lone retractions](batch::Demands::has_lone_retractions).
     pub(crate) has_lone_retractions: bool,
     pub(crate) rejects: &'a Rejects,
+}
+
+/// Whether the user prefers inexact results to a job that fails.
+pub(crate) fn accepts_inexact_output(env: &StreamExecutionEnvironment) -> bool {
+    env.option(STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key).and_then(|text| bool::parse(&text)) == Some(true)
 }
 
 impl<'a> Context<'a> {

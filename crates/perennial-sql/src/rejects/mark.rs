@@ -33,7 +33,7 @@ pub(crate) fn take(row: &mut Row, width: usize, rejector: &Rejector) -> Rejected
     let mut mark = row.values.drain(width.min(end)..end).skip(1);
     let raw = if let Some(Value::Bytes(raw)) = mark.next() { raw } else { Vec::new() };
     let [position, error] = [mark.next(), mark.next()].map(|text| text?.as_str().map(str::to_owned));
-    rejector.with_raw(row.kind, raw, position, error.unwrap_or_default())
+    rejector.with_raw(row.kind, &[], raw, position, error.unwrap_or_default())
 }
 
 /// Says where a good row comes from, for the projection that follows its source. `offset` is its number in the split.

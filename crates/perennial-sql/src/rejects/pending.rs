@@ -8,7 +8,7 @@ use perennial::{Collector, DataStream, KeyContext, KeyState, KeyedProcessFunctio
 use perennial_sql_expr::RowKind;
 use perennial_types::layout::SQL_REJECTS_UID;
 
-use super::Rejected;
+use super::{Hint, Rejected};
 
 /// The last watermark.
 const END_OF_INPUT: i64 = i64::MAX;
@@ -17,9 +17,10 @@ const END_OF_INPUT: i64 = i64::MAX;
 type Identity = (Vec<u8>, String);
 
 /// Emits only to the side output for bad rows. Without a rejects table, a remaining error fails the job.
-pub(super) fn build(changes: &DataStream<Rejected>, is_enabled: bool) -> DataStream<()> {
-    let keyed = changes.key_by(|change| (change.raw.clone(), change.error.clone()));
-    let errors = keyed.transform(OperatorSetup::new("PendingErrors"), PendingErrors { is_enabled });
+pub(super) fn build(changes: &DataStream<Rejected>, is_enabled: bool, hint: Hint) -> DataStream<()> {
+    let keyed =
+        changes.key_by(|change| (change.identity.as_ref().unwrap_or(&change.raw).clone(), change.error.clone()));
+    let errors = keyed.transform(OperatorSetup::new("PendingErrors"), PendingErrors { is_enabled, hint });
     errors.uid(&format!("{SQL_REJECTS_UID}pending")).set_parallelism(1).set_max_parallelism(1)
 }
 
@@ -32,12 +33,13 @@ struct Pending {
 #[derive(Clone)]
 struct PendingErrors {
     is_enabled: bool,
+    hint: Hint,
 }
 
 impl PendingErrors {
     fn raise(&self, rejected: Rejected, out: &mut Collector<'_, ()>) -> Result<(), UserError> {
         if !self.is_enabled {
-            return Err(rejected.into_error());
+            return Err(rejected.into_error(self.hint));
         }
         rejected.emit(out);
         Ok(())
@@ -72,7 +74,7 @@ impl KeyedProcessFunction<Identity, Rejected, Option<Pending>, ()> for PendingEr
             // Its row has passed without an error, or the job has never seen it.
             (None, true) => {
                 state.clear();
-                self.raise(change.on_its_own(), out)?;
+                self.raise(change, out)?;
             }
         }
         Ok(())
@@ -107,12 +109,13 @@ mod tests {
             table: "t".to_owned(),
             operator: "o".to_owned(),
             position: None,
-            kind: "+I".to_owned(),
+            kind: RowKind::UpdateAfter,
             is_repetition: false,
             raw: b"{}".to_vec(),
             error: "e".to_owned(),
+            identity: Some(b"i".to_vec()),
         };
-        let bytes = b"\x01\0\0\0\x01\0\0\0t\x01\0\0\0o\0\x02\0\0\0+I\0\x02\0\0\0{}\x01\0\0\0e\x02\0\0\0\0\0\0\0";
+        let bytes = b"\x01\0\0\0\x01\0\0\0t\x01\0\0\0o\0\x02\0\x02\0\0\0{}\x01\0\0\0e\x01\x01\0\0\0i\x02\0\0\0\0\0\0\0";
         assert_eq!(encoded(&Pending { rejected, copies: 2 }), bytes);
     }
 }

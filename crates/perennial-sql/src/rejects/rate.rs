@@ -27,9 +27,8 @@ const BOUNDED_ROWS_MIN: u64 = 100;
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// Checkpoints contain these names.
+/// Checkpoints contain this name.
 const STATE: &str = "counts";
-const UNRETRACTED_STATE: &str = "unretracted";
 
 const STAGES: [(Stage, &str); 5] = [
     (Stage::Decoding, "Decoding"),
@@ -86,14 +85,6 @@ impl Window {
     }
 }
 
-/// How many rows of a table were rejected at a stage, and have not been retracted since.
-#[derive(Clone, Debug, Record)]
-struct Unretracted {
-    stage: Stage,
-    table: String,
-    rows: u64,
-}
-
 /// Passes on the rejected rows.
 pub(super) fn build(reports: &DataStream<Report>, max_rate: f64, is_bounded: bool) -> DataStream<Rejected> {
     let check = RateCheck { max_rate, is_bounded, ..RateCheck::default() };
@@ -106,7 +97,6 @@ struct RateCheck {
     max_rate: f64,
     is_bounded: bool,
     window: Window,
-    unretracted: Vec<Unretracted>,
     rejected_at_tick: u64,
     latest: Option<String>,
     /// Of all rows that count for the rate.
@@ -115,20 +105,6 @@ struct RateCheck {
 }
 
 impl RateCheck {
-    /// A retraction that no rejected row precedes is a bad row on its own.
-    fn pair(&mut self, rejected: Rejected) -> Rejected {
-        let entry = self.unretracted.iter_mut().find(|it| it.stage == rejected.stage && it.table == rejected.table);
-        match entry {
-            Some(entry) if rejected.is_repetition && entry.rows > 0 => entry.rows -= 1,
-            _ if rejected.is_retraction() => return rejected.on_its_own(),
-            Some(entry) => entry.rows += 1,
-            None => {
-                self.unretracted.push(Unretracted { stage: rejected.stage, table: rejected.table.clone(), rows: 1 })
-            }
-        }
-        rejected
-    }
-
     fn check(&mut self, rejected: u64) -> Result<(), UserError> {
         let rows_min = if self.is_bounded { BOUNDED_ROWS_MIN } else { SAMPLE_ROWS_MIN };
         if let Some(Counts { read, rejected }) = self.window.excess(rejected, self.max_rate, rows_min) {
@@ -150,13 +126,11 @@ impl ProcessFunction<Report, Rejected> for RateCheck {
 
     fn initialize_state(&mut self, state: &FunctionInitializationContext) -> Result<(), UserError> {
         self.window = state.list_state(STATE)?.pop().unwrap_or_default();
-        self.unretracted = state.list_state(UNRETRACTED_STATE)?;
         Ok(())
     }
 
     fn snapshot_state(&mut self, state: &mut FunctionSnapshotContext) -> Result<(), UserError> {
         state.list_state(STATE, [self.window]);
-        state.list_state(UNRETRACTED_STATE, self.unretracted.iter().cloned());
         Ok(())
     }
 
@@ -164,7 +138,6 @@ impl ProcessFunction<Report, Rejected> for RateCheck {
         match report {
             Report::Read(rows) => self.window.total.read += rows,
             Report::Rejected(rejected) => {
-                let rejected = self.pair(rejected);
                 if rejected.is_repetition {
                     out.collect(rejected);
                     return Ok(());
@@ -237,7 +210,5 @@ mod tests {
     fn the_counts_keep_their_bytes() {
         let [total, start, next_start] = [1, 3, 5].map(|read| Counts { read, rejected: read + 1 });
         assert_eq!(encoded(&Window { total, start, next_start }), [1u64, 2, 3, 4, 5, 6].map(u64::to_le_bytes).concat());
-        let unretracted = Unretracted { stage: Stage::Expression, table: "t".to_owned(), rows: 2 };
-        assert_eq!(encoded(&unretracted), b"\x01\0\0\0\x01\0\0\0t\x02\0\0\0\0\0\0\0");
     }
 }

@@ -110,7 +110,7 @@ impl Encoder {
             }
             (Content::RawRow, _) => Value::String(readable(&rejected.raw).into()),
             (Content::Error, _) => text(&cut(&rejected.error, ERROR_BYTES_MAX)),
-            (Content::Kind, _) => text(&rejected.kind),
+            (Content::Kind, _) => text(rejected.kind.symbol()),
             (Content::Operator, _) => text(&rejected.operator),
             (Content::JobName, _) => text(self.job_name.as_deref().unwrap_or("chaos")),
             (Content::RejectedAt, _) => {

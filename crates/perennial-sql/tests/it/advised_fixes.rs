@@ -124,7 +124,6 @@ fn an_edit_that_could_change_stored_values_is_refused_in_the_words_of_sql() {
         SELECT {x|CAST(x AS BIGINT)} * y, COUNT(*) FROM cdc GROUP BY {x|CAST(x AS BIGINT)} * y",
         &format!("{REJECTS} SELECT k, COUNT(*) + MAX(x / {{y|NULLIF(y, 0)}}) FROM cdc GROUP BY k"),
         &format!("{REJECTS} SELECT k, COUNT(*) FROM cdc WHERE {{x|CAST(x AS BIGINT)}} * y > 0 GROUP BY k"),
-        &format!("{{|{REJECTS}}} SELECT k, MAX(x / {{NULLIF(y, 0)|y}}) FROM cdc GROUP BY k"),
     ] {
         let [old, new] = versions(edit);
         let error = deploy_in_turn(&[&old, &new]).expect_err(edit);
@@ -165,16 +164,30 @@ fn a_table_with_rejected_updates_keeps_its_checks() {
     deploy_in_turn(&[&old, &new]).unwrap();
 }
 
+/// The retraction of a row that only the earlier query has accepted [fails the job](crate::rejects).
 #[test]
-fn state_remembers_that_it_may_have_rows_which_a_rejects_table_would_not_retract() {
+fn a_rejects_table_deploys_after_a_rollback() {
     for edit in [
         "SET 'table.exec.integer-overflow' = '{wrap|error}'; SELECT k, SUM(x * y) FROM cdc GROUP BY k",
         "SELECT k, COUNT(*) + MAX(x / {NULLIF(y, 0)|y}) FROM cdc GROUP BY k",
     ] {
         let [tolerant, strict] = versions(edit);
-        let error = deploy_in_turn(&[&tolerant, &strict, &strict, &format!("{REJECTS} {strict}")]).expect_err(edit);
-        assert!(error.contains("would take their retractions"), "{edit}: {error}");
-        deploy_in_turn(&[&tolerant, &strict, &format!("{REJECTS} {tolerant}")]).expect(edit);
+        deploy_in_turn(&[&tolerant, &strict, &format!("{REJECTS} {strict}")]).expect(edit);
+    }
+}
+
+#[test]
+fn state_remembers_that_it_may_have_rows_which_a_rejects_table_could_not_decode() {
+    for query in [
+        "SELECT k, COUNT(*) FROM u GROUP BY k",
+        "CREATE TABLE n (k INT PRIMARY KEY NOT ENFORCED) WITH ('connector' = 'print'); INSERT INTO n SELECT k FROM u WHERE x > 0",
+    ] {
+        let [tolerant, strict] = versions(&format!(
+            "CREATE TABLE u WITH ('debezium-json.ignore-parse-errors' = '{{true|false}}') LIKE cdc (OVERWRITING OPTIONS); {query}"
+        ));
+        let error = deploy_in_turn(&[&tolerant, &strict, &strict, &format!("{REJECTS} {strict}")]).expect_err(query);
+        assert!(error.contains("would take their retractions"), "{query}: {error}");
+        deploy_in_turn(&[&tolerant, &strict, &format!("{REJECTS} {tolerant}")]).expect(query);
     }
 }
 

@@ -19,6 +19,7 @@ use crate::connectors::table;
 
 const ON: &str = "SET 'table.exec.errors.table' = 'rejects'; SET 'table.exec.errors.max-rate' = '100%';";
 const HINT: &str = "SET 'table.exec.errors.table' = 'rejects'";
+const UNMATCHED: &str = "the job has not rejected that row";
 
 /// Directories for tables, among them `rejects` and the changelog `results`.
 pub(crate) struct Tables(TempDir);
@@ -93,6 +94,16 @@ impl Tables {
         env.set_option("pipeline.sql.secrets", &json!(secrets).to_string());
         perennial_sql::job::build(&env, &Args::new(vec![format!("--script={script}")])).unwrap();
         env
+    }
+
+    /// Waits for so many rejected rows and retractions.
+    #[track_caller]
+    fn await_rejects(&self, job: &TestJob, count: usize) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while table(&format!("{} SELECT kind FROM rejects", self.outputs())).len() != count {
+            assert!(Instant::now() < deadline, "not {count} rejected rows");
+            job.checkpoint().unwrap();
+        }
     }
 
     #[track_caller]
@@ -330,7 +341,7 @@ fn a_rejected_version_without_a_time_fails_a_temporal_join_that_has_the_previous
 }
 
 #[test]
-fn a_retraction_whose_row_was_not_rejected_is_a_bad_row_on_its_own() {
+fn a_retraction_whose_row_was_not_rejected_fails_the_job() {
     for (bad, stage) in [(json!("bad"), "decoding"), (json!(0), "expression")] {
         let tables = Tables::new();
         let log = change(None, Some(&json!({ "n": 2 }))) + &change(Some(&json!({ "n": bad })), None);
@@ -339,12 +350,92 @@ fn a_retraction_whose_row_was_not_rejected_is_a_bad_row_on_its_own() {
             "CREATE TABLE hole (n INT) WITH ('connector' = 'blackhole'); INSERT INTO hole SELECT 6 / n FROM t;";
         let rejects =
             format!("CREATE TABLE rejects (stage STRING, error STRING) WITH ({});", tables.with("rejects", "json"));
-        table(&format!("{ON} {ddl} {rejects} {insert}"));
+        let error = error_of(&format!("{ON} {ddl} {rejects} {insert}"));
+        assert!(error.contains(UNMATCHED) && error.contains("accept-inexact-output"), "{error}");
+        table(&format!("{ON} SET 'execution.state-recovery.accept-inexact-output' = 'true'; {ddl} {rejects} {insert}"));
         assert_eq!(table(&format!("{rejects} SELECT stage FROM rejects")), [stage]);
         if stage == "expression" {
             let error = error_of(&format!("{} {ddl} {insert}", tables.outputs()));
             assert!(error.contains("in a retraction") && !error.contains(HINT), "{error}");
         }
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn a_deletion_by_key_passes_an_expression_that_fails_on_its_old_row() {
+    let tables = Tables::new();
+    let row = |id, n| json!({ "id": id, "n": n });
+    let log = change(None, Some(&row(1, 2))) + &change(None, Some(&row(2, 3))) + &change(Some(&row(1, 0)), None);
+    let source = tables.source("t", "id INT PRIMARY KEY NOT ENFORCED, n INT", "debezium-json", log);
+    let server = perennial_test_servers::postgres::Server::start();
+    server.sql("CREATE TABLE keyed (id int PRIMARY KEY, q int)");
+    let keyed = format!(
+        "CREATE TABLE keyed (id INT PRIMARY KEY NOT ENFORCED, q INT)
+            WITH ('connector' = 'jdbc', 'url' = 'jdbc:{}', 'table-name' = 'keyed');",
+        server.address()
+    );
+    // It also fails if the deletion has only its key.
+    table(&format!(
+        "{ON} {} {source} {keyed} INSERT INTO keyed SELECT id, 6 / COALESCE(n, 0) FROM t;",
+        tables.outputs()
+    ));
+    assert_eq!(table(&format!("{keyed} SELECT * FROM keyed")), ["2|2"]);
+}
+
+/// Another rejected row with the same operands does not hide it.
+#[test]
+fn after_a_rollback_the_retraction_of_an_accepted_row_fails_a_job_with_a_rejects_table() {
+    let wrap = "SET 'table.exec.integer-overflow' = 'wrap';";
+    let (share, product) = ("SELECT id, 6 / n FROM t", "SELECT id, (1 - n) * 65536 * 65536 FROM t");
+    for (option, tolerant, strict, accepted) in
+        [("", "SELECT id, 6 / NULLIF(n, 0) FROM t", share, "1|NULL"), (wrap, product, product, "1|0")]
+    {
+        let tables = Tables::new();
+        let row = |id, n| json!({ "id": id, "n": n });
+        let ddl = tables
+            .source(
+                "t",
+                "id INT, n INT, f STRING METADATA FROM 'file.name'",
+                "debezium-json",
+                change(None, Some(&row(1, 0))),
+            )
+            .replace("'debezium-json'", "'debezium-json', 'source.monitor-interval' = '20 ms'");
+        let job = |option: &str, query: &str| {
+            // The retraction of a row has another file name than the row.
+            let query = query.replace("FROM t", ", f FROM t");
+            let script = format!(
+                "{} {option} {ddl} CREATE TABLE o (a STRING, b STRING, f STRING) WITH ({});
+                INSERT INTO o SELECT CAST(a AS STRING), CAST(b AS STRING), f FROM ({query}) AS q (a, b, f);",
+                tables.outputs(),
+                tables.with("results", "debezium-json")
+            );
+            tables.job(&script, 2)
+        };
+        let first = TestJob::start(&job(option, tolerant)).unwrap();
+        tables.await_results(&first, &[accepted]);
+        let rolled_back = TestJob::start_from(&first.stop().unwrap(), &job("", strict)).unwrap();
+        let second = TestJob::start_from(&rolled_back.stop().unwrap(), &job(ON, strict)).unwrap();
+        tables.write("t", "2", change(None, Some(&row(2, 0))) + &change(None, Some(&row(3, 0))));
+        tables.await_rejects(&second, 2);
+        let third = TestJob::start_from(&second.stop().unwrap(), &job(ON, strict)).unwrap();
+        tables.write("t", "3", change(Some(&row(2, 0)), None));
+        tables.await_rejects(&third, 3);
+        tables.write("t", "4", change(Some(&row(1, 0)), None));
+        let error = error_chain(&third.wait().unwrap_err());
+        assert!(error.contains(UNMATCHED) && error.contains(r#"{"id":1,"n":0"#), "{error}");
+    }
+}
+
+#[test]
+fn a_select_says_that_it_does_not_use_the_rejects_table() {
+    for (content, query) in
+        [("x\n", "SELECT n FROM t"), ("0\n", "SELECT 1 / n FROM t"), ("0\n", "SELECT 1 / SUM(n) FROM t")]
+    {
+        let tables = Tables::new();
+        let ddl = tables.outputs() + &tables.source("t", "n INT", "csv", content);
+        let error = error_of(&format!("{ON} {ddl} {query}"));
+        assert!(error.contains("a SELECT does not use the rejects table") && !error.contains(HINT), "{error}");
     }
 }
 
@@ -396,7 +487,6 @@ fn a_table_that_could_not_take_the_rows_is_refused() {
         assert!(error.contains(expected), "{error}");
     }
     assert_eq!(table(&format!("{ON} SELECT 1")), ["1"]);
-    assert!(error_of(&format!("{ON} SELECT 1 / n FROM (VALUES (0)) AS t (n)")).contains("before an INSERT"));
 }
 
 #[test]

@@ -50,15 +50,34 @@ pub struct Definition {
     /// Whether its time zone is UTC only because the script sets none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_default_zone: bool,
+    /// The current time of its batch job in milliseconds since 1970, if the query reads it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub query_time_ms: Option<i64>,
     /// Its parts in a query without the guards against errors, such as `NULLIF` around a divisor. Empty if they are the same.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unguarded_parts: BTreeMap<String, String>,
-    /// A hash of the expressions and types that can fail on its updating input. Empty if it needs no matching retractions.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub fallible: String,
-    /// Whether its job, or an earlier one with the same state, continues after such a failure.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// What can fail on updates.
+    #[serde(skip_serializing_if = "Fallible::is_empty")]
+    pub fallible: Fallible,
+}
+
+/// What decides whether a row and its retraction fail alike.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Fallible {
+    /// Of the expressions, types and options that can fail on the operator's updating input. `None` if it needs no matching retractions.
+    pub hash: Option<u32>,
+    /// Whether its job, or an earlier one with the same state, continues after a failure on updates.
     pub skips_errors: bool,
+    /// Whether it is a source of whole retractions that has `ignore-parse-errors`, or had it with the same state.
+    pub ignores_parse_errors: bool,
+}
+
+impl Fallible {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// What decides the rows of a table, beyond the options in [`Definition::parts`].

@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn the_stored_form_of_a_definition_with_guards_is_read() {
         let read = |json| serde_json::from_str::<Definition>(json).unwrap();
-        let json = r##"{"scope":"o/join","parts":{"columns":" #2"},"sources":[],"unguarded_parts":{"columns":" #1"},"fallible":"0a","skips_errors":true}"##;
+        let json = r##"{"scope":"o/join","parts":{"columns":" #2"},"sources":[],"unguarded_parts":{"columns":" #1"},"fallible":{"hash":10,"skips_errors":true,"ignores_parse_errors":false}}"##;
         assert_eq!(serde_json::to_string(&read(json)).unwrap(), json);
         assert!(read(json).computes_the_same(&read(r##"{"scope":"o/join","parts":{"columns":" #1"}}"##)));
         assert!(!read(json).computes_the_same(&read(r##"{"scope":"o/join","parts":{"columns":" #3"}}"##)));

@@ -15,6 +15,7 @@ use perennial_types::{PlanRequest, ReplicationSlot};
 use crate::connect::{Input, Scan, registry};
 use crate::operators::table_copy::TableCopy;
 use crate::options::Options;
+use crate::rejects::Hint;
 
 /// A captured table whose options are valid.
 pub(in crate::connect) struct Capture {
@@ -92,8 +93,12 @@ fn groups(plan: &Plan, is_query: bool) -> Result<Vec<Group<'_>>, SqlError> {
         if !table.is_captured() {
             continue;
         }
-        let scan =
-            Scan { usage, marks_bad_rows: plan.settings.rejects.is_some(), ..Scan::new(table, &plan.settings.zone) };
+        let scan = Scan {
+            usage,
+            marks_bad_rows: plan.settings.rejects.is_some(),
+            hint: Hint::of(&plan.settings),
+            ..Scan::new(table, &plan.settings.zone)
+        };
         let Input::Captured(capture) = registry::source(&scan)?.input else { continue };
         let Capture { connection, database, .. } = *capture;
         if let Some(group) = groups.iter_mut().find(|group| connection.is_some() && group.connection == connection) {

@@ -19,7 +19,7 @@ use crate::connect::{Input, Scan, TableSource};
 use crate::operators::sorted::results;
 use crate::operators::{Context, key_by};
 use crate::options::Options;
-use crate::rejects::{HINT, Rejector, Stage, mark};
+use crate::rejects::{Rejector, Stage, mark};
 
 /// The result of a query is in memory at once.
 pub(super) const ROWS_MAX: usize = 1_000_000;
@@ -108,8 +108,7 @@ pub(super) fn look_up(
     let settings = AsyncSettings::new(TIMEOUT).with_drain_on_stop();
     match input_order {
         InputOrder::Key(columns) => key_by(rows, columns, None).ordered_wait(settings, function),
-        InputOrder::Split => rows.ordered_wait(settings, function),
-        InputOrder::Unknown => rows.ordered_wait(settings.with_drain_on_checkpoint(), function),
+        InputOrder::Unknown => rows.ordered_wait(settings, function),
     }
 }
 
@@ -276,7 +275,7 @@ impl Matcher {
         let (position, error) = mark::position_and_error(right, self.right_width);
         match left.values.as_slice() {
             [] if self.rejector.is_enabled() => Ok(Row::insert(right.to_vec())),
-            [] => Err(SuppressRestarts::new(format!("{error}; {HINT}"))),
+            [] => Err(SuppressRestarts::new(format!("{error}; {}", self.rejector.hint()))),
             _ => self.mark(left, &[], position, error),
         }
     }

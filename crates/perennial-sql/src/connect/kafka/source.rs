@@ -19,7 +19,7 @@ use crate::connect::watermark::Emit;
 use crate::connect::{Input, Scan, TableSource};
 use crate::formats::{NulledFields, Reader};
 use crate::options::Options;
-use crate::rejects::{HINT, mark};
+use crate::rejects::mark;
 
 pub(super) fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let topics = Topics::of(scan.table)?;
@@ -346,7 +346,7 @@ impl Decoder {
             return Err(FormatError::BadRecord(if self.skips_bad_values {
                 problem
             } else {
-                format!("{error}; {HINT}").into()
+                format!("{error}; {}", self.layout.hint).into()
             }));
         }
         let position = format!("{}-{}:{}", self.topic, self.partition, record.offset);

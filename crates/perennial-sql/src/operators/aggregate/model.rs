@@ -62,9 +62,13 @@ pub(crate) fn build(plan: &Plan, source: &DataStream<Row>) -> Collected<Row> {
         };
         match &step.operator {
             Operator::Collect => rows,
-            Operator::Calc(calc) => {
-                calc::build(&rows, calc::Spec { step, calc, defers_errors: false }, &[], &context).remove(0)
-            }
+            Operator::Calc(calc) => calc::build(
+                &rows,
+                calc::Spec { step, calc, settings: context.settings, defers_errors: false, is_applied_by_key: false },
+                &[],
+                &context,
+            )
+            .remove(0),
             _ => crate::graph::operator(source.environment(), &[rows], &context).unwrap(),
         }
     });
