@@ -108,7 +108,14 @@ fn fits_float<F: Copy + FromStr + Into<f64> + LowerExp>(text: &str, safe_digits:
     if let Ok(integer) = text.parse::<i128>() {
         return wide as i128 == integer;
     }
-    is_same_number(text, &format!("{float:e}"))
+    let shortest = format!("{float:e}");
+    // Of two shortest forms that are equally close, Rust prints the larger, but serde and servers print the even one.
+    let even = || {
+        let digit_count = shortest.bytes().take_while(|byte| *byte != b'e').filter(u8::is_ascii_digit).count();
+        format!("{wide:.*e}", digit_count.saturating_sub(1))
+    };
+    is_same_number(text, &shortest)
+        || is_same_number(text, &even())
         || is_same_number(text, &format!("{wide:e}"))
         || is_same_number(text, &format!("{wide:.EXPANSION_DIGITS$e}"))
 }
@@ -163,6 +170,8 @@ mod tests {
                 &["2025-01-01T00:00:01", "10:11:12", "20250101100000"],
             ),
             (Year, &["2025"], &["25", "2025.5"]),
+            (Float, &["-3204923.2", "3204923.3", "3204923.25"], &["3204923.24", "3204923.1"]),
+            (Double, &["1125899906842624.2", "1125899906842624.3"], &["1125899906842624.24"]),
             (Bits, &["5", "5.0"], &["a", "5e0", "-1", ""]),
             (Float, &["0.12345679", "0.10000000149011612", "-Infinity"], &["0.123456789", "16777217", "1e39", "1e-60"]),
             (

@@ -24,8 +24,8 @@ pub(super) enum RowError {
     Ambiguous(#[from] AmbiguousName),
     #[error("the value for the column `{0}` does not fit its type")]
     Value(String, #[source] serde_json::Error),
-    #[error(transparent)]
-    Rounded(#[from] Rounded),
+    #[error("{cause}; the record is {record:.200}")]
+    Rounded { cause: Rounded, record: String },
     #[error(transparent)]
     Json(#[from] serde_json::Error),
 }
@@ -79,7 +79,8 @@ impl FieldMapping {
             if let Some((column, value)) = columns.get(narrow.index).zip(values.get(narrow.index))
                 && !narrow.keeps(value.get())
             {
-                return Err(Rounded::new(column, value.get().trim_matches('"'), narrow.is_key).into());
+                let cause = Rounded::new(column, value.get().trim_matches('"'), narrow.is_key);
+                return Err(RowError::Rounded { cause, record: record.to_owned() });
             }
         }
         let mut row = BTreeMap::from_iter(deleted.then_some((DELETED, Cow::Borrowed(RawValue::TRUE))));

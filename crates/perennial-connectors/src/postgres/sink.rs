@@ -37,7 +37,8 @@ type Deletes<T> = Arc<dyn Fn(&T) -> bool + Send + Sync>;
 ///
 /// A record is anything that serde can write. Fields of a struct go to the columns of their [names](perennial_formats::names), those of a tuple to the columns in their
 /// order. The server makes values of the columns' types of them, as it does with text: numbers, dates, `jsonb`, arrays and so on. Text that is an object or
-/// a list of JSON is this document in a column of `json` or `jsonb`, and any other text is a text there.
+/// a list of JSON is this document in a column of `json` or `jsonb`, and any other text is a text there. A value that its column would round or cut off
+/// fails the job.
 ///
 /// ```
 /// # use perennial::prelude::*;
@@ -56,7 +57,6 @@ pub struct PostgresSink<T> {
     limits: BatchLimits,
     guarantee: Option<DeliveryGuarantee>,
     json_strings: JsonStrings,
-    is_exact: bool,
     materialized_table: Option<String>,
 }
 
@@ -108,7 +108,6 @@ impl<T> PostgresSink<T> {
             limits: BatchLimits::default(),
             guarantee: None,
             json_strings: JsonStrings::ObjectsAndArrays,
-            is_exact: false,
             materialized_table: None,
         }
     }
@@ -158,11 +157,6 @@ impl<T> PostgresSink<T> {
         Self { json_strings: JsonStrings::Paired, ..self }
     }
 
-    /// Fails the job at any value that its column would round or cut off. By default, only keys are checked.
-    pub fn with_exact_values(self) -> Self {
-        Self { is_exact: true, ..self }
-    }
-
     /// Counts the written rows under this name. In a backfill, the first commit of subtask 0 replaces them, so that subtask has to get
     /// all records. For `perennial sql`: not a stable API.
     #[doc(hidden)]
@@ -172,7 +166,7 @@ impl<T> PostgresSink<T> {
 
     /// What the tasks work with, or what is wrong with it.
     pub(super) fn build(self) -> Result<Settings<T>, String> {
-        let Self { address, target, deletes, limits, guarantee, json_strings, is_exact, materialized_table } = self;
+        let Self { address, target, deletes, limits, guarantee, json_strings, materialized_table } = self;
         let mut config = parse(&address).map_err(|error| error.to_string())?;
         // A standby accepts the login, and then refuses every write.
         if config.get_hosts().len() > 1 && config.get_target_session_attrs() == TargetSessionAttrs::Any {
@@ -213,7 +207,6 @@ impl<T> PostgresSink<T> {
             declared,
             opened: OnceLock::new(),
             json_strings,
-            is_exact,
             deletes,
             limits,
             guarantee: guarantee.unwrap_or(default),
@@ -276,7 +269,6 @@ pub(super) struct Settings<T> {
     /// For a table, once a subtask is open.
     opened: OnceLock<Opened>,
     json_strings: JsonStrings,
-    is_exact: bool,
     deletes: Option<Deletes<T>>,
     pub(super) limits: BatchLimits,
     pub(super) guarantee: DeliveryGuarantee,
@@ -346,9 +338,8 @@ impl<T> Settings<T> {
         if matches!(self.json_strings, JsonStrings::Valid | JsonStrings::Paired) {
             types.extend(documents.keys().map(|column| (column.clone(), DOCUMENT_TEXT.to_owned())));
         }
-        let Columns { loose, mut narrow } =
+        let Columns { loose, narrow } =
             session.request(async |request: &Transaction<'_>| Columns::of(request, table).await)?;
-        narrow.retain(|column| column.is_key || self.is_exact);
         let statements = self.counting_if_possible(session, Table { documents, loose_key: loose, ..table.clone() })?;
         // Another subtask may have asked at the same time.
         let _ = self.opened.set(Opened { statements, types, narrow });

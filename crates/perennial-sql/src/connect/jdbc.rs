@@ -281,7 +281,6 @@ fn sink(
     let Database { table: name, columns, zone, .. } = database;
     let mut sink = PostgresSink::table(&address, &name, columns.iter().map(|column| &column.name))
         .with_paired_documents()
-        .with_exact_values()
         .with_delivery_guarantee(guarantee);
     if let Some(name) = materialized_table {
         sink = sink.of_materialized_table(name);

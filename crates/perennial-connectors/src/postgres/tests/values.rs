@@ -122,3 +122,22 @@ fn every_type_round_trips() {
     write(vec![(19.99_f32, vec![vec![0_u8, 255]])], sink).unwrap();
     assert_eq!(server.sql("SELECT price, blobs[1] FROM seen"), r"19.99|\x00ff");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn a_value_that_its_column_would_round_is_an_error() {
+    let server = Server::start();
+    server.sql("CREATE TABLE sales (id int, price numeric(10, 2), sold timestamp)");
+    let sell = |id: u32, price: f64, sold: &str| {
+        let sink = PostgresSink::table(&server.address(), "sales", ["id", "price", "sold"]);
+        write(vec![(id, price, sold.to_owned())], sink)
+    };
+    let (micros, nanos) = ("2026-01-01T10:00:00.123456000", "2026-01-01T10:00:00.123456789");
+    for (price, sold, column) in [(0.1 + 0.2, micros, "price"), (0.3, nanos, "sold")] {
+        let error = sell(7, price, sold).unwrap_err();
+        assert!(error.contains(&format!("the column `{column}` would round")), "{error}");
+        assert!(error.contains("the record is [7,"), "{error}");
+    }
+    sell(8, ((0.1_f64 + 0.2) * 100.0).round() / 100.0, micros).unwrap();
+    assert_eq!(server.sql("TABLE sales"), "8|0.30|2026-01-01 10:00:00.123456");
+}
