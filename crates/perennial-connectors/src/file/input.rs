@@ -79,7 +79,8 @@ impl Input {
         {
             let name = encoding.name();
             return Err(refused(format!(
-                "seems to be {name} text without a byte-order mark: use `with_charset(\"{name}\")`"
+                "seems to be {name} text without a byte-order mark: set its encoding to {name}, with 'source.charset' in \
+                 SQL or `with_charset(\"{name}\")` in Rust"
             )));
         }
         let transcoded = (encoding != UTF_8).then_some(encoding);

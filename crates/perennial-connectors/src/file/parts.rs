@@ -30,12 +30,13 @@ use crate::lines::{LINE_BYTES_MAX, LineTooLong, NextLineError};
 /// Longest piece in front of a bad line whose lines are counted for its number.
 const COUNTED_BYTES_MAX: u64 = 1 << 30;
 
-const NOT_UTF_8: &str = "is not UTF-8 text; specify its encoding, such as `with_charset(\"windows-1252\")` for files \
-                         of older Windows programs (in SQL, 'source.charset'), or read any bytes with \
-                         `read_lines_as_bytes`";
+const NOT_UTF_8: &str = "is not UTF-8 text; specify its encoding, such as windows-1252 for files of older Windows \
+                         programs: in SQL with 'source.charset', and in Rust with `with_charset(\"windows-1252\")`, \
+                         unless you read any bytes with `read_lines_as_bytes`";
 
 /// Follows the error for a line that is a part of a JSON value.
-const SEVERAL_LINES: &str = "; if the file has one value on several lines, use `with_framing(Framing::Whole)`";
+const SEVERAL_LINES: &str = "; if the file has one value on several lines, set the format's 'multi-line' in SQL, or use \
+                             `with_framing(Framing::Whole)` in Rust";
 
 /// How files are read, whatever records are made of them.
 #[derive(Clone)]
@@ -171,7 +172,7 @@ impl Parts {
                 open.check_unchanged()?;
                 open.end()?;
                 if self.form.is_watched {
-                    self.row_starts.insert(&open.split.path, open.rows.next_start());
+                    self.row_starts.insert_checked(&self.form.store, &open.split, open.rows.next_start());
                 }
             }
             let Some(split) = self.splits.pop_front() else {
@@ -181,7 +182,7 @@ impl Parts {
             match self.open.as_mut().filter(|open| open.leads_to(&split)) {
                 Some(open) => open.split = split,
                 None => {
-                    let known = self.row_starts.get(&split.path);
+                    let known = self.row_starts.get_checked(&self.form.store, &split);
                     self.open = OpenPart::open_from(&self.form, split, known)?;
                 }
             }

@@ -168,6 +168,7 @@ fn an_error_names_the_option_that_reads_the_file() {
         (&b"[\n  {\"s\": \"\xc3\xa4\"}\n]\n"[..], "'json.multi-line'", "true"),
         (b"{\r\n  \"s\": \"\xc3\xa4\"\r\n}\r\n", "'json.multi-line'", "true"),
         (b"{\"s\": \"\xe4\"}\n", "'source.charset'", "windows-1252"),
+        (b"{\0\"\0s\0\"\0:\0\"\0\xe4\0\"\0}\0\n\0", "'source.charset'", "UTF-16LE"),
     ] {
         let directory = tempdir().unwrap();
         fs::write(directory.path().join("a"), bytes).unwrap();
