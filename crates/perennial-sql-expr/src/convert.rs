@@ -17,7 +17,8 @@ pub(crate) fn convert(
     context: &EvalContext,
 ) -> Result<Value, EvalError> {
     let EvalContext { zone, wraps_integers, .. } = context;
-    let fitting = |number: Option<Value>| number.ok_or_else(|| overflow::of_cast(value, from, to));
+    let fitting =
+        |number: Option<Value>| number.ok_or_else(|| overflow::of_cast(value, from, to, context.has_legacy_functions));
     Ok(match (value, from, to) {
         (Value::Null, ..) => Value::Null,
         (Value::String(string), ..) => text::parse(string, to, zone).ok_or_else(|| EvalError::cast(string, to))?,

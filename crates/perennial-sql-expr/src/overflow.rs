@@ -55,11 +55,22 @@ pub(crate) fn of_call(name: &'static str, values: &[&Value], types: &[DataType],
 
 /// The error of an explicit or implicit cast.
 #[cold]
-pub(crate) fn of_cast(value: &Value, from: &DataType, to: &DataType) -> EvalError {
+pub(crate) fn of_cast(value: &Value, from: &DataType, to: &DataType, is_legacy: bool) -> EvalError {
     let widen = wider(to).map(|wider| format!("give the sink's column a wider type such as {wider}"));
-    let null = Some("use `TRY_CAST` to get NULL instead".to_owned());
+    let gives_null = !is_legacy || matches!(to, DataType::Decimal(..));
+    let null = gives_null.then(|| "use `TRY_CAST` to get NULL instead".to_owned());
     let can_wrap = to.is_integer() && !matches!(value, Value::Float(_));
     error(&Expr::literal(value.clone(), from.clone()).display(&[]), to, [null, widen, wrap_advice(can_wrap)])
+}
+
+/// The error of a `TRY_CAST` whose null would not match what restored state has for the same value.
+#[cold]
+pub(crate) fn of_legacy_try_cast(value: &Value, from: &DataType, to: &DataType) -> EvalError {
+    let remedy = format!(
+        "the job continues state of release 0.1.5 or older, where `TRY_CAST` wraps around or cuts off such a value. To get NULL, \
+         start without state; to continue with the old values, SET '{INTEGER_OVERFLOW}' = 'wrap'"
+    );
+    error(&Expr::literal(value.clone(), from.clone()).display(&[]), to, [Some(remedy)])
 }
 
 fn error<const N: usize>(subject: &str, ty: &DataType, remedies: [Option<String>; N]) -> EvalError {

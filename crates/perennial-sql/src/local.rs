@@ -92,8 +92,12 @@ fn plan_for_state(job: &Job, older: &[OlderPlan]) -> Result<Plan, SqlError> {
     let planned = only_insert(&mut session, &job.name, &job.script);
     let mut plan = planned.map_err(|error| SqlError::new(job.span, error.message))?.plan;
     for needed in older {
-        if let OlderPlan::TimeZone(name) = needed {
-            Zone::parse(name).into_iter().for_each(|zone| plan.settings.take_zone_of_state(zone));
+        match needed {
+            OlderPlan::TimeZone(name) => {
+                Zone::parse(name).into_iter().for_each(|zone| plan.settings.take_zone_of_state(zone));
+            }
+            OlderPlan::QueryTime(millis) => plan.settings.query_time_ms = Some(*millis),
+            _ => {}
         }
     }
     Ok(if is_first_version { plan.of_first_version() } else { plan })

@@ -225,6 +225,15 @@ fn the_marks_of_a_default_time_zone_keep_their_texts() -> Result<()> {
 }
 
 #[test]
+fn the_time_of_a_batch_query_keeps_its_texts() -> Result<()> {
+    let mut definition = perennial_types::layout::Definition::default();
+    definition.query_time_ms = Some(7);
+    ensure!(serde_json::to_string(&definition)? == r#"{"scope":"","parts":{},"sources":[],"query_time_ms":7}"#);
+    ensure!(serde_json::to_string(&perennial_types::layout::OlderPlan::QueryTime(7))? == r#"{"query-time":7}"#);
+    Ok(())
+}
+
+#[test]
 fn the_mark_of_a_materialized_table_keeps_its_text() -> Result<()> {
     let mut definition = perennial_types::layout::Definition::default();
     ensure!(serde_json::to_string(&definition)? == r#"{"scope":"","parts":{},"sources":[]}"#);

@@ -106,6 +106,7 @@ pub(super) async fn with_older_plan(
     config: &Configuration,
 ) -> Result<Prepared, Failure> {
     match request.args.as_slice() {
+        args if args == prepared.request.args => eprintln!("note: the job keeps the current time of its state"),
         [.., flag, zone] if flag == "--time-zone" => {
             eprintln!("note: the job keeps the time zone of its state, {zone}")
         }

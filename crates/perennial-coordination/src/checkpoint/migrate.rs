@@ -36,6 +36,9 @@ pub fn older_plan(taken: &Taken<'_>, graph: &JobGraph) -> Option<OlderPlan> {
     if let Some(zone) = stored_zone(taken, graph) {
         return Some(OlderPlan::TimeZone(zone));
     }
+    if let Some(millis) = stored_query_time(metadata, graph) {
+        return Some(OlderPlan::QueryTime(millis));
+    }
     if needs_truncated_times(metadata, graph) {
         return Some(OlderPlan::TruncatedTimes);
     }
@@ -73,6 +76,13 @@ fn stored_zone(taken: &Taken<'_>, graph: &JobGraph) -> Option<String> {
         let before = stored.get(&now.id)?.time_zone().or_else(of_windows)?;
         (before != now.time_zone()?).then_some(before)
     })
+}
+
+/// The current time of the batch query in a checkpoint, if the job has another one.
+fn stored_query_time(metadata: &CheckpointMetadata, graph: &JobGraph) -> Option<i64> {
+    let time = |operator: &OperatorInfo| operator.definition()?.query_time_ms;
+    let now = defined(graph).find_map(time)?;
+    stored(metadata).values().find_map(|operator| time(operator)).filter(|before| *before != now)
 }
 
 /// Whether the checkpoint has parsed times in milliseconds, where the job would parse more digits. Release 0.1.3, which stored no

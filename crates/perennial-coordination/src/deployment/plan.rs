@@ -1,6 +1,6 @@
 //! Compares a spec with what is deployed.
 
-use perennial_types::config::options::PARALLELISM_DEFAULT;
+use perennial_types::config::options::{PARALLELISM_DEFAULT, PIPELINE_SQL_QUERY_TIME};
 use perennial_types::deployment::record::{Deployment, RestorePoint, Rollout, Version};
 use perennial_types::deployment::{
     DeploymentAction, DeploymentSpec, DeploymentState, Revision, RevisionOutcome, UpgradeMode,
@@ -47,8 +47,13 @@ pub fn action(deployment: &Deployment, job: Option<&JobState>, target: &Version)
 }
 
 /// Whether two specs run the same artifact with the same arguments and options.
-pub(super) fn is_same_program(one: &DeploymentSpec, other: &DeploymentSpec) -> bool {
-    one.artifact == other.artifact && one.plan == other.plan && one.table == other.table
+pub(super) fn is_same_program(old: &DeploymentSpec, new: &DeploymentSpec) -> bool {
+    let mut plan = old.plan.clone();
+    // A client adds the time of a batch query's state, which the job file lacks.
+    if !new.plan.config.contains_key(PIPELINE_SQL_QUERY_TIME.key) {
+        plan.config.remove(PIPELINE_SQL_QUERY_TIME.key);
+    }
+    old.artifact == new.artifact && plan == new.plan && old.table == new.table
 }
 
 /// Chaining and exchanges depend on the parallelism, and a rescale can change neither.

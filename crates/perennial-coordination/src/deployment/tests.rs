@@ -95,6 +95,15 @@ fn the_action_follows_from_the_stored_spec_and_the_job() {
 }
 
 #[test]
+fn a_job_file_is_unchanged_without_the_query_time_of_its_state() {
+    let mut timed = spec(2, 2, LastState);
+    timed.plan.config.insert("pipeline.sql.query-time".to_owned(), "7".to_owned());
+    let mut world = running();
+    assert_eq!(world.apply(&timed), Some(Upgrade));
+    assert_eq!(world.apply(&spec(2, 2, LastState)), Some(Unchanged));
+}
+
+#[test]
 fn the_old_job_stops_only_when_the_new_one_can_start() {
     let rows: [(_, &[Event], _, _); 13] = [
         (LastState, &[Prepared, LeaderLost, Seconds(300)], Failed, ""),

@@ -8,7 +8,7 @@ use super::{Call, Checked, Compiled, Function, Signature, compiled, rewritten, s
 use crate::coercion::{is_infallible, is_temporal, is_unchanged};
 use crate::convert::{convert, from_local, to_local};
 use crate::evaluator::Node;
-use crate::{DataType, EvalContext, Expr, Value, Zone};
+use crate::{DataType, EvalContext, Expr, Value, Zone, overflow};
 
 pub(super) fn table() -> Vec<Function> {
     vec![
@@ -73,13 +73,21 @@ fn has_legacy_value(cast: &Expr) -> bool {
 fn try_cast(mut call: Call) -> Compiled {
     let [operand] = call.take();
     let (from, to) = (call.ty(0).clone(), call.expr.ty.clone());
-    // The option to wrap integers may change while a job keeps its state, so it must not decide the value.
-    let is_legacy = call.context.has_legacy_functions;
-    let context = EvalContext { wraps_integers: is_legacy, ..call.context.clone() };
+    // The option to wrap integers may change while a job keeps its state, so it must not choose between two values.
+    let (is_legacy, may_wrap) =
+        (call.context.has_legacy_functions && has_legacy_value(call.expr), call.context.wraps_integers);
+    let [context, wrapping] =
+        [is_legacy && may_wrap, true].map(|wraps_integers| EvalContext { wraps_integers, ..call.context.clone() });
     Ok(Node::function(move |row| {
         let value = operand.eval(row)?;
-        let failed = |_| if is_legacy { legacy_value(&value, &from, &to, &context.zone) } else { Value::Null };
-        Ok(convert(&value, &from, &to, &context).unwrap_or_else(failed))
+        convert(&value, &from, &to, &context).or_else(|_| {
+            if !is_legacy {
+                return Ok(Value::Null);
+            }
+            let old = convert(&value, &from, &to, &wrapping)
+                .unwrap_or_else(|_| legacy_value(&value, &from, &to, &wrapping.zone));
+            if may_wrap || old.is_null() { Ok(old) } else { Err(overflow::of_legacy_try_cast(&value, &from, &to)) }
+        })
     }))
 }
 

@@ -75,6 +75,12 @@ pub fn with_query_time(expr: &Expr) -> Expr {
     })
 }
 
+/// Whether the expression depends on the current time of a batch query.
+pub fn reads_query_time(expr: &Expr) -> bool {
+    matches!(expr.kind, ExprKind::Call(name, _) if name == QUERY_TIME || ONCE_PER_QUERY.contains(&name))
+        || expr.operands().iter().any(reads_query_time)
+}
+
 fn instant(s: Signature) -> Checked {
     precise(s, DataType::TimestampLtz, 3)
 }

@@ -23,7 +23,7 @@ pub mod user;
 
 use std::sync::LazyLock;
 
-pub use self::clock::with_query_time;
+pub use self::clock::{reads_query_time, with_query_time};
 use self::compile::{Arguments, Call};
 pub use self::json::json_text;
 use self::signature::Signature;

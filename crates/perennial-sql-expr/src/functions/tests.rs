@@ -278,6 +278,7 @@ fn an_integer_result_is_exact_or_an_overflow_unless_it_may_wrap() {
 fn try_cast_gives_a_value_that_does_not_fit_only_in_its_legacy_form() {
     let legacy = EvalContext { has_legacy_functions: true, ..EvalContext::default() };
     let wrapping = EvalContext { wraps_integers: true, ..EvalContext::default() };
+    let both = EvalContext { wraps_integers: true, ..legacy.clone() };
     let micros = Value::Timestamp(Timestamp { millis: 123, nanos: 456_000 });
     for (value, from, to, old) in [
         (Value::Int(3_000_000_000), T::BigInt, T::Int, Value::Int(-1_294_967_296)),
@@ -291,7 +292,9 @@ fn try_cast_gives_a_value_that_does_not_fit_only_in_its_legacy_form() {
         let (column, row) = (Expr::column(0, from), [value]);
         assert!(evaluate(&cast(column.clone(), &to).unwrap(), &EvalContext::default(), &row).is_err(), "{row:?}");
         let expr = try_cast(column, &to).unwrap();
-        let values = [&legacy, &wrapping, &EvalContext::default()].map(|it| evaluate(&expr, it, &row).unwrap());
+        let error = evaluate(&expr, &legacy, &row).unwrap_err().to_string();
+        assert!(error.contains("start without state") && error.contains("'wrap'"), "{error}");
+        let values = [&both, &wrapping, &EvalContext::default()].map(|it| evaluate(&expr, it, &row).unwrap());
         assert_eq!(values, [old, Value::Null, Value::Null], "{row:?}");
         assert!(has_legacy_form(&expr), "{expr:?}");
     }

@@ -44,7 +44,7 @@ pub(crate) fn remove(steps: &[Step], settings: &Settings) -> Vec<Step> {
     unguarded
 }
 
-pub(super) fn expressions(operator: &mut Operator) -> Vec<&mut Expr> {
+pub(crate) fn expressions(operator: &mut Operator) -> Vec<&mut Expr> {
     fn arguments(operands: &mut [Operand]) -> impl Iterator<Item = &mut Expr> {
         operands.iter_mut().flat_map(|operand| &mut operand.arguments)
     }

@@ -1,5 +1,8 @@
 //! A batch query reads the clock once.
 
+use std::time::Duration;
+
+use perennial::testing::TestJob;
 use perennial::{Args, StreamExecutionEnvironment};
 
 use crate::batch_mode::BATCH;
@@ -40,4 +43,36 @@ fn the_job_stores_its_time_and_takes_a_stored_one() {
     build(executed.set_option(KEY, "86400001"));
     executed.execute("stored time").unwrap();
     assert_eq!(table(&format!("{sink} SELECT * FROM o")), ["1970-01-02 00:00:00.001"]);
+}
+
+#[test]
+fn a_restored_job_keeps_the_time_of_its_savepoint() {
+    let directory = tempfile::tempdir().unwrap();
+    let tables = |rate: u32| {
+        format!(
+            "CREATE TABLE t (n INT) WITH ('connector' = 'datagen', 'rows-per-second' = '{rate}', 'fields.n.kind' = 'sequence',
+                'fields.n.start' = '1', 'fields.n.end' = '600');
+            CREATE TABLE o (ts STRING, n BIGINT) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'csv');",
+            directory.path().display()
+        )
+    };
+    let insert = "INSERT INTO o SELECT CAST(NOW() AS STRING), COUNT(*) FROM t";
+    let job = || {
+        let env = StreamExecutionEnvironment::local();
+        env.enable_checkpointing(Duration::from_secs(3600));
+        env
+    };
+    let (first, second, args) = (job(), job(), Args::new(vec![format!("--script={BATCH} {} {insert}", tables(1))]));
+    perennial_sql::job::build(first.set_option("pipeline.sql.query-time", "86400001"), &args).unwrap();
+    let savepoint = TestJob::start(&first).unwrap().stop().unwrap();
+
+    perennial_sql::job::build(&second, &args).unwrap();
+    let refused = TestJob::start_from(&savepoint, &second).and_then(TestJob::stop).map(drop);
+    let error = perennial_types::error_chain(&refused.unwrap_err());
+    assert!(error.contains("`-D pipeline.sql.query-time=86400001`"), "{error}");
+
+    let path = second.option("execution.state-recovery.path").unwrap();
+    let restore = format!("SET 'execution.state-recovery.path' = '{path}';");
+    let script = format!("{restore} {BATCH} {} {insert}; RESET; SELECT * FROM o", tables(10_000));
+    assert_eq!(table(&script), ["1970-01-02 00:00:00.001|600"]);
 }

@@ -159,6 +159,34 @@ fn only_state_that_has_parsed_times_keeps_the_old_parser() {
 }
 
 #[test]
+fn only_values_that_reach_older_state_have_the_legacy_functions() {
+    let run = |options: &str, factor: &str| {
+        let directory = tempfile::tempdir().unwrap();
+        let out = format!(
+            "CREATE TABLE o (n INT, d DATE) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'json');",
+            directory.path().display()
+        );
+        let script = format!(
+            "--script={options} {out}
+            CREATE TABLE t (n BIGINT) WITH ('connector' = 'datagen', 'fields.n.kind' = 'sequence', 'fields.n.start' = '30', 'fields.n.end' = '30');
+            CREATE TABLE counts (n BIGINT) WITH ('connector' = 'blackhole');
+            EXECUTE STATEMENT SET BEGIN
+            INSERT INTO counts SELECT COUNT(*) FROM t GROUP BY TRY_CAST(n * {factor} AS INT);
+            INSERT INTO o SELECT TRY_CAST(n * 100000000 AS INT), TO_DATE('2026-02-' || CAST(n AS STRING), 'yyyy-MM-dd') FROM t;
+            END"
+        );
+        let env = StreamExecutionEnvironment::local();
+        perennial_sql::job::build(&env, &Args::new(vec!["--planner=2".to_owned(), script])).unwrap();
+        env.execute("legacy").map_err(|error| perennial_types::error_chain(&error))?;
+        Ok::<_, String>(crate::connectors::table(&format!("{out} SELECT * FROM o")))
+    };
+    assert_eq!(run("", "2").unwrap(), ["NULL|NULL"]);
+    let error = run("", "100000000").unwrap_err();
+    assert!(error.contains("3000000000 does not fit INT") && error.contains("start without state"), "{error}");
+    assert_eq!(run("SET 'table.exec.integer-overflow' = 'wrap';", "100000000").unwrap(), ["NULL|NULL"]);
+}
+
+#[test]
 fn the_option_for_overflows_keeps_the_state() {
     let directory = tempfile::tempdir().unwrap();
     let job = |zone| job(directory.path(), &format!("SELECT SUM(y * 31) FROM cdc GROUP BY x * 31 @ {zone}"));

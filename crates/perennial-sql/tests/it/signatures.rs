@@ -121,6 +121,7 @@ fn without_planner_version(mut graph: JobGraph) -> JobGraph {
     for operator in graph.vertices.iter_mut().flat_map(|vertex| &mut vertex.operators) {
         let Some(mut definition) = operator.definition() else { continue };
         (definition.planner_version, definition.differs_from_planner_2, definition.refusal) = (None, false, None);
+        definition.query_time_ms = None;
         let new = definition.to_state();
         operator.states.iter_mut().filter(|state| state.name == new.name).for_each(|state| state.clone_from(&new));
     }
