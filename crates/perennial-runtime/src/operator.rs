@@ -146,6 +146,8 @@ pub enum ChainEvent<'a> {
     Splits(&'a [u64]),
     /// Comes before the first [`Splits`](Self::Splits) if a split has the same number in every subtask and attempt.
     StableSplits,
+    /// The source [assigns its splits by their numbers](crate::Source::assigns_splits_by_number).
+    SplitsAssignedByNumber,
     /// The records that follow are from this split.
     From(u64),
     /// From now on these splits, and no others, have records that the source has not emitted yet. They are not idle.

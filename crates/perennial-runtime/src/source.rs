@@ -91,6 +91,13 @@ pub trait Source<T>: Send {
         false
     }
 
+    /// Whether the low 40 bits of a split's number, modulo the parallelism, are the subtask that reads it after a rescale. Its records
+    /// that wait for a lookup can then move with it.
+    #[doc(hidden)]
+    fn assigns_splits_by_number(&self) -> bool {
+        false
+    }
+
     /// Describes the order of the splits that `snapshot` has just returned.
     #[doc(hidden)]
     fn split_order(&self) -> Option<Vec<u8>> {

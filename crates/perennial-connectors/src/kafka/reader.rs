@@ -463,6 +463,10 @@ impl<S: Sort<Bad = BadRecord>, D: KafkaRecordDeserializationSchema<S::Record>> S
         Ok(())
     }
 
+    fn assigns_splits_by_number(&self) -> bool {
+        true
+    }
+
     fn has_stable_split_numbers(&self) -> bool {
         true
     }

@@ -61,21 +61,13 @@ pub struct AsyncSettings {
     pub(crate) retries: u32,
     pub(crate) delay: Duration,
     drains_on_stop: bool,
-    drains_on_checkpoint: bool,
 }
 
 impl AsyncSettings {
     /// A record whose result takes longer than this, retries included, fails the task, unless the function has an answer for that.
     /// 100 records may wait for their results at a time.
     pub fn new(timeout: Duration) -> Self {
-        Self {
-            timeout,
-            capacity: 100,
-            retries: 0,
-            delay: Duration::ZERO,
-            drains_on_stop: false,
-            drains_on_checkpoint: false,
-        }
+        Self { timeout, capacity: 100, retries: 0, delay: Duration::ZERO, drains_on_stop: false }
     }
 
     /// How many records may wait for their results at a time. With so many the stream waits.
@@ -92,18 +84,15 @@ impl AsyncSettings {
     pub fn with_drain_on_stop(self) -> Self {
         Self { drains_on_stop: true, ..self }
     }
-
-    /// Each checkpoint waits for all results, and so does the slot's thread. A stream without a key then keeps its order through a rescale.
-    pub fn with_drain_on_checkpoint(self) -> Self {
-        Self { drains_on_checkpoint: true, ..self }
-    }
 }
 
 /// In which order results go on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResultOrder {
-    /// As their records came.
+    /// As their records came. After a rescale, the caller has to [claim](claim_requests) the waiting records by their keys.
     Ordered,
+    /// The same for records without keys. A checkpoint waits for their results, unless they can move with their splits.
+    OrderedWithoutKeys,
     /// As they come. No result overtakes a watermark, nor is overtaken by one.
     Unordered,
 }
@@ -124,7 +113,10 @@ pub struct AsyncWait<T, U, F> {
     /// No record comes any more but what others of the chain have left for their end.
     is_ending: bool,
     drains_on_stop: bool,
-    drains_on_checkpoint: bool,
+    is_backfill: bool,
+    order: ResultOrder,
+    /// See [`ChainEvent::SplitsAssignedByNumber`].
+    can_follow_splits: bool,
     /// Only a record in the queue can be retried.
     may_bypass_queue: bool,
     results: Vec<U>,
@@ -172,7 +164,9 @@ where
             hold,
             is_ending,
             drains_on_stop,
-            drains_on_checkpoint: settings.drains_on_checkpoint || context.task().is_backfill(),
+            is_backfill: context.task().is_backfill(),
+            order,
+            can_follow_splits: false,
             may_bypass_queue: settings.retries == 0,
             results,
             portion,
@@ -213,6 +207,12 @@ where
         self.hold.set(self.queue.is_full() || self.is_ending && !self.queue.is_empty());
         self.clock.wake_at(self.queue.due_at());
         Ok(())
+    }
+
+    /// Whether a rescale could separate a waiting record from its successors, which would then overtake it.
+    fn could_be_overtaken(&self) -> bool {
+        self.order == ResultOrder::OrderedWithoutKeys
+            && !(self.can_follow_splits && self.queue.records().all(|(_, split)| split.is_some()))
     }
 
     /// Blocks until all results are emitted. The timeout bounds that.
@@ -314,9 +314,10 @@ where
             }
             // The results get no watermarks per split.
             ChainEvent::Splits(_) | ChainEvent::StableSplits | ChainEvent::Backlog(_) => return Ok(()),
+            ChainEvent::SplitsAssignedByNumber => self.can_follow_splits = true,
             ChainEvent::Time(_) => self.proceed()?,
             ChainEvent::Snapshot(writer) => {
-                if self.drains_on_checkpoint || self.drains_on_stop && writer.kind().ends_job() {
+                if self.is_backfill || self.could_be_overtaken() || self.drains_on_stop && writer.kind().ends_job() {
                     self.drain(DRAIN_POLL)?;
                 }
                 let (records, splits): (Vec<_>, Vec<_>) =

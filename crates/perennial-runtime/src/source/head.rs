@@ -118,6 +118,9 @@ impl<T: Send + 'static, S: Source<T>> SourceHead<T, S> {
         counters: Arc<Counters>,
         mut first: Box<dyn Output<T>>,
     ) -> Result<Self, TaskError> {
+        if source.assigns_splits_by_number() {
+            first.control(&mut ChainEvent::SplitsAssignedByNumber)?;
+        }
         if source.has_stable_split_numbers() {
             first.control(&mut ChainEvent::StableSplits)?;
         }

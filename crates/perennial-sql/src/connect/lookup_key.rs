@@ -9,26 +9,14 @@ use perennial_sql_planner::table::Changes;
 pub(super) enum InputOrder {
     /// A waiting row moves with its values in these columns.
     Key(Vec<usize>),
-    /// A waiting row moves with the split of its source.
+    /// The rows do not show their group. A waiting row moves with its Kafka partition, or else checkpoints wait for it.
     #[default]
-    Split,
-    /// The rows do not show their group, as after a union. No row may wait in a checkpoint.
     Unknown,
 }
 
 impl InputOrder {
     pub(super) fn of(input: &Step, steps: &[Step]) -> Self {
-        let unkeyed = || if is_from_source(input, steps) { Self::Split } else { Self::Unknown };
-        of(input, steps).map_or_else(unkeyed, Self::Key)
-    }
-}
-
-fn is_from_source(input: &Step, steps: &[Step]) -> bool {
-    match &input.operator {
-        Operator::Calc(_) | Operator::Lookup(_) | Operator::Unnest(_) | Operator::AssignWindows(_) => {
-            input.inputs.first().and_then(|input| steps.get(*input)).is_some_and(|input| is_from_source(input, steps))
-        }
-        operator => matches!(operator, Operator::Source(_)),
+        of(input, steps).map_or(Self::Unknown, Self::Key)
     }
 }
 
@@ -73,7 +61,7 @@ mod tests {
         let windows =
             "FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' SECOND)) GROUP BY k, window_start, window_end";
         for (query, order) in [
-            ("SELECT k, v FROM t".to_owned(), InputOrder::Split),
+            ("SELECT k, v FROM t".to_owned(), InputOrder::Unknown),
             ("SELECT k, SUM(v) FROM t GROUP BY k".to_owned(), InputOrder::Key(vec![0, 1])),
             ("SELECT k, SUM(v) OVER (PARTITION BY k ORDER BY ts) FROM t".to_owned(), InputOrder::Key(vec![0])),
             (format!("SELECT SUM(v), k {windows}"), InputOrder::Key(vec![1])),

@@ -13,8 +13,8 @@ impl<T: Record> DataStream<T> {
     /// Asks somebody outside the job about each record, many at a time, and gives the results in the order of the records. Flink's
     /// `AsyncDataStream.orderedWait`.
     ///
-    /// Records that wait for their results are in checkpoints, and are asked for again after a failure. To keep the order of each
-    /// key through a rescale, use [`KeyedStream::ordered_wait`], or without a key [`AsyncSettings::with_drain_on_checkpoint`].
+    /// The order also holds through a rescale. For that, each checkpoint waits for the outstanding results, unless the operator is
+    /// chained to a Kafka source. [`KeyedStream::ordered_wait`] stores the waiting records in the checkpoint instead.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -38,7 +38,8 @@ impl<T: Record> DataStream<T> {
         U: Record,
         F: AsyncFunction<T, U> + Clone + Sync + 'static,
     {
-        self.async_wait((settings, ResultOrder::Ordered), function, |_| Ok(())).keeping(vec![requests_state::<T>()])
+        let results = self.async_wait((settings, ResultOrder::OrderedWithoutKeys), function, |_| Ok(()));
+        results.keeping(vec![requests_state::<T>()])
     }
 
     /// As [`ordered_wait`](Self::ordered_wait), but a result goes on as soon as it is there. Results and watermarks do not overtake each other.
@@ -74,8 +75,8 @@ impl<T: Record> DataStream<T> {
 }
 
 impl<T: Record, S: KeySelector<T> + Clone + Sync> KeyedStream<T, S> {
-    /// As [`DataStream::ordered_wait`], and the results of each key keep their order through a rescale: a record that waits for its
-    /// result moves with its key.
+    /// As [`DataStream::ordered_wait`], but no checkpoint waits for results: it stores the waiting records, which move with
+    /// their keys in a rescale.
     pub fn ordered_wait<U, F>(&self, settings: AsyncSettings, function: F) -> DataStream<U>
     where
         U: Record,

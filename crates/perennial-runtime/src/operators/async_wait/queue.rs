@@ -89,7 +89,7 @@ impl<T: Clone, U> Queue<T, U> {
 
     /// The next records are from this split. Unordered results belong to none.
     pub(super) fn turn_to(&mut self, split: u64) {
-        if self.order == ResultOrder::Ordered {
+        if self.order != ResultOrder::Unordered {
             self.waiting.push_back(Item::Marker(Marker::From(split)));
         }
     }

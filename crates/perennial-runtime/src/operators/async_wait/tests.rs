@@ -233,9 +233,22 @@ fn the_splits_of_waiting_records_keep_their_bytes() {
 
 #[test]
 fn a_checkpoint_that_drains_follows_the_results_and_has_no_record() {
-    let mut bench = Bench::new(AsyncSettings::new(3600 * SECOND).with_drain_on_checkpoint(), ResultOrder::Ordered);
+    let mut bench = Bench::new(AsyncSettings::new(3600 * SECOND), ResultOrder::OrderedWithoutKeys);
     bench.operator.push(&mut vec![1, 2]).unwrap();
     [2, 1].into_iter().for_each(|record| bench.asked.call(record).complete(vec![record * 10]));
     assert_eq!(bench.unfinished(), [0; 0]);
     assert_eq!(bench.notes.take(), ["10", "20"]);
+}
+
+#[test]
+fn a_record_without_a_key_is_stored_only_if_it_can_move_with_its_split() {
+    for (is_by_number, split, is_stored) in [(true, Some(3), true), (true, None, false), (false, Some(3), false)] {
+        let mut bench = Bench::new(AsyncSettings::new(3600 * SECOND), ResultOrder::OrderedWithoutKeys);
+        let events = is_by_number.then_some(ChainEvent::SplitsAssignedByNumber).into_iter();
+        events.chain(split.map(ChainEvent::From)).for_each(|mut event| bench.operator.control(&mut event).unwrap());
+        bench.operator.push(&mut vec![1]).unwrap();
+        bench.asked.call(1).complete([10]);
+        assert_eq!(bench.unfinished() == [1], is_stored, "{is_by_number} {split:?}");
+        assert_eq!(bench.notes.take().is_empty(), is_stored);
+    }
 }

@@ -18,8 +18,13 @@ pub(super) type Out = (i64, i64, i64);
 /// Takes orders and payments.
 type Program = fn(&DataStream<In>, &DataStream<In>) -> DataStream<Out>;
 
-const PROGRAMS: [(&str, Program); 5] = [
-    ("ordered lookups", ordered_lookups),
+const PROGRAMS: [(&str, Program); 6] = [
+    ("ordered lookups", |orders, payments| {
+        in_order(&numbered(orders, payments).key_by(|row| row.0).ordered_wait(lookup_settings(), slow_lookup()))
+    }),
+    ("ordered lookups without a key", |orders, payments| {
+        in_order(&numbered(orders, payments).ordered_wait(lookup_settings(), slow_lookup()))
+    }),
     ("unordered lookups", |orders, payments| {
         orders.union([payments]).map(|(id, k, v, _)| (id, k, v)).unordered_wait(lookup_settings(), slow_lookup())
     }),
@@ -92,10 +97,13 @@ impl Job {
     }
 }
 
-/// Numbers the rows of each key, and shows in which order they leave the lookup.
-fn ordered_lookups(orders: &DataStream<In>, payments: &DataStream<In>) -> DataStream<Out> {
-    let numbered = orders.union([payments]).key_by(|row| row.1).count().map(|(k, number)| (k, number.cast_signed(), 0));
-    let found = numbered.key_by(|row| row.0).ordered_wait(lookup_settings(), slow_lookup());
+/// Numbers the rows of each key.
+fn numbered(orders: &DataStream<In>, payments: &DataStream<In>) -> DataStream<Out> {
+    orders.union([payments]).key_by(|row| row.1).count().map(|(k, number)| (k, number.cast_signed(), 0))
+}
+
+/// Shows in which order the numbered rows of each key leave a lookup.
+fn in_order(found: &DataStream<Out>) -> DataStream<Out> {
     found.key_by(|row| row.0).process(|_, (k, number, _), previous: &mut i64, out| {
         out.collect((k, number, std::mem::replace(previous, number)));
         Ok::<_, UserError>(())
