@@ -145,6 +145,32 @@ fn the_rows_of_an_increment_are_found_without_scanning_the_earlier_ones() {
 }
 
 #[test]
+fn a_reader_finds_the_rows_that_are_appended_to_a_rewritten_file() {
+    let mut follower = Follower::new(FileSource::<(String, String)>::csv(""));
+    let mut parts = Parts::new(follower.form.clone(), Vec::new());
+    let mut read = |text: &str| {
+        if follower.write(text.as_bytes(), Duration::ZERO).unwrap().is_some() {
+            follower.row_start = None;
+        }
+        follower.splits.drain(..).for_each(|split| parts.add(split));
+        let mut rows = Vec::new();
+        loop {
+            match parts.next().unwrap() {
+                Found::Row { .. } => rows.extend(parts.bad_row(None).map(|row| (row.text, row.line.unwrap()))),
+                Found::Nothing { .. } => {}
+                _ => return rows,
+            }
+        }
+    };
+    let old = "1,x\n".repeat(40_000);
+    assert_eq!(read(&old).len(), 40_000);
+    // The old end of the file is now in front of a closing quote, which would open a field.
+    let rewritten = format!("2,\"{}\n\"\n", "y".repeat(old.len() - 4));
+    assert!(read(&rewritten).is_empty());
+    assert_eq!(read(&(rewritten + "3,z\n4,z\"\n5,z\n")).first(), Some(&("3,z".to_owned(), 3)));
+}
+
+#[test]
 fn an_archive_that_stays_cut_off_fails() {
     let bytes = packed(Compression::Gzip, &["a\n", "b\n"]);
     let mut follower = Follower::new(FileSource::text(""));
