@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use perennial_test_servers::kafka::broker;
 use perennial_tests::{Cluster, ClusterBuilder, send_signal, wait_for, write_atomically};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -128,6 +129,47 @@ fn the_next_leader_cancels_a_stuck_job_and_only_a_job_with_its_sink_restores_it(
     ensure!(rows(&cluster, "out", false)? == ROWS);
     submit(&cluster, &format!("SET 'execution.state-recovery.accept-inexact-output' = 'true'; {without_sink}"))
         .map(drop)
+}
+
+#[test]
+#[ignore = "needs Apache Kafka; tests/run runs it"]
+fn a_start_at_the_groups_offsets_does_not_miss_the_open_windows_of_an_ended_job() -> Result<()> {
+    const TOPIC: &str = "open-windows";
+    broker().make_topic(TOPIC, 1 << 20);
+    let cluster = ClusterBuilder::new(binary()).jobmanagers(1).taskmanagers(1, 1).start()?;
+    let tables = format!(
+        "CREATE TABLE events (s BIGINT, ts AS TO_TIMESTAMP_LTZ(s, 0), WATERMARK FOR ts AS ts) WITH ('connector' = 'kafka',
+            'topic' = '{TOPIC}', 'properties.bootstrap.servers' = '{}', 'format' = 'json', 'properties.group.id' = '{TOPIC}',
+            'properties.auto.offset.reset' = 'earliest');
+         CREATE TABLE counts (n BIGINT) WITH ('connector' = 'filesystem', 'format' = 'csv', 'path' = '{}');",
+        broker().address,
+        cluster.dir().join("counts").display()
+    );
+    let script = format!(
+        "{tables} INSERT INTO counts SELECT COUNT(*) FROM TABLE(TUMBLE(TABLE events, DESCRIPTOR(ts), INTERVAL '10' SECOND))
+         GROUP BY window_start, window_end"
+    );
+    let write = submit(&cluster, &format!("{tables} INSERT INTO events VALUES (1), (2), (3)"))?;
+    wait_state(&cluster, &write, "FINISHED")?;
+    let checkpointed = |script: &str| {
+        let job = submit(&cluster, script)?;
+        wait_for("a checkpoint", LIMIT, || cluster.run_cli(&["checkpoint", &job])).map(|_| job)
+    };
+    let cancel = |job: &str| cluster.run_cli(&["cancel", job]).and_then(|_| wait_state(&cluster, job, "CANCELED"));
+    let assert_refused = |job: &str| refused(&cluster, &["sql", "--execute", &script], &["open windows", job]);
+
+    let first = checkpointed(&script)?;
+    cancel(&first)?;
+    assert_refused(&first)?;
+    let location = text_at(&json(&cluster, &["savepoint", "list"])?, "/snapshots/0/location")?;
+    let second = checkpointed(&format!("SET 'execution.state-recovery.path' = '{location}'; {script}"))?;
+    cluster.run_cli(&["stop", &second])?;
+    wait_state(&cluster, &second, "FINISHED")?;
+    assert_refused(&second)?;
+    let third = checkpointed(&format!("SET 'execution.state-recovery.accept-inexact-output' = 'true'; {script}"))?;
+    cluster.run_cli(&["stop", "--drain", &third])?;
+    wait_state(&cluster, &third, "FINISHED")?;
+    submit(&cluster, &script).map(drop)
 }
 
 #[test]

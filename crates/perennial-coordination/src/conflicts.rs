@@ -1,6 +1,6 @@
-//! Whether a new job would repeat the output of a running job, or skip output that an ended job has not committed.
+//! Whether a new job would repeat the output of a running job, or skip rows that only an ended job's snapshot has.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use perennial_types::config::options::{PIPELINE_ALLOW_DUPLICATE, STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT};
 use perennial_types::layout::{Definition, DefinitionPart};
@@ -34,6 +34,20 @@ pub enum Conflict {
         STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key
     )]
     SkippedOutput {
+        /// The ended job.
+        job: JobId,
+        /// Its last checkpoint or savepoint.
+        location: String,
+    },
+    /// The consumer group's offsets are ahead of rows that are only in the state of windows, joins or aggregations.
+    #[error(
+        "job {job} has ended with state, such as open windows, for rows before its consumer group's offsets, and this \
+         job's results would miss those rows. To continue with that state, start from {location} \
+         (execution.state-recovery.path). To start without it, set {}=true, or delete that snapshot with \
+         `perennial savepoint --dispose`",
+        STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key
+    )]
+    SkippedState {
         /// The ended job.
         job: JobId,
         /// Its last checkpoint or savepoint.
@@ -84,15 +98,28 @@ pub fn starts_at_group_offsets(graph: &JobGraph) -> bool {
 
 /// Whether a SQL job that starts without state would skip rows that this checkpoint holds for one of the job's outputs.
 pub fn skips_output(graph: &JobGraph, checkpoint: &CheckpointMetadata) -> bool {
-    let new = definitions(operators(&graph.vertices));
     let old = definitions(checkpoint.vertices.iter().flat_map(|vertex| &vertex.operators));
-    let is_continued =
-        |source: &Definition| new.values().any(|it| reads_group_offsets(it) && has_same_table(it, source));
     let mut pending = sinks_with_transactions(checkpoint).into_iter().filter_map(OperatorInfo::definition);
-    pending.any(|sink| {
-        new.values().any(|it| stores_rows(it) && has_same_table(it, &sink))
-            && sink.sources.iter().filter_map(|uid| old.get(uid.as_str())).any(is_continued)
+    pending
+        .any(|sink| sink.sources.iter().filter_map(|uid| old.get(uid.as_str())).any(|it| continues(graph, it, &sink)))
+}
+
+/// Whether a SQL job that starts without state would miss rows that `ended` has in keyed state for one of the job's outputs.
+pub fn skips_state(graph: &JobGraph, ended: &JobGraph) -> bool {
+    let old = definitions(operators(&ended.vertices));
+    let keyed = operators(&ended.vertices).filter(|operator| operator.states.iter().any(|state| state.key.is_some()));
+    let stateful: BTreeSet<String> = keyed.filter_map(OperatorInfo::definition).flat_map(|it| it.sources).collect();
+    old.values().filter(|it| stores_rows(it)).any(|sink| {
+        let uids = sink.sources.iter().filter(|uid| stateful.contains(uid.as_str()));
+        uids.filter_map(|uid| old.get(uid.as_str())).any(|source| continues(graph, source, sink))
     })
+}
+
+/// Whether a job reads the table of `source` from its group's offsets, and writes that of `sink`.
+fn continues(graph: &JobGraph, source: &Definition, sink: &Definition) -> bool {
+    let new = definitions(operators(&graph.vertices));
+    new.values().any(|it| reads_group_offsets(it) && has_same_table(it, source))
+        && new.values().any(|it| stores_rows(it) && has_same_table(it, sink))
 }
 
 fn operators(vertices: &[JobVertex]) -> impl Iterator<Item = &OperatorInfo> {
@@ -226,6 +253,25 @@ mod tests {
         ] {
             assert_eq!(new.duplicates(&program(1, &plan, new.graph)), expected, "{new:?}");
         }
+    }
+
+    #[test]
+    fn a_start_at_the_groups_offsets_skips_the_keyed_state_of_the_same_topic_and_output() {
+        let mut window = Definition::default();
+        window.sources.push("source/orders".to_owned());
+        let counts = StateLayout::keyed::<u64, u64>("windows", perennial_types::layout::kept::<u64>);
+        let mut ended = query(&[]);
+        let states = vec![window.to_state(), counts];
+        ended.vertices[0].operators.push(OperatorInfo { states, ..OperatorInfo::new("archive/window", "") });
+        for (change, expected) in [
+            (("", ""), true),
+            (("start", "earliest-offset"), false),
+            (("topic", "refunds"), false),
+            (("path", "/other"), false),
+        ] {
+            assert_eq!(skips_state(&query(&[change]), &ended), expected, "{change:?}");
+        }
+        assert!(!skips_state(&ended, &query(&[])));
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! Finds the jobs in the metadata that a new job conflicts with. The rules are in `perennial_coordination::conflicts`.
 
-use perennial_coordination::conflicts::{Conflict, Program, skips_output, starts_at_group_offsets};
+use perennial_coordination::conflicts::{Conflict, Program, skips_output, skips_state, starts_at_group_offsets};
 use perennial_meta::{JobHead, ReadError};
 use perennial_types::config::options::{PIPELINE_ALLOW_DUPLICATE, STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT};
-use perennial_types::{JobGraph, JobId};
+use perennial_types::{JobGraph, JobId, JobStatus, SnapshotKind};
 
 use super::Dispatcher;
 use crate::checkpoints::{self, final_checkpoint};
@@ -24,7 +24,7 @@ impl Dispatcher {
         Ok(None)
     }
 
-    /// The ended or ending job whose uncommitted output a new one would skip if it started without state.
+    /// The ended or ending job whose uncommitted output or state a new one would skip if it started without state.
     pub(crate) fn skipped_output(&self, new: &Program<'_>) -> Result<Option<Conflict>, ReadError> {
         if !starts_at_group_offsets(new.graph)
             || self.settings.allows(&STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT, new.plan, new.graph)
@@ -32,38 +32,55 @@ impl Dispatcher {
             return Ok(None);
         }
         for head in self.meta.state().job_heads()?.iter().filter(|head| head.desired.ends(head.status)) {
-            if let Some(location) = self.skipped_snapshot(new.graph, head)? {
-                return Ok(Some(Conflict::SkippedOutput { job: head.job, location }));
+            if let Some(conflict) = self.skipped_snapshot(new.graph, head)? {
+                return Ok(Some(conflict));
             }
         }
         Ok(None)
     }
 
-    /// Whether an ended job has to stay in the log, because the same job would skip its uncommitted output if it were submitted again.
+    /// Whether an ended job has to stay in the log, because the same job would skip rows of its snapshot if it were submitted again.
     pub(super) fn prevents_skipping(&self, job: JobId) -> Result<bool, ReadError> {
         let state = self.meta.state();
         let Some((head, record)) = state.job_head(job)?.zip(state.job(job)?) else { return Ok(false) };
         Ok(starts_at_group_offsets(&record.graph) && self.skipped_snapshot(&record.graph, &head)?.is_some())
     }
 
-    /// The location of an ended job's snapshot with output that `graph` would skip, unless a later job has restored or skipped it.
-    fn skipped_snapshot(&self, graph: &JobGraph, ended: &JobHead) -> Result<Option<String>, ReadError> {
-        let state = self.meta.state();
-        let Some(newest) = final_checkpoint::newest_snapshot(&state, ended.job)? else { return Ok(None) };
-        if final_checkpoint::pending_sinks(&state, ended.job)?.is_empty()
+    /// The conflict with an ended job's snapshot whose rows `graph` would skip, unless a later job has restored or skipped it.
+    fn skipped_snapshot(&self, graph: &JobGraph, ended: &JobHead) -> Result<Option<Conflict>, ReadError> {
+        let (state, job) = (self.meta.state(), ended.job);
+        let Some(newest) = final_checkpoint::newest_snapshot(&state, job)? else { return Ok(None) };
+        let has_output = !final_checkpoint::pending_sinks(&state, job)?.is_empty();
+        let has_ended_input = match newest.kind {
+            SnapshotKind::Suspend { drain } => drain,
+            _ => ended.status == JobStatus::Finished,
+        };
+        let stateful = state.job(job)?.map(|it| it.graph).filter(|old| !has_ended_input && skips_state(graph, old));
+        if !has_output && stateful.is_none()
             || final_checkpoint::continued_locations(&state)?.contains(&newest.location)
         {
             return Ok(None);
         }
-        // A checkpoint that cannot be read offers no way to commit its output.
-        let stored = checkpoints::stored(&self.settings.places, newest).ok();
-        let Some(stored) = stored.filter(|stored| skips_output(graph, &stored.metadata)) else { return Ok(None) };
+        // A checkpoint that cannot be read offers no way to continue.
+        let Ok(stored) = checkpoints::stored(&self.settings.places, newest) else { return Ok(None) };
+        let conflict = |graph: &JobGraph| {
+            let location = stored.location.clone();
+            if has_output && skips_output(graph, &stored.metadata) {
+                Some(Conflict::SkippedOutput { job, location })
+            } else {
+                stateful
+                    .as_ref()
+                    .is_some_and(|old| skips_state(graph, old))
+                    .then_some(Conflict::SkippedState { job, location })
+            }
+        };
+        let Some(found) = conflict(graph) else { return Ok(None) };
         for later in state.job_heads()?.into_iter().filter(|head| head.submitted_ms > ended.submitted_ms) {
             let has_run_afresh = state.checkpoint_head(later.job)?.is_some_and(|head| head.restored.is_none());
-            if has_run_afresh && state.job(later.job)?.is_some_and(|it| skips_output(&it.graph, &stored.metadata)) {
+            if has_run_afresh && state.job(later.job)?.is_some_and(|it| conflict(&it.graph).is_some()) {
                 return Ok(None);
             }
         }
-        Ok(Some(stored.location))
+        Ok(Some(found))
     }
 }

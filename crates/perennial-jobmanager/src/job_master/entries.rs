@@ -2,9 +2,10 @@
 
 use perennial_base::unix_ms;
 use perennial_coordination::checkpoint::Snapshot;
+use perennial_coordination::conflicts::skips_state;
 use perennial_coordination::execution_graph::Placement;
 use perennial_coordination::job::{Intent, IntentKind};
-use perennial_meta::{Command, ExecutionRecord};
+use perennial_meta::{Command, ExecutionRecord, ReadError};
 use perennial_types::{CheckpointId, Incarnation, JobStatus};
 use tracing::warn;
 
@@ -66,6 +67,13 @@ impl JobMaster {
             && final_checkpoint::has_output_in_checkpoint(&self.meta.state(), self.about.job).unwrap_or(true)
     }
 
+    /// Whether a new start of the job would miss the rows in its state. A deployment decides about the state of its jobs itself.
+    fn leaves_state_behind_offsets(&self) -> Result<bool, ReadError> {
+        let (state, job) = (self.meta.state(), self.about.job);
+        Ok(state.job(job)?.is_some_and(|record| skips_state(&record.graph, &record.graph))
+            && state.deployments()?.iter().all(|deployment| deployment.job != Some(job)))
+    }
+
     /// Splits off the commands that precede the intent's last entry.
     ///
     /// A large placement needs several entries; a new leader that finds only some of them withdraws them. A failed request needs its
@@ -112,7 +120,8 @@ impl JobMaster {
             Intent::End { status, failure } => {
                 let retain_checkpoints = self.about.checkpointing.externalized.keeps(status)
                     || self.job.ends_unstarted()
-                    || self.leaves_uncommitted_output();
+                    || self.leaves_uncommitted_output()
+                    || status != JobStatus::Finished && self.leaves_state_behind_offsets().unwrap_or(true);
                 Command::EndJob { job, status, at_ms: self.ended_ms.unwrap_or(at_ms), failure, retain_checkpoints }
             }
             Intent::ReserveCheckpoint(Snapshot { checkpoint, kind, request, location }) => Command::ReserveCheckpoint {
