@@ -3,6 +3,7 @@
 pub use perennial_runtime::local::{ClientError, Moment, Remembered, Snapshot, Stalls, SteppedRun};
 
 use perennial_runtime::local::LocalRun;
+use perennial_types::{ShipStrategy, VertexId};
 
 use crate::{JobError, StreamExecutionEnvironment};
 
@@ -24,4 +25,11 @@ pub fn start_stalled(
         None => run,
     };
     Ok(SteppedRun::start_stalled(run, &env.executable()?, now_ms, stalls)?)
+}
+
+/// The vertices with a keyed input.
+pub fn keyed_vertices(env: &StreamExecutionEnvironment) -> Result<Vec<VertexId>, JobError> {
+    let graph = env.job_graph()?;
+    let keyed = graph.edges.iter().filter(|edge| edge.ship == ShipStrategy::Hash);
+    Ok(keyed.filter_map(|edge| Some(graph.vertices.get(edge.target)?.id)).collect())
 }

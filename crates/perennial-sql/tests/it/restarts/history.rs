@@ -100,7 +100,7 @@ pub(super) fn random(scenario: &Scenario<'_>) -> Vec<Act> {
         acts.extend((0..4).map(|_| Act::Disturb(disturbance(&mut rng, scenario))));
         return acts;
     }
-    for _ in 0..if timing == Timing::LateRows { 8 } else { rng.u32(2..=4) } {
+    for _ in 0..if timing == Timing::LateRows { 16 } else { rng.u32(2..=4) } {
         for _ in 0..rng.u32(2..=7) {
             match rng.u32(..8) {
                 0..4 => acts.extend(input.write()),
@@ -210,7 +210,7 @@ impl Input {
             match self.timing {
                 Timing::IdleInputs => *clock = latest + DELAY_SECONDS,
                 // When all inputs are idle, the watermark is that of the latest.
-                _ if has_paused => *clock = latest,
+                Timing::OwnClocks if has_paused => *clock = latest,
                 _ => {}
             }
         }

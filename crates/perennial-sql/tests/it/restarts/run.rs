@@ -10,7 +10,7 @@ use std::{fs, thread};
 use fastrand::Rng;
 use perennial::StreamExecutionEnvironment;
 use perennial::testing::stepped::{self, Remembered, Stalls, SteppedRun};
-use perennial_types::{SnapshotKind, error_chain};
+use perennial_types::{SnapshotKind, VertexId, error_chain};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -48,6 +48,8 @@ pub(super) struct Run<'a> {
     rng: Option<Rng>,
     /// The seed of the current choice.
     stalled: Option<u64>,
+    /// The vertices that may stall while the sources run, so that their subtasks get different watermarks. Only late rows show that.
+    keyed_vertices: Vec<VertexId>,
     parallelism: u32,
     now_ms: i64,
     files: usize,
@@ -90,6 +92,7 @@ impl<'a> Run<'a> {
             suffix,
             rng,
             stalled: None,
+            keyed_vertices: Vec::new(),
             parallelism: 1,
             now_ms: 0,
             files: 0,
@@ -140,10 +143,14 @@ impl<'a> Run<'a> {
             env.set_option("execution.state-recovery.path", location);
         }
         self.scenario.build(&env, self.dir.path(), &self.suffix);
+        if self.scenario.timing == Timing::LateRows {
+            self.keyed_vertices = stepped::keyed_vertices(&env).map_err(|error| error_chain(&error))?;
+        }
         // Without a stall, a bounded job would end before its next disturbance.
         let is_bounded = self.scenario.timing.is_bounded();
         self.stalled = self.rng.as_mut().and_then(|rng| (is_bounded || rng.bool()).then(|| rng.u64(..)));
-        let started = stepped::start_stalled(&env, remembered, self.now_ms, stalls(self.stalled, u64::MAX));
+        let started =
+            stepped::start_stalled(&env, remembered, self.now_ms, stalls(self.stalled, &self.keyed_vertices, u64::MAX));
         (self.job, self.parallelism) = (Some(started.map_err(|error| error_chain(&error))?), parallelism);
         self.settle()
     }
@@ -209,7 +216,7 @@ impl<'a> Run<'a> {
     /// The job, after its stall has been given an end.
     fn releasing(&mut self) -> Option<&mut SteppedRun> {
         let job = self.job.as_mut()?;
-        job.stall(stalls(self.stalled.take(), STALLED_POLLS));
+        job.stall(stalls(self.stalled.take(), &self.keyed_vertices, STALLED_POLLS));
         Some(job)
     }
 
@@ -243,7 +250,7 @@ impl<'a> Run<'a> {
         match disturbance {
             Disturbance::Stall => {
                 self.stalled = self.rng.as_mut().map(|rng| rng.u64(..));
-                self.job.iter_mut().for_each(|job| job.stall(stalls(self.stalled, u64::MAX)));
+                self.job.iter_mut().for_each(|job| job.stall(stalls(self.stalled, &self.keyed_vertices, u64::MAX)));
             }
             Disturbance::Checkpoint => _ = self.snapshot(SnapshotKind::Checkpoint)?,
             Disturbance::Crash(moment) => {
@@ -337,11 +344,15 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Stalls all tasks of a slot, or a third of all tasks, for so many polls.
-fn stalls(seed: Option<u64>, polls: u64) -> Stalls {
+/// Stalls all tasks of a slot, only its keyed tasks, or a third of all tasks, for so many polls.
+fn stalls(seed: Option<u64>, keyed_vertices: &[VertexId], polls: u64) -> Stalls {
     let polls = Cell::new(polls);
+    let keyed_vertices = keyed_vertices.to_vec();
     Box::new(move |task| {
         let Some(seed) = seed.filter(|_| polls.replace(polls.get().saturating_sub(1)) > 0) else { return false };
+        if !keyed_vertices.is_empty() && (3..7).contains(&(seed % 9)) {
+            return u64::from(task.subtask) == seed % 2 && keyed_vertices.contains(&task.vertex);
+        }
         let mut hasher = DefaultHasher::new();
         (seed, task.vertex, task.subtask).hash(&mut hasher);
         match seed % 5 {
