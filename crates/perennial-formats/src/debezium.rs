@@ -100,23 +100,10 @@ impl<T> Debezium<T> {
         Ok(old.map(|row| (gone, row)).into_iter().chain(new.map(|row| (come, row))))
     }
 
-    /// The change for a consumer that replaces and deletes rows by key. Of a deleted row, only the key is reliable, so a consumer that
-    /// subtracts old rows needs [`into_changes_by_key`](Self::into_changes_by_key).
-    pub fn into_upsert(self) -> Result<Option<(RowKind, T)>, TruncatedTable> {
-        let (kind, row) = match self.op {
-            DebeziumOp::Truncate => return Err(TruncatedTable),
-            DebeziumOp::Delete => (RowKind::Delete, self.before),
-            DebeziumOp::Update => (RowKind::UpdateAfter, self.after),
-            DebeziumOp::Read | DebeziumOp::Create => (RowKind::Insert, self.after),
-        };
-        Ok(row.map(|row| (kind, row)))
-    }
-
-    /// The rows of the message with their kinds. A truncated table gives nothing.
-    #[deprecated(
-        since = "0.2.0",
-        note = "an old row can be missing, be repeated or have only its key: use `into_changes_by_key`, or `into_upsert` for a sink with a key"
-    )]
+    /// The rows of the message with their kinds, for a consumer that replaces and deletes rows by key. One that subtracts old rows needs
+    /// [`into_changes_by_key`](Self::into_changes_by_key).
+    ///
+    /// A table with a key needs no [`UpdateBefore`](RowKind::UpdateBefore): the row after it takes its place. A truncated table gives nothing.
     pub fn into_changes(self) -> impl Iterator<Item = (RowKind, T)> {
         let is_new = matches!(self.op, DebeziumOp::Read | DebeziumOp::Create);
         let (gone, come) = match self.op {

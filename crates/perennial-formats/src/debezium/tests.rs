@@ -16,7 +16,6 @@ fn read(message: &str) -> Result<Debezium<Row>, String> {
     Ok(out.remove(0))
 }
 
-#[expect(deprecated, reason = "released programs call it")]
 fn changes(message: &str) -> Vec<String> {
     let changes = read(message).unwrap().into_changes();
     changes.map(|(kind, row)| format!("{kind} {}", row["name"])).collect()
@@ -61,18 +60,6 @@ fn changes_by_key_retract_only_what_they_have_added() {
     ] {
         assert_eq!(apply(message).as_deref(), expected, "{message}");
     }
-}
-
-#[test]
-fn an_upsert_retracts_no_old_row_and_fails_at_a_truncation() {
-    let upsert = |message: &str| {
-        let (kind, row) = read(message).unwrap().into_upsert().ok()??;
-        Some(format!("{kind} {}", row["name"]))
-    };
-    assert_eq!(upsert(UPDATE).as_deref(), Some("+U Anne Marie"));
-    assert_eq!(upsert(r#"{"op":"r","after":{"name":"Ed"}}"#).as_deref(), Some("+I Ed"));
-    assert_eq!(upsert(r#"{"op":"d","before":{"name":"Ed"}}"#).as_deref(), Some("-D Ed"));
-    read(r#"{"op":"t"}"#).unwrap().into_upsert().unwrap_err();
 }
 
 #[test]
