@@ -5,7 +5,7 @@ use perennial_types::deployment::record::{Deployment, RestorePoint, Rollout, Ver
 use perennial_types::deployment::{
     DeploymentAction, DeploymentSpec, DeploymentState, Revision, RevisionOutcome, UpgradeMode,
 };
-use perennial_types::{JobStatus, Parallelism};
+use perennial_types::{JobGraph, JobStatus, JobVertex, OperatorInfo, Parallelism, PlanRequest};
 
 use super::{JobState, latest_state};
 
@@ -48,23 +48,53 @@ pub fn action(deployment: &Deployment, job: Option<&JobState>, target: &Version)
 
 /// Whether two specs run the same artifact with the same arguments and options.
 pub(super) fn is_same_program(old: &DeploymentSpec, new: &DeploymentSpec) -> bool {
-    let mut plan = old.plan.clone();
-    // A client adds the time of a batch query's state, which the job file lacks.
-    if !new.plan.config.contains_key(PIPELINE_SQL_QUERY_TIME.key) {
-        plan.config.remove(PIPELINE_SQL_QUERY_TIME.key);
+    let [before, now] = comparable_plans(old, new);
+    old.artifact == new.artifact && before == now && old.table == new.table
+}
+
+/// What two specs were planned from, without the time of a batch query unless `new` asks for another one. A client adds the time of the
+/// query's state, which the job file lacks.
+fn comparable_plans(old: &DeploymentSpec, new: &DeploymentSpec) -> [PlanRequest; 2] {
+    let (key, mut plans) = (PIPELINE_SQL_QUERY_TIME.key, [old.plan.clone(), new.plan.clone()]);
+    if new.plan.config.get(key).is_none_or(|time| old.graph.config.get(key) == Some(time)) {
+        for plan in &mut plans {
+            plan.config.remove(key);
+        }
     }
-    old.artifact == new.artifact && plan == new.plan && old.table == new.table
+    plans
 }
 
 /// Chaining and exchanges depend on the parallelism, and a rescale can change neither.
 fn differs_only_in_parallelism(old: &DeploymentSpec, new: &DeploymentSpec) -> bool {
-    let shape = |spec: &DeploymentSpec| {
-        let mut plan = spec.plan.clone();
+    let shape = |spec: &DeploymentSpec, mut plan: PlanRequest| {
         plan.config.remove(PARALLELISM_DEFAULT.key);
-        let chains: Vec<_> = spec.graph.vertices.iter().map(|vertex| (vertex.id, vertex.operators.clone())).collect();
-        (spec.artifact, plan, chains)
+        let chain = |vertex: &JobVertex| (vertex.id, Vec::from_iter(vertex.operators.iter().map(without_query_time)));
+        (spec.artifact, plan, Vec::from_iter(spec.graph.vertices.iter().map(chain)))
     };
-    shape(old) == shape(new) && old.graph.edges == new.graph.edges
+    let [before, now] = comparable_plans(old, new);
+    shape(old, before) == shape(new, now) && old.graph.edges == new.graph.edges
+}
+
+/// Each planning of a batch query reads the clock again.
+fn without_query_time(operator: &OperatorInfo) -> OperatorInfo {
+    let mut operator = operator.clone();
+    if let Some(mut definition) = operator.definition().filter(|it| it.query_time_ms.is_some()) {
+        definition.query_time_ms = None;
+        let timeless = definition.to_state();
+        if let Some(state) = operator.states.iter_mut().find(|state| state.name == timeless.name) {
+            *state = timeless;
+        }
+    }
+    operator
+}
+
+/// Gives the target of a rescale the query time that its job keeps, so that a rollback to it can restore that job's state.
+fn keep_query_time(current: &JobGraph, target: &mut JobGraph) {
+    let Some((key, time)) = current.config.get_key_value(PIPELINE_SQL_QUERY_TIME.key) else { return };
+    target.config.insert(key.clone(), time.clone());
+    for (vertex, running) in target.vertices.iter_mut().zip(&current.vertices) {
+        vertex.operators.clone_from(&running.operators);
+    }
 }
 
 /// The next version. If the spec does not change the parallelism, it keeps what the job has been rescaled to, up to `kept_max`.
@@ -133,8 +163,16 @@ pub fn restore_point(deployment: &Deployment, job: Option<&JobState>, version: &
 }
 
 /// The deployment once a change is accepted.
-pub fn begin(mut deployment: Deployment, job: Option<&JobState>, revision: Revision, rollout: Rollout) -> Deployment {
+pub fn begin(
+    mut deployment: Deployment,
+    job: Option<&JobState>,
+    revision: Revision,
+    mut rollout: Rollout,
+) -> Deployment {
     deployment.current = current(&deployment, job);
+    if let Some(current) = deployment.current.as_ref().filter(|_| revision.action == DeploymentAction::Rescale) {
+        keep_query_time(&current.spec.graph, &mut rollout.target.spec.graph);
+    }
     if !deployment.has_run {
         deployment.restore = restore_point(&deployment, job, &rollout.target);
     }

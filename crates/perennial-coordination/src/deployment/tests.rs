@@ -8,7 +8,7 @@ use perennial_types::deployment::DeploymentAction::{Rescale, Start, Suspend, Unc
 use perennial_types::deployment::RevisionOutcome::{Deployed, Failed, InProgress, RolledBack};
 use perennial_types::deployment::UpgradeMode::{LastState, Savepoint, Stateless};
 use perennial_types::deployment::{DeploymentSpec, DeploymentState, RevisionOutcome, UpgradeMode};
-use perennial_types::layout::{StateLayout, TRANSACTIONS};
+use perennial_types::layout::{Definition, StateLayout, TRANSACTIONS};
 use perennial_types::{ArtifactDigest, OperatorInfo, PlanRequest};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
@@ -101,6 +101,34 @@ fn a_job_file_is_unchanged_without_the_query_time_of_its_state() {
     let mut world = running();
     assert_eq!(world.apply(&timed), Some(Upgrade));
     assert_eq!(world.apply(&spec(2, 2, LastState)), Some(Unchanged));
+}
+
+#[test]
+fn a_batch_query_that_reads_the_clock_is_rescaled_and_keeps_its_time() {
+    const KEY: &str = "pipeline.sql.query-time";
+    let planned = |parallelism, time: i64, is_requested: bool| {
+        let (mut spec, mut definition) = (spec(1, parallelism, LastState), Definition::default());
+        definition.query_time_ms = Some(time);
+        let states = vec![definition.to_state()];
+        spec.graph.vertices[0].operators = vec![OperatorInfo { states, ..OperatorInfo::new("calc", "") }];
+        spec.graph.config.insert(KEY.to_owned(), time.to_string());
+        spec.plan.config.extend(is_requested.then(|| (KEY.to_owned(), time.to_string())));
+        spec
+    };
+    for was_requested in [false, true] {
+        for (new, expected) in [
+            (planned(3, 8, false), Rescale),
+            (planned(3, 7, true), Rescale),
+            (planned(3, 8, true), Upgrade),
+            (planned(2, 7, true), Unchanged),
+        ] {
+            let mut world = running_with(&planned(2, 7, was_requested));
+            assert_eq!(world.apply(&new), Some(expected), "{was_requested} {:?}", new.plan.config);
+            if expected == Rescale {
+                assert_eq!(world.deployment.rollout.unwrap().target.spec.graph, planned(3, 7, false).graph);
+            }
+        }
+    }
 }
 
 #[test]
