@@ -11,6 +11,10 @@ use crate::checkpoint::sinks_with_transactions;
 /// The SQL connectors that store nothing.
 const WITHOUT_OUTPUT: [&str; 2] = ["print", "blackhole"];
 
+/// Definitions omit the consumer group, so a job with a new group conflicts too.
+const READ_AGAIN: &str =
+    "To read the whole topic again, also with a new consumer group, set 'scan.startup.mode' = 'earliest-offset'";
+
 /// Why a job must not start.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Conflict {
@@ -30,8 +34,10 @@ pub enum Conflict {
     #[error(
         "job {job} has ended without a final commit, so its consumer group's offsets may be ahead of its output, and \
          this job would skip those rows. To commit them, start from {location} (execution.state-recovery.path). If \
-         a later job has done so, delete that snapshot with `perennial savepoint --dispose`. To skip them, set {}=true",
-        STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key
+         a later job has done so, delete that snapshot with `perennial savepoint --dispose`. To skip them, set {}=true. \
+         {}",
+        STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key,
+        READ_AGAIN
     )]
     SkippedOutput {
         /// The ended job.
@@ -44,8 +50,9 @@ pub enum Conflict {
         "job {job} has ended with state, such as open windows, for rows before its consumer group's offsets, and this \
          job's results would miss those rows. To continue with that state, start from {location} \
          (execution.state-recovery.path). To start without it, set {}=true, or delete that snapshot with \
-         `perennial savepoint --dispose`",
-        STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key
+         `perennial savepoint --dispose`. {}",
+        STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key,
+        READ_AGAIN
     )]
     SkippedState {
         /// The ended job.
@@ -107,12 +114,22 @@ pub fn skips_output(graph: &JobGraph, checkpoint: &CheckpointMetadata) -> bool {
 /// Whether a SQL job that starts without state would miss rows that `ended` has in keyed state for one of the job's outputs.
 pub fn skips_state(graph: &JobGraph, ended: &JobGraph) -> bool {
     let old = definitions(operators(&ended.vertices));
-    let keyed = operators(&ended.vertices).filter(|operator| operator.states.iter().any(|state| state.key.is_some()));
-    let stateful: BTreeSet<String> = keyed.filter_map(OperatorInfo::definition).flat_map(|it| it.sources).collect();
+    let stateful = sources_of_keyed_state(ended);
     old.values().filter(|it| stores_rows(it)).any(|sink| {
         let uids = sink.sources.iter().filter(|uid| stateful.contains(uid.as_str()));
         uids.filter_map(|uid| old.get(uid.as_str())).any(|source| continues(graph, source, sink))
     })
+}
+
+/// Whether a SQL job has keyed state from a Kafka topic, which another job [could skip](skips_state).
+pub fn has_state_from_kafka(graph: &JobGraph) -> bool {
+    let all = definitions(operators(&graph.vertices));
+    sources_of_keyed_state(graph).iter().any(|uid| all.get(uid.as_str()).and_then(connector) == Some("kafka"))
+}
+
+fn sources_of_keyed_state(graph: &JobGraph) -> BTreeSet<String> {
+    let keyed = operators(&graph.vertices).filter(|operator| operator.states.iter().any(|state| state.key.is_some()));
+    keyed.filter_map(OperatorInfo::definition).flat_map(|it| it.sources).collect()
 }
 
 /// Whether a job reads the table of `source` from its group's offsets, and writes that of `sink`.
@@ -272,6 +289,18 @@ mod tests {
             assert_eq!(skips_state(&query(&[change]), &ended), expected, "{change:?}");
         }
         assert!(!skips_state(&ended, &query(&[])));
+        assert!(has_state_from_kafka(&ended) && !has_state_from_kafka(&query(&[])));
+    }
+
+    #[test]
+    fn a_refused_start_names_the_way_to_read_the_topic_again() {
+        let (job, location) = (JobId::from_bytes([1; 16]), String::new);
+        for conflict in [
+            Conflict::SkippedState { job, location: location() },
+            Conflict::SkippedOutput { job, location: location() },
+        ] {
+            assert!(conflict.to_string().ends_with("set 'scan.startup.mode' = 'earliest-offset'"), "{conflict}");
+        }
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! To the coordinator and the tasks it is a stop. To the log and the storage it is a full checkpoint, so it is retained, followed after
 //! a restore and deleted like any other.
 
+use std::collections::BTreeMap;
+
 use perennial_meta::{CompletedCheckpoint, DesiredState, ReadError, SnapshotOutcome, StateReader};
 use perennial_types::{CheckpointId, JobId, JobStatus, OperatorInfo, RequestId, SnapshotKind, SnapshotRequest};
 
@@ -71,13 +73,15 @@ pub(crate) fn newest_snapshot(state: &StateReader, job: JobId) -> Result<Option<
 }
 
 /// The snapshots whose output a later job has taken over: it has started from one, and has its own since or has finished.
-pub(crate) fn continued_locations(state: &StateReader) -> Result<Vec<String>, ReadError> {
-    let mut locations = Vec::new();
-    for head in state.job_heads()? {
+/// Each has the first such job.
+pub(crate) fn continued_locations(state: &StateReader) -> Result<BTreeMap<String, JobId>, ReadError> {
+    let (mut locations, mut heads) = (BTreeMap::new(), state.job_heads()?);
+    heads.sort_by_key(|head| head.submitted_ms);
+    for head in heads {
         let Some(from) = state.checkpoint_head(head.job)?.and_then(|it| it.restored) else { continue };
         if state.checkpoint_ids(head.job).last() > Some(&from.checkpoint) || pending_sinks(state, head.job)?.is_empty()
         {
-            locations.push(from.location);
+            locations.entry(from.location).or_insert(head.job);
         }
     }
     Ok(locations)

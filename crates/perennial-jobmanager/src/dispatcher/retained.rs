@@ -84,7 +84,7 @@ fn logged_snapshots(dispatcher: &Dispatcher) -> Result<(Snapshots, Scan), ReadEr
             let mut snapshot = RetainedSnapshot::new(completed.location, job, completed.at_ms, completed.bytes);
             snapshot.is_savepoint = completed.kind.is_savepoint();
             snapshot.job_name = Some(record.graph.name.clone());
-            if Some(completed.id) == newest && !continued.contains(&snapshot.location) {
+            if Some(completed.id) == newest && !continued.contains_key(&snapshot.location) {
                 snapshot.uncommitted_sinks = pending.iter().map(|sink| sink.uid.clone()).collect();
             }
             if !snapshot.is_savepoint {

@@ -67,9 +67,17 @@ async fn forget(dispatcher: &Dispatcher, ended: &mut Ended) {
     for pinned in meta.state().deployments().unwrap_or_default().iter().flat_map(Deployment::pinned_jobs) {
         jobs.retain(|job| *job != pinned);
     }
+    if jobs.is_empty() {
+        return;
+    }
+    let successors = match dispatcher.successors() {
+        Ok(successors) => successors,
+        Err(error) => return warn!(%error, "cannot read the checkpoints of ended jobs"),
+    };
     // A job whose executors are still being stopped is not forgotten yet.
     let may_go = |job: &JobId| {
         masters.get(*job).is_none()
+            && !successors.contains(job)
             && !keeps_checkpoints(&meta.state(), *job)
             && !dispatcher.prevents_skipping(*job).unwrap_or(true)
     };
