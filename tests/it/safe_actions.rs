@@ -136,7 +136,8 @@ fn the_next_leader_cancels_a_stuck_job_and_only_a_job_with_its_sink_restores_it(
 fn a_start_at_the_groups_offsets_does_not_miss_the_open_windows_of_an_ended_job() -> Result<()> {
     const TOPIC: &str = "open-windows";
     broker().make_topic(TOPIC, 1 << 20);
-    let cluster = ClusterBuilder::new(binary()).jobmanagers(1).taskmanagers(1, 1).start()?;
+    let builder = ClusterBuilder::new(binary()).jobmanagers(1).taskmanagers(1, 1);
+    let cluster = builder.config("jobstore.max-capacity", "1").start()?;
     let tables = format!(
         "CREATE TABLE events (s BIGINT, ts AS TO_TIMESTAMP_LTZ(s, 0), WATERMARK FOR ts AS ts) WITH ('connector' = 'kafka',
             'topic' = '{TOPIC}', 'properties.bootstrap.servers' = '{}', 'format' = 'json', 'properties.group.id' = '{TOPIC}',
@@ -149,8 +150,11 @@ fn a_start_at_the_groups_offsets_does_not_miss_the_open_windows_of_an_ended_job(
         "{tables} INSERT INTO counts SELECT COUNT(*) FROM TABLE(TUMBLE(TABLE events, DESCRIPTOR(ts), INTERVAL '10' SECOND))
          GROUP BY window_start, window_end"
     );
-    let write = submit(&cluster, &format!("{tables} INSERT INTO events VALUES (1), (2), (3)"))?;
-    wait_state(&cluster, &write, "FINISHED")?;
+    let write = || {
+        let job = submit(&cluster, &format!("{tables} INSERT INTO events VALUES (1), (2), (3)"))?;
+        wait_state(&cluster, &job, "FINISHED").map(|()| job)
+    };
+    write()?;
     let checkpointed = |script: &str| {
         let job = submit(&cluster, script)?;
         wait_for("a checkpoint", LIMIT, || cluster.run_cli(&["checkpoint", &job])).map(|_| job)
@@ -158,17 +162,37 @@ fn a_start_at_the_groups_offsets_does_not_miss_the_open_windows_of_an_ended_job(
     let cancel = |job: &str| cluster.run_cli(&["cancel", job]).and_then(|_| wait_state(&cluster, job, "CANCELED"));
     let assert_refused = |job: &str| refused(&cluster, &["sql", "--execute", &script], &["open windows", job]);
 
+    let external = cluster.dir().join("drained").display().to_string();
+    // Nothing but an earlier job's snapshot keeps the drained job in the log.
+    let drain_and_expire = |job: &str| {
+        cluster.run_cli(&["stop", "--drain", "--savepointPath", &external, job])?;
+        wait_state(&cluster, job, "FINISHED")?;
+        let later = write()?;
+        write()?;
+        wait_for("a later job to be forgotten", LIMIT, || {
+            ensure!(!cluster.run_cli(&["list", "--all", "-o", "json"])?.contains(&later));
+            Ok(())
+        })
+    };
+    let restoring = |job: &str| -> Result<String> {
+        let listed = json(&cluster, &["savepoint", "list"])?;
+        let snapshot = listed["snapshots"].as_array().into_iter().flatten().find(|it| it.to_string().contains(job));
+        let location = text_at(snapshot.context("a snapshot of the job")?, "/location")?;
+        checkpointed(&format!("SET 'execution.state-recovery.path' = '{location}'; {script}"))
+    };
+
     let first = checkpointed(&script)?;
     cancel(&first)?;
     assert_refused(&first)?;
-    let location = text_at(&json(&cluster, &["savepoint", "list"])?, "/snapshots/0/location")?;
-    let second = checkpointed(&format!("SET 'execution.state-recovery.path' = '{location}'; {script}"))?;
+    let second = restoring(&first)?;
     cluster.run_cli(&["stop", &second])?;
     wait_state(&cluster, &second, "FINISHED")?;
     assert_refused(&second)?;
     let third = checkpointed(&format!("SET 'execution.state-recovery.accept-inexact-output' = 'true'; {script}"))?;
-    cluster.run_cli(&["stop", "--drain", &third])?;
-    wait_state(&cluster, &third, "FINISHED")?;
+    drain_and_expire(&third)?;
+    let fourth = checkpointed(&script)?;
+    cancel(&fourth)?;
+    drain_and_expire(&restoring(&fourth)?)?;
     submit(&cluster, &script).map(drop)
 }
 
