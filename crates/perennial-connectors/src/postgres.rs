@@ -33,6 +33,7 @@ use std::sync::Arc;
 
 use perennial::{DataStream, DataStreamSink, JobError, Record, UserError};
 use serde::Serialize;
+use tokio_postgres::error::SqlState;
 
 pub use error::PostgresError;
 pub use lookup::PostgresLookup;
@@ -89,12 +90,19 @@ pub fn execute_in_postgres(address: &str, statements: &str) -> Result<(), UserEr
     Ok(session.transaction(async |transaction: &Transaction<'_>| transaction.control(statements).await)?)
 }
 
-/// Whether a table has a row. `None` if the server does not tell at once. For `perennial sql`: not a stable API.
+/// Whether a table exists and has a row. It asks only once. For `perennial sql`: not a stable API.
 #[doc(hidden)]
-pub fn postgres_table_has_rows(address: &str, table: &str) -> Option<bool> {
-    let query = is_postgres_table_name(table).then(|| format!("SELECT EXISTS (SELECT FROM {table})"))?;
-    let mut session = Session::new(&address::parse(address).ok()?).ok()?;
-    session.try_once(async |transaction: &Transaction<'_>| transaction.query_one(&query, &[]).await).ok()?
+pub fn postgres_table_has_rows(address: &str, table: &str) -> Result<bool, UserError> {
+    if !is_postgres_table_name(table) {
+        return Err(format!("`{table}` is not the name of a table").into());
+    }
+    let query = format!("SELECT EXISTS (SELECT FROM {table})");
+    let mut session = Session::new(&address::parse(address)?)?;
+    match session.try_once(async |transaction: &Transaction<'_>| transaction.query_one::<bool>(&query, &[]).await) {
+        Ok(found) => Ok(found == Some(true)),
+        Err(failure) if failure.refusal().is_some_and(|it| *it.code() == SqlState::UNDEFINED_TABLE) => Ok(false),
+        Err(failure) => Err(failure.into_cause()),
+    }
 }
 
 /// The operator, unless the program names it.

@@ -237,9 +237,9 @@ pub trait Connectors {
         true
     }
 
-    /// Asks the store of a sink whether it has rows. `None` without an answer. Planning without I/O assumes an empty output.
-    fn has_rows(&self, _table: &Table) -> Option<bool> {
-        Some(false)
+    /// Asks the store of a sink whether it has rows. A missing output has none, and planning without I/O assumes an empty one.
+    fn has_rows(&self, _table: &Table) -> Result<bool, SqlError> {
+        Ok(false)
     }
 
     /// The generation for a rebuild at this version of the catalog. No earlier rebuild may have had it.

@@ -135,15 +135,18 @@ impl<T> ElasticsearchSink<T> {
         self
     }
 
-    /// Whether the indices with this name or wildcard have a document. `None` without an answer. For Perennial's SQL.
+    /// Whether the indices with this name or wildcard have a document. For Perennial's SQL.
     #[doc(hidden)]
-    pub fn has_documents(&self, indices: &str) -> Option<bool> {
-        let count = |client: &Client| {
-            let (.., body) = client.ask(None, &[]).ok()?;
-            serde_json::from_slice::<serde_json::Value>(&body.ok()?).ok()?.get("count")?.as_u64()
+    pub fn has_documents(&self, indices: &str) -> Result<bool, UserError> {
+        let ask = |client: &Client| -> Result<bool, UserError> {
+            let (_, status, body) = client.ask(None, &[])?;
+            let answer = serde_json::from_slice::<serde_json::Value>(&body?).unwrap_or_default();
+            let count = answer.get("count").and_then(serde_json::Value::as_u64);
+            Ok(count.ok_or_else(|| format!("{} answers with status {status} and no count", client.server()))? > 0)
         };
         let clients = self.settings.clients(&format!("{indices}/_count?terminate_after=1&ignore_unavailable=true"));
-        clients.iter().flatten().find_map(count).map(|count| count > 0)
+        let none = Err("its hosts or its index are not valid in a URL".into());
+        clients.iter().flatten().fold(none, |found, client| found.or_else(|_| ask(client)))
     }
 }
 

@@ -153,15 +153,18 @@ impl Table {
         })
     }
 
-    /// Whether it has a row. `None` if the server does not answer at once.
-    pub fn has_rows(&self) -> Option<bool> {
+    /// Whether it exists and has a row. It asks only once.
+    pub fn has_rows(&self) -> Result<bool, MySqlError> {
+        const NO_SUCH_TABLE: u16 = 1146;
         let found = OnceLock::new();
-        _ = Session::check(&self.address, Access::Read, async |connection| {
-            let rows = connection.rows(&format!("{} LIMIT 1", self.select(&[]))).await?;
-            _ = found.set(!rows.is_empty());
+        Session::check(&self.address, Access::Read, async |connection| {
+            _ = found.set(match connection.rows(&format!("{} LIMIT 1", self.select(&[]))).await {
+                Err(Failure::Refused { code: NO_SUCH_TABLE, .. }) => false,
+                rows => !rows?.is_empty(),
+            });
             Ok(())
-        });
-        found.into_inner()
+        })?;
+        found.into_inner().ok_or_else(|| Failure::Unavailable("it does not answer".to_owned()).at(&self.address))
     }
 
     pub(super) async fn readable_columns(&self, connection: &mut Connection) -> Result<Vec<Column>, Failure> {

@@ -81,13 +81,14 @@ impl Session {
         let may_exist = target.is_conditional || self.options.has_savepoint();
         let Some(table) = self.catalog.iceberg_table(target).filter(|_| !may_exist) else { return Ok(()) };
         let (problem, hint) = match connectors.has_rows(table) {
-            Some(false) => return Ok(()),
-            Some(true) => {
-                ("already exists", "to add rows, use INSERT INTO; to continue an earlier job, restore its savepoint")
-            }
-            None => (
-                "cannot be checked for existing rows",
-                "make sure that its catalog can be read from here, and try again; or use CREATE TABLE and INSERT INTO",
+            Ok(false) => return Ok(()),
+            Ok(true) => (
+                "already exists".to_owned(),
+                "to add rows, use INSERT INTO; to continue an earlier job, restore its savepoint",
+            ),
+            Err(cause) => (
+                format!("cannot be checked for existing rows: {cause}"),
+                "make its catalog readable from here; or, to add the query's rows to any that exist, write CREATE TABLE IF NOT EXISTS",
             ),
         };
         Err(SqlError::new(name_span(&target.name), format!("the Iceberg table `{}` {problem}", table.name)).hint(hint))

@@ -241,11 +241,11 @@ fn sink(&Target { table, zone, needs_transactions, ref explainer, .. }: &Target<
 }
 
 /// Asks the server whether an index that the table may write has a document.
-pub(super) fn has_rows(table: &Table, timeout: Duration) -> Option<bool> {
+pub(super) fn has_rows(table: &Table, timeout: Duration) -> Result<bool, UserError> {
     let options = Options::new(table, "");
-    let sink = ElasticsearchSink::new(hosts(&options).ok()?, |_| Err("a probe writes no rows".into()));
-    let indices = IndexPattern::of(table, &Zone::default()).ok()?.wildcard();
-    configure(sink, &options).ok()?.with_timeout(timeout).has_documents(&indices)
+    let sink = ElasticsearchSink::new(hosts(&options)?, |_| Err("a probe writes no rows".into()));
+    let indices = IndexPattern::of(table, &Zone::default())?.wildcard();
+    configure(sink, &options)?.with_timeout(timeout).has_documents(&indices)
 }
 
 fn hosts(options: &Options<'_>) -> Result<Vec<String>, SqlError> {

@@ -5,7 +5,7 @@ mod types;
 
 use std::num::NonZeroU32;
 
-use perennial::DataStream;
+use perennial::{DataStream, UserError};
 use perennial_connectors::{IcebergSink, IcebergSinks, IcebergTable};
 use perennial_sql_expr::Row;
 use perennial_sql_planner::SqlError;
@@ -85,9 +85,9 @@ pub(super) fn schema(table: &Table) -> Result<Option<IcebergSchema>, SqlError> {
     Ok(Some(IcebergSchema { columns, primary_key, options: option.into_iter().collect() }))
 }
 
-/// `None` if the catalog does not answer.
-pub(super) fn has_rows(table: &Table) -> Option<bool> {
-    locate(table).ok()?.has_records().ok()
+/// Asks the catalog.
+pub(super) fn has_rows(table: &Table) -> Result<bool, UserError> {
+    locate(table)?.has_records()
 }
 
 pub(super) fn create(table: &Table) -> Result<(), SqlError> {

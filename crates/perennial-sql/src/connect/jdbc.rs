@@ -156,11 +156,11 @@ impl Database {
         Self::with_columns(table, zone, &|_| true)
     }
 
-    /// `None` if the server does not answer.
-    pub(super) fn has_rows(&self) -> Option<bool> {
+    /// Asks the server.
+    pub(super) fn has_rows(&self) -> Result<bool, perennial::UserError> {
         match &self.server {
             Server::Postgres(address) => postgres_table_has_rows(address, &self.table),
-            Server::MySql(table) => table.has_rows(),
+            Server::MySql(table) => Ok(table.has_rows()?),
         }
     }
 

@@ -262,7 +262,7 @@ impl Connectors for Registry {
         version.saturating_add(perennial_base::unix_ms() / 1000)
     }
 
-    fn has_rows(&self, table: &Table) -> Option<bool> {
+    fn has_rows(&self, table: &Table) -> Result<bool, SqlError> {
         probe::has_rows(table)
     }
 }

@@ -37,7 +37,44 @@ fn has_rows(options: &[(&str, &str)]) -> Option<bool> {
     let options = options.iter().map(|&(key, value)| TableOption::implied(key, value)).collect();
     let table = Table { options, ..Table::default() };
     // On a busy machine, a probe can time out.
-    (0..10).find_map(|_| Registry.has_rows(&table))
+    (0..10).find_map(|_| Registry.has_rows(&table).ok())
+}
+
+/// Whether a PostgreSQL or MySQL table has rows, or why that is unknown.
+fn database_has_rows(url: &str, name: &str) -> Result<bool, String> {
+    let options = [("connector", "jdbc"), ("url", url), ("table-name", name)];
+    let options = options.iter().map(|&(key, value)| TableOption::implied(key, value)).collect();
+    Registry.has_rows(&Table { options, ..Table::default() }).map_err(|error| error.to_string())
+}
+
+#[test]
+#[ignore = "needs PostgreSQL; tests/run runs it"]
+fn a_missing_table_has_no_rows_and_a_refusal_has_its_cause() {
+    let server = perennial_test_servers::postgres::Server::start();
+    server.sql("CREATE TABLE used AS SELECT 1 AS n; CREATE VIEW failing AS SELECT FROM used WHERE 1 / (n - 1) > 0");
+    let url = format!("jdbc:{}", server.address());
+    assert_eq!(database_has_rows(&url, "used"), Ok(true));
+    assert_eq!(database_has_rows(&url, "missing"), Ok(false));
+    let error = database_has_rows(&url, "failing").unwrap_err();
+    assert!(error.contains("division by zero"), "{error}");
+}
+
+#[test]
+fn the_refusal_of_an_iceberg_table_that_only_taskmanagers_reach_names_a_way_on() {
+    let plan = |create: &str| {
+        let script = format!(
+            "CREATE CATALOG lake WITH ('type' = 'iceberg', 'catalog-type' = 'hadoop', 'warehouse' = 's3://bucket/lake',
+                's3.endpoint' = 'http://127.0.0.1:1');
+            CREATE DATABASE IF NOT EXISTS lake.db; {create} lake.db.t AS SELECT 1 AS n"
+        );
+        let mut session = perennial_sql_planner::Session::new();
+        let statements = session.load("q.sql", &script).unwrap();
+        statements.iter().try_for_each(|statement| session.execute(statement, &Registry).map(drop))
+    };
+    let error = plan("CREATE TABLE").unwrap_err();
+    assert!(error.message.contains("only TaskManagers can reach"), "{error}");
+    assert!(error.hint.unwrap().contains("CREATE TABLE IF NOT EXISTS"));
+    plan("CREATE TABLE IF NOT EXISTS").unwrap();
 }
 
 /// Writes all types, and a row of nulls, to a table with these options, and reads them back.

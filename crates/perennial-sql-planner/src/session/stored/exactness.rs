@@ -77,15 +77,15 @@ fn check_empty(subject: &Subject, sink: &Table, connectors: &dyn Connectors) -> 
     let is_remote = sink.value("path").is_some_and(|path| local_path(path).is_err());
     let (rebuild, unchecked) =
         ("write REBUILD before AS to replace the rows", "cannot be checked for existing rows. With any");
-    let (problem, remedy, alternative) = match (!is_remote).then(|| connectors.has_rows(sink)) {
-        Some(Some(false)) => return Ok(()),
-        Some(Some(true)) => ("has rows already. With them", rebuild, "to keep them"),
-        Some(None) => {
-            (unchecked, "make sure that it exists and can be read from here, and try again", "if it is empty")
+    let (problem, remedy, alternative, cause) = match (!is_remote).then(|| connectors.has_rows(sink)) {
+        Some(Ok(false)) => return Ok(()),
+        Some(Ok(true)) => ("has rows already. With them", rebuild, "to keep them", String::new()),
+        Some(Err(cause)) => {
+            (unchecked, "make it readable from here, and try again", "if it is empty", format!(". The cause: {cause}"))
         }
-        None => (unchecked, rebuild, "if it is empty"),
+        None => (unchecked, rebuild, "if it is empty", String::new()),
     };
-    let error = subject.error(format!("{output} {problem}, `{}` would differ from its query", subject.name));
+    let error = subject.error(format!("{output} {problem}, `{}` would differ from its query{cause}", subject.name));
     Err(error.hint(format!("{remedy}; {alternative}, SET '{}' = 'true'", STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key)))
 }
 

@@ -124,13 +124,15 @@ impl Session {
         let Some((sink, output)) = sink.and_then(|sink| Some((sink, sink.output()?))) else { return Ok(()) };
         // Servers are not compared, because one server has many addresses.
         let is_same = subject.table.as_ref().is_some_and(|old| old.output_name() == sink.output_name());
-        let has_rows = if is_same { Some(true) } else { connectors.has_rows(sink) };
+        let has_rows = if is_same { Ok(true) } else { connectors.has_rows(sink) };
+        let differs = format!("`{}` would differ from its query", subject.name);
         let problem = match has_rows {
-            Some(false) => return Ok(()),
-            Some(true) => format!("REBUILD cannot remove the rows that are in {output}, so"),
-            None => format!("{output} cannot be checked for existing rows. With any,"),
+            Ok(false) => return Ok(()),
+            Ok(true) => format!("REBUILD cannot remove the rows that are in {output}, so {differs}"),
+            Err(cause) => {
+                format!("{output} cannot be checked for existing rows. With any, {differs}. The cause: {cause}")
+            }
         };
-        let problem = format!("{problem} `{}` would differ from its query", subject.name);
         refuse_unless_forced(subject, rebuild.is_forced, problem, "name an empty table or index in WITH")
     }
 

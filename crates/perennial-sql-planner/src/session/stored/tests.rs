@@ -212,10 +212,11 @@ impl Connectors for Stores {
         key != "urll"
     }
 
-    fn has_rows(&self, table: &Table) -> Option<bool> {
+    fn has_rows(&self, table: &Table) -> Result<bool, SqlError> {
         // Like the real probes, this one needs the table's columns and its implied options.
         let is_reachable = table.value("uri") != Some("http://silent") && !table.columns.is_empty();
-        is_reachable.then(|| table.value("topic").or(table.value("catalog-table")) == Some("used"))
+        let is_used = table.value("topic").or(table.value("catalog-table")) == Some("used");
+        is_reachable.then_some(is_used).ok_or_else(|| SqlError::new(table.span, "no answer"))
     }
 }
 
@@ -318,8 +319,9 @@ fn a_statement_that_would_make_a_table_differ_from_its_query_is_refused() {
         (in_s3.clone(), "s3://bucket/a cannot be checked"),
         (format!("{accept}; {in_s3}"), ""),
         (silent.clone(), "cannot be checked for existing rows"),
+        (silent.clone(), "The cause: no answer"),
         (format!("{accept}; {silent}"), ""),
-        (format!("{lake}; CREATE TABLE lake.db.t AS SELECT 1 AS n"), "cannot be checked for existing rows"),
+        (format!("{lake}; CREATE TABLE lake.db.t AS SELECT 1 AS n"), "for existing rows: no answer"),
         (of_clicks(""), "consumer group `all`"),
         (of_clicks(", 'scan.startup.mode' = 'group-offsets'"), ""),
         (first.replace("'topic'", "'properties.transaction.timeout.ms' = '60000', 'topic'"), "too rare"),
