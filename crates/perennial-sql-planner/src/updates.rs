@@ -2,9 +2,12 @@
 
 mod volatile;
 
+use perennial_sql_expr::Expr;
+use perennial_sql_expr::functions::can_fail_or_overflow;
+
 pub use self::volatile::varying_columns;
 use crate::physical::{Join, JoinStrategy, Operator, Step};
-use crate::table::Changes;
+use crate::table::{Changes, ColumnKind, Connectors};
 
 impl Operator {
     /// Whether it passes changes on, one by one and without state.
@@ -32,6 +35,45 @@ pub fn is_applied_by_key(steps: &[Step], step: &Step) -> bool {
         Operator::DropUpdateBefore => true,
         Operator::Join(Join { strategy: JoinStrategy::Temporal(..), .. }) => side == 1,
         Operator::Calc(_) => is_applied_by_key(steps, consumer),
+        _ => false,
+    })
+}
+
+/// Whether a `Calc` can pass on a retraction on which it fails, as a deletion of its key.
+pub fn deletes_by_key(steps: &[Step], step: &Step, connectors: &dyn Connectors) -> bool {
+    let Operator::Calc(calc) = &step.operator else { return false };
+    let is_known = |column: &usize| calc.projection.get(*column).is_some_and(|expr| !can_fail_or_overflow(expr));
+    // Such a sink also gets each `-U` if a filter may drop its `+U`.
+    let feeds_upserts = |(consumer, _): (&Step, usize)| match &consumer.operator {
+        Operator::DropUpdateBefore => true,
+        Operator::Sink(table) => {
+            table.primary_key.iter().all(is_known) && matches!(connectors.sink(table), Ok(Changes::Upsert))
+        }
+        _ => false,
+    };
+    step.changes == Changes::Upsert
+        || is_applied_by_key(steps, step)
+        || (step.changes == Changes::Retract && consumers(steps, step).all(feeds_upserts))
+}
+
+/// For a step whose retractions are deletions by key: whether a column only reaches sinks, outside their keys and metadata.
+pub fn is_ignored_in_deletions(steps: &[Step], step: &Step, column: usize) -> bool {
+    let reads = |expr: &Expr| {
+        let mut is_read = false;
+        expr.visit(&mut |part| is_read |= part.as_column() == Some(column));
+        is_read
+    };
+    consumers(steps, step).all(|(consumer, _)| match &consumer.operator {
+        Operator::DropUpdateBefore => is_ignored_in_deletions(steps, consumer, column),
+        Operator::Calc(calc) => {
+            let mut outputs = calc.projection.iter().enumerate().filter(|(_, expr)| reads(expr));
+            !calc.filter.iter().any(reads)
+                && outputs.all(|(output, _)| is_ignored_in_deletions(steps, consumer, output))
+        }
+        Operator::Sink(table) => {
+            !table.primary_key.contains(&column)
+                && table.columns.get(column).is_some_and(|it| it.kind == ColumnKind::Physical)
+        }
         _ => false,
     })
 }

@@ -9,7 +9,7 @@ use perennial::{DataStream, Key, StreamExecutionEnvironment};
 use perennial_sql_expr::{Row, RowKey, RowKind};
 use perennial_sql_planner::physical::{Calc, Join, JoinStrategy, Operator, Plan, Settings, Step};
 use perennial_sql_planner::table::Changes;
-use perennial_sql_planner::updates::is_applied_by_key;
+use perennial_sql_planner::updates::{deletes_by_key, is_applied_by_key};
 use perennial_sql_planner::{Span, SqlError};
 use perennial_types::layout::Definition;
 
@@ -165,7 +165,8 @@ impl<'a> Graph<'a> {
             calc,
             settings: self.settings(index),
             defers_errors: self.demands.get(index).is_some_and(|demands| demands.defers_errors),
-            is_applied_by_key: is_applied_by_key(&self.plan.steps, step) || step.changes == Changes::Upsert,
+            ignored_in_deletions: deletes_by_key(&self.plan.steps, step, &connect::Registry)
+                .then(|| calc::ignored_in_deletions(&self.plan.steps, step)),
         };
         let mut indexes = vec![index];
         let mut siblings = Vec::new();
@@ -204,7 +205,8 @@ impl<'a> Graph<'a> {
             calc,
             settings: context.settings,
             defers_errors: demands.defers_overflows(aggregating, context.steps),
-            is_applied_by_key: is_applied_by_key(context.steps, aggregating),
+            ignored_in_deletions: is_applied_by_key(context.steps, aggregating)
+                .then(|| calc::ignored_in_deletions(context.steps, aggregating)),
         };
         let name = "CheckOverflow".to_owned();
         calc::build(rows, spec, &[], &Context { step, inputs: vec![aggregating], name, definition: None, ..context })

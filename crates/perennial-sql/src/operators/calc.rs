@@ -13,6 +13,7 @@ use perennial::{
 use perennial_sql_expr::{EvalError, Evaluator, Expr, ExprKind, Field, Row, RowKind, Scope, Value};
 use perennial_sql_planner::physical::{Calc, Settings, Step};
 use perennial_sql_planner::secrets;
+use perennial_sql_planner::updates::is_ignored_in_deletions;
 
 use self::deferred::{HeldRows, ProgramId};
 use self::migrate::NulledErrors;
@@ -28,16 +29,25 @@ pub(crate) fn is_identity(calc: &Calc, input_width: usize) -> bool {
     calc.filter.is_none() && calc.projection.iter().map(Expr::as_column).eq((0..input_width).map(Some))
 }
 
+/// Whether it does more than select columns and fields.
+fn computes(calc: &Calc) -> bool {
+    calc.filter.iter().chain(&calc.projection).any(|expr| path(expr).is_none())
+}
+
+/// The columns of a step that a deletion by key does not need.
+pub(crate) fn ignored_in_deletions(steps: &[Step], step: &Step) -> Vec<usize> {
+    (0..step.columns.len()).filter(|column| is_ignored_in_deletions(steps, step, *column)).collect()
+}
+
 /// A `Calc` step.
-#[derive(Clone, Copy)]
 pub(crate) struct Spec<'a> {
     pub(crate) step: &'a Step,
     pub(crate) calc: &'a Calc,
     pub(crate) settings: &'a Settings,
     /// An error counts only if its row remains at the end. Until then, the row is [held back](deferred).
     pub(crate) defers_errors: bool,
-    /// Its consumers need only the key of a retraction.
-    pub(crate) is_applied_by_key: bool,
+    /// Set if its consumers need only the key of a retraction.
+    pub(crate) ignored_in_deletions: Option<Vec<usize>>,
 }
 
 /// One operator for `calc` and for `siblings`, which read the same input: separate ones would each get a copy of every row.
@@ -72,9 +82,7 @@ pub(crate) fn build(
         format!("{} and {} more", context.name, siblings.len())
     };
     // Also one that cannot fail may be the fix for one that has held back rows.
-    let computes =
-        |spec: &Spec<'_>| spec.calc.filter.iter().chain(&spec.calc.projection).any(|expr| path(expr).is_none());
-    let may_defer = context.rejects.is_bounded() && context.is_updating(0) && specs().any(computes);
+    let may_defer = context.rejects.is_bounded() && context.is_updating(0) && specs().any(|spec| computes(spec.calc));
     let has_state = may_defer || specs().any(|spec| spec.defers_errors);
     let setup = if has_state { OperatorSetup::new(&name) } else { OperatorSetup::new(&name).stateless() };
     let main = context.rejecting(rows.transform(setup, operator).uid(&context.step.uid));
@@ -156,11 +164,11 @@ struct ProgramErrors {
     filter: String,
     outputs: Vec<String>,
     defers: bool,
-    is_applied_by_key: bool,
+    ignored_in_deletions: Option<Vec<usize>>,
 }
 
 impl ProgramErrors {
-    fn new(&Spec { step, calc, defers_errors, is_applied_by_key, .. }: &Spec<'_>, input: &[Field]) -> Self {
+    fn new(&Spec { step, calc, defers_errors, ref ignored_in_deletions, .. }: &Spec<'_>, input: &[Field]) -> Self {
         let shown = |expr: &Expr| cut(&secrets::extract(&expr.display(input)).0, EXPRESSION_BYTES_MAX);
         let output = |(expr, column): (&Expr, &Field)| match &expr.kind {
             ExprKind::Call(perennial_sql_expr::overflow::CHECK_FUNCTION, _) => format!("column `{}`", column.name),
@@ -171,7 +179,7 @@ impl ProgramErrors {
             filter: calc.filter.as_ref().map(|filter| format!("condition ({})", shown(filter))).unwrap_or_default(),
             outputs: calc.projection.iter().zip(&step.columns).map(output).collect(),
             defers: defers_errors,
-            is_applied_by_key,
+            ignored_in_deletions: ignored_in_deletions.clone(),
         }
     }
 }
@@ -229,13 +237,19 @@ impl Failures {
         let cause = format!("{subject}: {error}");
         let mut rejected =
             if errors.defers { self.rejector.describe(&row, cause) } else { self.rejector.rejected(&row, cause)? };
-        if errors.is_applied_by_key {
+        if let Some(ignored) = &errors.ignored_in_deletions {
             rejected = rejected.applied_by_key();
             // Its row may have passed, and deleting a key that was never written has no effect.
             if row.kind.is_retraction()
                 && self.rejector.is_enabled()
-                && let (Some(values), _) = program.evaluate_with_nulls(&row, i64::MIN)
+                && let (Some(mut values), _) = program.evaluate_with_nulls(&row, i64::MIN)
             {
+                // A sink's check excuses a deletion that has only its key, but would reject the null of the failing column.
+                for column in ignored {
+                    if let Some(value) = values.get_mut(*column) {
+                        *value = Value::Null;
+                    }
+                }
                 port.emit(Row::new(row.kind, values), out);
             }
         }

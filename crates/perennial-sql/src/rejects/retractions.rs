@@ -15,7 +15,8 @@ use crate::operators::accepts_inexact_output;
 #[error(
     "{error}; the row is {row}, in a retraction, and the job has not rejected that row, which would stay in the results; if an \
      earlier query or option has accepted it, deploy that again, or 'table.exec.integer-overflow' = 'wrap' for an overflow in \
-     state of release 0.1.5; to drop such retractions and accept the rows that stay, SET '{}' = 'true'",
+     state of release 0.1.5; to drop such retractions and accept the rows that stay, or if the job has rejected the row \
+     with other columns, SET '{}' = 'true'",
     STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT.key
 )]
 struct Unmatched {

@@ -376,11 +376,40 @@ fn a_deletion_by_key_passes_an_expression_that_fails_on_its_old_row() {
         server.address()
     );
     // It also fails if the deletion has only its key.
-    table(&format!(
-        "{ON} {} {source} {keyed} INSERT INTO keyed SELECT id, 6 / COALESCE(n, 0) FROM t;",
-        tables.outputs()
-    ));
-    assert_eq!(table(&format!("{keyed} SELECT * FROM keyed")), ["2|2"]);
+    for filter in ["", "WHERE COALESCE(n, 0) < 9"] {
+        let insert = format!("INSERT INTO keyed SELECT id, 6 / COALESCE(n, 0) FROM t {filter};");
+        table(&format!("{ON} {} {source} {keyed} {insert}", tables.outputs()));
+        assert_eq!(table(&format!("{keyed} SELECT * FROM keyed")), ["2|2"], "{filter}");
+    }
+}
+
+/// The job has not read the row that the update repairs. The null in place of the error is no second bad row.
+#[test]
+fn an_update_repairs_an_older_row_in_an_upsert_sink() {
+    for filter in ["", "WHERE region = 'eu'"] {
+        let tables = Tables::new();
+        let row = |id, n: Option<i32>| json!({ "id": id, "n": n, "region": "eu" });
+        let log = change(Some(&row(1, Some(0))), Some(&row(1, Some(2))))
+            + &change(None, Some(&row(2, None)))
+            + &change(Some(&row(2, None)), None);
+        let source =
+            tables.source("t", "id INT PRIMARY KEY NOT ENFORCED, n INT, region STRING", "debezium-json", log).replace(
+                "'debezium-json'",
+                "'debezium-json', 'source.monitor-interval' = '20 ms', 'scan.cdc-events-duplicate' = 'false'",
+            );
+        let script = format!(
+            "{ON} {} {source}
+            CREATE TABLE keyed (id INT PRIMARY KEY NOT ENFORCED, q INT NOT NULL, region STRING) WITH ('connector' = 'print');
+            INSERT INTO keyed SELECT id, 6 / n, region FROM t {filter};",
+            tables.outputs()
+        );
+        let job = TestJob::start(&tables.job(&script, 1)).unwrap();
+        tables.await_rejects(&job, 3);
+        job.stop().unwrap();
+        let mut rejects = table(&format!("{} SELECT stage, kind FROM rejects", tables.outputs()));
+        rejects.sort();
+        assert_eq!(rejects, ["expression|-U", "sink|+I", "sink|-D"], "{filter}");
+    }
 }
 
 /// Another rejected row with the same operands does not hide it.

@@ -64,7 +64,7 @@ pub(crate) fn build(plan: &Plan, source: &DataStream<Row>) -> Collected<Row> {
             Operator::Collect => rows,
             Operator::Calc(calc) => calc::build(
                 &rows,
-                calc::Spec { step, calc, settings: context.settings, defers_errors: false, is_applied_by_key: false },
+                calc::Spec { step, calc, settings: context.settings, defers_errors: false, ignored_in_deletions: None },
                 &[],
                 &context,
             )
