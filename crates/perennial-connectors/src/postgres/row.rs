@@ -1,6 +1,5 @@
 //! Turns the JSON of a record into an object whose fields are columns. Values stay text, so numbers keep all their digits.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use perennial_formats::names::{AmbiguousName, match_columns};
@@ -46,6 +45,27 @@ pub(super) struct FieldMapping {
     narrow: Vec<NarrowColumn>,
     /// Whether a value that is a JSON array is a pair: its text, and its spelling as a document.
     has_pairs: bool,
+    /// Prepared at the first record.
+    members: Vec<Member>,
+}
+
+/// A column in the object of a row.
+#[derive(Debug)]
+struct Member {
+    index: usize,
+    name: String,
+    /// The quoted name, and a colon.
+    key: String,
+    ty: String,
+}
+
+/// Ordered by name, so that the text of a row does not depend on the order of the columns.
+fn members(columns: &[String], types: &ColumnTypes) -> serde_json::Result<Vec<Member>> {
+    let member = |(name, index): (&String, usize)| {
+        let key = format!("{}:", serde_json::to_string(name)?);
+        Ok(Member { index, name: name.clone(), key, ty: types.get(name).cloned().unwrap_or_default() })
+    };
+    BTreeMap::from_iter(columns.iter().zip(0..)).into_iter().map(member).collect()
 }
 
 impl FieldMapping {
@@ -83,14 +103,24 @@ impl FieldMapping {
                 return Err(RowError::Rounded { cause, record: record.to_owned() });
             }
         }
-        let mut row = BTreeMap::from_iter(deleted.then_some((DELETED, Cow::Borrowed(RawValue::TRUE))));
-        // A deletion may have only its key, and a domain may forbid null.
-        for (column, value) in columns.iter().zip(values).filter(|(_, value)| !deleted || value.get() != "null") {
-            let converted = convert(value.get(), types.get(column).map_or("", String::as_str));
-            let converted = converted.map_err(|error| RowError::Value(column.clone(), error))?;
-            row.insert(column, converted.map_or(Cow::Borrowed(value), Cow::Owned));
+        if self.members.is_empty() {
+            self.members = members(columns, types)?;
         }
-        Ok(serde_json::to_string(&row)?)
+        let mut row =
+            String::with_capacity(record.len() + self.members.iter().map(|it| it.key.len()).sum::<usize>() + 16);
+        row.push('{');
+        if deleted {
+            row.extend(["\"", DELETED, "\":true,"]);
+        }
+        for Member { index, name, key, ty } in &self.members {
+            // A deletion may have only its key, and a domain may forbid null.
+            let Some(value) = values.get(*index).filter(|value| !deleted || value.get() != "null") else { continue };
+            let converted = convert(value.get(), ty).map_err(|error| RowError::Value(name.clone(), error))?;
+            row.extend([key.as_str(), converted.as_deref().unwrap_or(value).get(), ","]);
+        }
+        row.truncate(row.strip_suffix(',').unwrap_or(&row).len());
+        row.push('}');
+        Ok(row)
     }
 
     fn select<'a>(

@@ -1,5 +1,7 @@
 //! Finds the rows that the types of a table's columns would refuse or change, without writing them.
 
+use std::collections::BTreeMap;
+
 use perennial::{RuntimeContext, UserError};
 use perennial_formats::FormatError;
 use tokio_postgres::Config;
@@ -31,6 +33,7 @@ pub struct PostgresRowCheck {
     limits: Rechecked<Vec<(usize, ColumnLimits)>>,
     /// They stay as the sink has read them when it opened.
     narrow: Vec<NarrowColumn>,
+    types: BTreeMap<usize, String>,
 }
 
 struct StoredTable {
@@ -54,15 +57,26 @@ impl PostgresRowCheck {
         let limits = table.limits()?;
         let narrow =
             limits.iter().filter_map(|(index, it)| NarrowColumn::new(*index, table.key.contains(index), &it.ty));
-        Ok(Self { narrow: narrow.collect(), limits: Rechecked::new(limits), table })
+        let types = limits.iter().map(|(index, column)| (*index, column.ty.clone())).collect();
+        Ok(Self { narrow: narrow.collect(), types, limits: Rechecked::new(limits), table })
     }
 
-    /// Takes the input syntax of each value, or `None` for null. A deletion needs no more than its key.
-    pub fn check(&mut self, texts: &[Option<impl AsRef<str>>], is_delete: bool) -> Result<(), FormatError> {
-        let text = |index: usize| Some(texts.get(index)?.as_ref()?.as_ref());
+    /// The type that a column had when the check opened, as `format_type` spells it.
+    pub fn column_type(&self, index: usize) -> Option<&str> {
+        self.types.get(&index).map(String::as_str)
+    }
+
+    /// Takes the input syntax of each value, or `None` for null, ordered by the index of its column. The caller omits values
+    /// that it knows to fit. A deletion needs no more than its key.
+    pub fn check(&mut self, texts: &[(usize, Option<impl AsRef<str>>)], is_delete: bool) -> Result<(), FormatError> {
+        let text = |index: usize| {
+            let (_, text) = texts.get(texts.binary_search_by_key(&index, |(index, _)| *index).ok()?)?;
+            Some(text.as_ref().map(AsRef::as_ref))
+        };
         let test = |limits: &mut Vec<(usize, ColumnLimits)>| {
             for (index, column) in limits.iter() {
-                match text(*index) {
+                let Some(text) = text(*index) else { continue };
+                match text {
                     None if is_delete && !self.table.key.contains(index) => {}
                     Some(text) if column.ty.ends_with("[]") => {
                         elements(text).iter().try_for_each(|element| column.check(Some(element)))?;
@@ -74,7 +88,7 @@ impl PostgresRowCheck {
         };
         self.limits.check(test, |limits| self.table.limits().map(|reloaded| *limits = reloaded))?;
         for narrow in self.narrow.iter().filter(|narrow| narrow.is_key || !is_delete) {
-            if let Some((column, text)) = self.table.columns.get(narrow.index).zip(text(narrow.index))
+            if let Some((column, text)) = self.table.columns.get(narrow.index).zip(text(narrow.index).flatten())
                 && !narrow.keeps_text(text)
             {
                 return Err(Rounded::new(column, text, narrow.is_key).into());

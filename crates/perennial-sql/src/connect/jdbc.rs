@@ -1,6 +1,7 @@
 //! The connector `jdbc`, for PostgreSQL and MySQL: its options and its sink.
 
 mod copy;
+mod fit;
 pub(super) mod mysql;
 mod query;
 mod url;
@@ -19,6 +20,7 @@ use perennial_sql_planner::SqlError;
 use perennial_sql_planner::table::{Changes, Table};
 use serde::{Serialize, Serializer};
 
+use self::fit::Fit;
 use super::columns::physical;
 use super::registry::{default_guarantee, delivery_guarantee};
 use super::sink_check::{Checks, opened_by};
@@ -176,10 +178,17 @@ impl Database {
             let (columns, zone) = (self.columns.clone(), self.zone.clone());
             let names = columns.iter().map(|column| column.name.clone()).collect();
             let mut check = PostgresRowCheck::open(&address, &self.table, names, key.clone(), task)?;
+            let fit = |(index, column): (usize, &StoredColumn)| {
+                Fit::of(&column.ty, check.column_type(index).unwrap_or_default())
+            };
+            let fits = Vec::from_iter(columns.iter().enumerate().map(fit));
             Ok(move |row: &Row| {
-                let texts = columns.iter().map(|column| match row.get(column.index) {
-                    Value::String(text) => Some(Cow::Borrowed(text.as_str())),
-                    value => values::write(value, &column.ty, &zone).map(Cow::Owned),
+                let texts = columns.iter().zip(&fits).enumerate().filter_map(|(index, (column, fit))| {
+                    match row.get(column.index) {
+                        value if fit.is_certain(value) => None,
+                        Value::String(text) => Some((index, Some(Cow::Borrowed(text.as_str())))),
+                        value => Some((index, values::write(value, &column.ty, &zone).map(Cow::Owned))),
+                    }
                 });
                 check.check(&Vec::from_iter(texts), row.kind.is_retraction())
             })

@@ -83,8 +83,11 @@ pub(super) fn write(value: &Value, ty: &DataType, zone: &Zone) -> Option<String>
 /// A `timestamp` column ignores the offset and a `timestamptz` column applies it, so the server's time zone never matters.
 /// The offset always has seconds: the sink refuses other offsets for a `timestamp` column.
 fn with_offset(local: Timestamp, instant_ms: i64) -> String {
-    let mut text = String::new();
+    let mut text = String::with_capacity(40);
     text::write_timestamp(&mut text, local, 0);
+    if local.millis == instant_ms {
+        return text + "+00:00:00";
+    }
     let sign = if local.millis < instant_ms { '-' } else { '+' };
     let seconds = local.millis.abs_diff(instant_ms) / 1000;
     format!("{text}{sign}{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60)
