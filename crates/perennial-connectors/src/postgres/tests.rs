@@ -299,14 +299,17 @@ fn names_what_is_refused(server: &Server, guarantee: DeliveryGuarantee) {
         assert!(!error.contains("secret"), "{error}");
         error.split_once(" refuses ").map(|(_, text)| text.to_owned()).unwrap_or(error)
     };
+    let advice = crate::limits::SERVER_ONLY;
     assert_eq!(
         refused(with(Some("long")), sink(["id", "name"], &["id"])),
-        "the record id = 33: value too long for type character varying(3) (SQLSTATE 22001)"
+        format!("the record id = 33: value too long for type character varying(3) (SQLSTATE 22001){advice}")
     );
     assert_eq!(
         refused(with(None), sink(["id", "name"], &[])),
         "the record {\"id\":33,\"name\":null}: null value in column \"name\" of relation \"short\" violates not-null \
          constraint (SQLSTATE 23502)"
+            .to_owned()
+            + advice
     );
     let no_key = refused(Vec::new(), sink(["id", "name"], &["name"]));
     assert!(no_key.starts_with("the statement: there is no unique or exclusion constraint"), "{no_key}");
