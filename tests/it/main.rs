@@ -5,6 +5,7 @@
 mod addresses;
 mod alignment;
 mod application;
+mod attachments;
 mod autoscaling;
 mod back_in_time;
 mod backup;

@@ -2,13 +2,17 @@
 
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Seek};
+use std::ops::Range;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use bytes::Bytes;
 use perennial_base::{BoxFuture, Sha256};
-use perennial_rpc::artifact::{ArtifactBytes, ArtifactGateway, PutArtifact, PutArtifactError, PutScope, file_bytes};
-use perennial_types::{ArtifactDigest, MANIFEST_MAGIC};
+use perennial_rpc::artifact::{
+    ArtifactBytes, ArtifactGateway, PutArtifact, PutArtifactError, PutScope, digest_of, file_range,
+};
+use perennial_types::{ArtifactDigest, MANIFEST_MAGIC, attachments_header, split_offset};
 use tokio::sync::watch;
 use tokio_stream::StreamExt;
 
@@ -90,6 +94,17 @@ pub struct Artifact {
     digest: ArtifactDigest,
     /// Bytes of an upload that were taken: those of the try that came furthest.
     sent: watch::Sender<u64>,
+}
+
+/// What one upload sends: an artifact's file, or a part of a [split artifact](perennial_types::SplitArtifact).
+#[derive(Debug)]
+pub(crate) struct Upload<'a> {
+    pub(crate) artifact: &'a Artifact,
+    pub(crate) digest: ArtifactDigest,
+    name: String,
+    /// Sent before the range.
+    header: Bytes,
+    range: Range<u64>,
 }
 
 impl ArtifactFile {
@@ -177,23 +192,40 @@ impl Artifact {
         self.file.path.file_name().and_then(|name| name.to_str()).unwrap_or("artifact")
     }
 
-    /// Stores the file on a majority of the JobManagers.
+    /// Stores the whole file on a majority of the JobManagers.
     pub fn store<'a>(&'a self, store: &'a dyn ArtifactGateway) -> BoxFuture<'a, Result<(), PutArtifactError>> {
-        Box::pin(async move {
-            let (digest, name, size) = (self.digest(), self.name().to_owned(), self.size());
-            store.put(PutArtifact { digest, name, size, scope: PutScope::Replicated }, self.bytes()).await
-        })
+        Box::pin(async move { self.whole().store(store).await })
     }
 
-    /// The file's bytes, read while they are taken. Must be called inside a tokio runtime.
-    fn bytes(&self) -> ArtifactBytes {
-        let chunks = match File::open(&self.file.path) {
-            Ok(file) => file_bytes(file),
-            Err(error) => return Box::pin(tokio_stream::once(Err(error))),
+    pub(crate) fn whole(&self) -> Upload<'_> {
+        let name = self.name().to_owned();
+        Upload { artifact: self, digest: self.digest, name, header: Bytes::new(), range: 0..self.size() }
+    }
+
+    /// The program and its attachments, or `None` if the artifact is not to be split.
+    pub(crate) async fn split(&self) -> io::Result<Option<[Upload<'_>; 2]>> {
+        let Some(offset) = split_offset(&mut File::open(self.path())?)? else { return Ok(None) };
+        let program = Upload { range: 0..offset, ..self.whole() };
+        let attachments = Upload {
+            name: format!("files of {}", self.name()),
+            header: attachments_header(offset).into(),
+            range: offset..self.size(),
+            ..self.whole()
         };
-        let sent = self.sent.clone();
-        let mut taken = 0;
-        Box::pin(chunks.map(move |chunk| {
+        let mut parts = [program, attachments];
+        for part in &mut parts {
+            part.digest = digest_of(part.bytes()).await?;
+        }
+        Ok(Some(parts))
+    }
+}
+
+impl Upload<'_> {
+    /// Stores the bytes on a majority of the JobManagers, and reports the progress as a position in the artifact.
+    pub(crate) async fn store(&self, store: &dyn ArtifactGateway) -> Result<(), PutArtifactError> {
+        let sent = self.artifact.sent.clone();
+        let mut taken = self.range.start.saturating_sub(self.header.len() as u64);
+        let bytes = self.bytes().map(move |chunk| {
             taken += chunk.as_ref().map_or(0, |chunk| chunk.len() as u64);
             sent.send_if_modified(|sent| {
                 let is_further = taken > *sent;
@@ -201,7 +233,19 @@ impl Artifact {
                 is_further
             });
             chunk
-        }))
+        });
+        let size = self.header.len() as u64 + self.range.end.saturating_sub(self.range.start);
+        let put = PutArtifact { digest: self.digest, name: self.name.clone(), size, scope: PutScope::Replicated };
+        store.put(put, Box::pin(bytes)).await
+    }
+
+    /// Reads the file as its bytes are taken. Must be called inside a tokio runtime.
+    fn bytes(&self) -> ArtifactBytes {
+        let header = (!self.header.is_empty()).then(|| Ok(self.header.clone()));
+        match File::open(self.artifact.path()) {
+            Ok(file) => Box::pin(tokio_stream::iter(header).chain(file_range(file, self.range.clone()))),
+            Err(error) => Box::pin(tokio_stream::once(Err(error))),
+        }
     }
 }
 

@@ -19,11 +19,12 @@ use perennial_rpc::group::{
     Place, SnapshotContent,
 };
 use perennial_rpc::transport::{self, AddressError, Channel, GetError, channel};
-use perennial_types::{JobId, RequestId};
+use perennial_types::{JobId, RequestId, SplitArtifact};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::warn;
 
+use crate::artifact::Upload;
 use crate::members::{Members, STATUS_DEADLINE, statuses};
 use crate::{Artifact, SeveralClusters, clusters, follow};
 
@@ -38,6 +39,9 @@ const SILENT_WAIT: Duration = Duration::from_secs(2);
 
 /// How often an upload that takes long asks whether the leader is copying its artifact.
 const REPLICATION_POLL: Duration = Duration::from_secs(1);
+
+/// Three requests store both parts. More are needed if a part is removed with its last job in between.
+const SPLIT_REQUESTS_MAX: usize = 5;
 
 /// A cluster, reached through any of its JobManagers. Cheap to clone.
 ///
@@ -185,24 +189,49 @@ impl Client {
 
     /// Uploads an artifact; resolves once a majority of the JobManagers has it. The client's timeout counts from the last byte that
     /// was taken, or that the leader has passed on.
+    ///
+    /// Of an artifact with attached files, only the parts that the cluster lacks are sent.
     pub fn upload<'a>(&'a self, artifact: &'a Artifact) -> BoxFuture<'a, Result<(), PutArtifactError>> {
         Box::pin(async move {
-            let store = |endpoint: Endpoint| async move { artifact.store(&endpoint.artifacts).await };
-            tokio::select! {
-                stored = self.at_any_while("upload", artifact.begin(), store) => stored,
-                never = self.follow_replication(artifact) => match never {},
+            // If the file cannot be read, the upload of the whole reports that.
+            if let Ok(Some([program, attachments])) = artifact.split().await {
+                let split = SplitArtifact {
+                    digest: artifact.digest(),
+                    size: artifact.size(),
+                    program: program.digest,
+                    attachments: attachments.digest,
+                };
+                for _ in 0..SPLIT_REQUESTS_MAX {
+                    match self.request(request::AddSplitArtifact(split)).await {
+                        Ok(None) => return Ok(()),
+                        Ok(Some(missing)) if missing == program.digest => self.send(&program).await?,
+                        Ok(Some(_)) => self.send(&attachments).await?,
+                        Err(RequestError::Unavailable(error)) => return Err(error.into()),
+                        // A refusal, such as that of a cluster with members of 0.1.5.
+                        Err(_) => break,
+                    }
+                }
             }
+            self.send(&artifact.whole()).await
         })
     }
 
+    async fn send(&self, upload: &Upload<'_>) -> Result<(), PutArtifactError> {
+        let store = |endpoint: Endpoint| async move { upload.store(&endpoint.artifacts).await };
+        tokio::select! {
+            stored = self.at_any_while("upload", upload.artifact.begin(), store) => stored,
+            never = self.follow_replication(upload) => match never {},
+        }
+    }
+
     /// Notes progress while the leader copies an artifact to other members. A leader of 0.1.5 does not tell.
-    async fn follow_replication(&self, artifact: &Artifact) -> std::convert::Infallible {
+    async fn follow_replication(&self, upload: &Upload<'_>) -> std::convert::Infallible {
         let mut known = 0;
         loop {
             tokio::time::sleep(REPLICATION_POLL).await;
-            let sent = self.preferred().dispatcher.request(request::ReplicatedBytes(artifact.digest())).await;
+            let sent = self.preferred().dispatcher.request(request::ReplicatedBytes(upload.digest)).await;
             if sent.is_ok_and(|sent| std::mem::replace(&mut known, sent) < sent) {
-                artifact.note_progress();
+                upload.artifact.note_progress();
             }
         }
     }

@@ -35,6 +35,7 @@ use self::replications::{Replication, Replications};
 use crate::error::{unreadable, unwritten};
 use crate::role::{Role, RoleWatch, Route, lead_here, route, route_for};
 use crate::room::Room;
+use crate::split_artifacts;
 use crate::tasks::to_the_end;
 
 pub(crate) use scrub::spawn_scrub;
@@ -353,6 +354,9 @@ impl ArtifactGateway for ArtifactHandle {
     }
 
     async fn get(&self, digest: ArtifactDigest) -> Result<ArtifactContent, GetArtifactError> {
+        if let Some(parts) = self.meta.state().job_artifact(digest).map_err(unreadable)?.and_then(|it| it.parts) {
+            return split_artifacts::join(self, [parts.program.artifact, parts.attachments.artifact]).await;
+        }
         let record = self.meta.state().artifact(digest).map_err(unreadable)?;
         match (record, self.store.size(digest)) {
             (Some(record), Some(size)) => {

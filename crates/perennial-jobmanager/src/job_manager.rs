@@ -177,6 +177,7 @@ impl JobManager {
                 started,
                 room,
                 artifacts: artifacts.clone(),
+                artifact_bytes_max: settings.artifact_bytes_max,
                 maintenance: maintenance.watch(),
                 peers: Peers::spawn(&tasks, meta.clone(), watched.clone(), blobs.lagging()),
                 repair: repair.clone(),

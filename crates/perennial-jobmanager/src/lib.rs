@@ -57,6 +57,7 @@ mod resource_manager;
 mod role;
 mod room;
 mod settings;
+mod split_artifacts;
 mod sql_gateway;
 mod takeover;
 mod tasks;

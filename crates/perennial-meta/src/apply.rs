@@ -3,6 +3,7 @@
 //! No clock and no randomness, and reads only through [`View`], so every member computes the same. All changes of a
 //! command are returned at once and written as one batch; a command never sees its own changes.
 
+mod artifact;
 mod checkpoint;
 mod deployment;
 mod rescale;
@@ -47,9 +48,9 @@ pub(crate) fn apply(view: &impl View, entry: EntryId, command: Command) -> Appli
             lead(view, record)
         }
         Command::AddArtifact { digest, name, size, holders } => {
-            let new = ArtifactRecord { digest, name, size, holders };
-            add_artifact(view, new)
+            artifact::add(view, ArtifactRecord { digest, name, size, holders })
         }
+        Command::AddSplitArtifact(split) => artifact::add_split(view, split),
         Command::SubmitJob { request, job, artifact, plan, graph, restored, at_ms } => {
             let head = JobHead {
                 job,
@@ -187,14 +188,6 @@ fn lead(view: &impl View, record: LeadershipRecord) -> Applied {
     Ok((Outcome::Done, changes))
 }
 
-fn add_artifact(view: &impl View, new: ArtifactRecord) -> Applied {
-    let mut record = read::<kv::artifact::Artifact>(view, &new.digest)?.unwrap_or(new.clone());
-    record.holders.extend(new.holders);
-    record.holders.sort_unstable();
-    record.holders.dedup();
-    Ok((Outcome::Done, vec![put::<kv::artifact::Artifact>(&record.digest.clone(), &record)]))
-}
-
 fn submit(
     view: &impl View,
     head: JobHead,
@@ -209,7 +202,7 @@ fn submit(
     if read::<kv::job::Job>(view, &head.job)?.is_some() {
         return Ok((Outcome::DuplicateJob(head.job), Vec::new()));
     }
-    if read::<kv::artifact::Artifact>(view, &head.artifact)?.is_none() {
+    if !artifact::exists(view, head.artifact)? {
         return Ok((Outcome::UnknownArtifact(head.artifact), Vec::new()));
     }
     let mut changes = vec![
@@ -342,20 +335,9 @@ fn forget(view: &impl View, jobs: Vec<JobId>) -> Applied {
         changes.extend(checkpoint::forget(view, head.job)?);
     }
     let jobs: Vec<JobId> = ended.iter().map(|head| head.job).collect();
-    let mut artifacts: Vec<_> = ended.iter().map(|head| head.artifact).collect();
-    artifacts.sort_unstable();
-    artifacts.dedup();
-    let pinned_artifacts = deployment::pinned_artifacts(view)?;
-    artifacts.retain(|digest| !pinned_artifacts.contains(digest));
-    let mut unused = Vec::new();
-    for digest in artifacts {
-        let users = list::<kv::artifact_use::ArtifactUse>(view, digest.as_bytes())?;
-        if users.iter().all(|user| jobs.binary_search(user).is_ok()) && !upload::is_listed(view, digest)? {
-            changes.push(delete::<kv::artifact::Artifact>(&digest));
-            unused.push(digest);
-        }
-    }
-    Ok((Outcome::Forgotten { jobs, artifacts: unused }, changes))
+    let removed = artifact::Removed { jobs: &jobs, ..Default::default() };
+    let artifacts = artifact::delete_unused(view, ended.iter().map(|head| head.artifact), &removed, &mut changes)?;
+    Ok((Outcome::Forgotten { jobs, artifacts }, changes))
 }
 
 fn drop_executions(view: &impl View, job: JobId) -> Result<Vec<Change>, StateError> {

@@ -11,8 +11,8 @@ use perennial_types::deployment::record::Deployment;
 use perennial_types::sql_catalog::{Entry, Name};
 use perennial_types::{
     ArtifactDigest, CheckpointId, ClusterId, ExecutionAttemptId, JobExceptions, JobGraph, JobId, JobManagerId,
-    JobStatus, LeaderEpoch, PlanRequest, RequestId, RescaleMove, SnapshotKind, SnapshotRequest, TakeOver, Upload,
-    VertexParallelism,
+    JobStatus, LeaderEpoch, PlanRequest, RequestId, RescaleMove, SnapshotKind, SnapshotRequest, SplitArtifact,
+    TakeOver, Upload, VertexParallelism,
 };
 use serde::{Deserialize, Serialize};
 
@@ -331,6 +331,8 @@ pub enum Command {
     RecordOutage(OutageEvent),
     /// Adds to the ended sessions of the web UI. Needs level 8.
     RecordSignOuts(SignOuts),
+    /// Records an artifact whose parts were recorded before. Needs level 8.
+    AddSplitArtifact(SplitArtifact),
 }
 
 /// A change of the SQL catalog.
@@ -463,6 +465,7 @@ impl Command {
             Self::CountRestarts { .. } => "CountRestarts",
             Self::RecordOutage(_) => "RecordOutage",
             Self::RecordSignOuts(_) => "RecordSignOuts",
+            Self::AddSplitArtifact(_) => "AddSplitArtifact",
             Self::ChangeCatalog { .. } => "ChangeCatalog",
             Self::StoreSqlSession { .. } => "StoreSqlSession",
         }

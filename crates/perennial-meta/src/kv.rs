@@ -36,6 +36,7 @@
 //! | `24` | [`sql_session`] | session | a session of the SQL gateway |
 //! | `25` | [`outages`] | – | the latest losses of the quorum and of TaskManagers |
 //! | `26` | [`sign_outs`] | – | the ended sessions of the web UI |
+//! | `27` | [`split_artifact`] | digest | the two artifacts of which it consists |
 
 pub(crate) mod applied;
 pub(crate) mod artifact;
@@ -63,6 +64,7 @@ pub(crate) mod rescale;
 pub(crate) mod retired;
 pub(crate) mod sign_outs;
 pub(crate) mod snapshot_requests;
+pub(crate) mod split_artifact;
 pub(crate) mod sql_session;
 pub(crate) mod take_over;
 pub(crate) mod upload;

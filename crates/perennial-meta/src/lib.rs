@@ -85,8 +85,8 @@ pub use offline::{
 };
 pub use reader::{ReadError, StateReader};
 pub use record::{
-    ArtifactRecord, CheckpointHead, CompletedCheckpoint, DesiredState, DiscardedCheckpoint, ExecutionRecord, JobHead,
-    JobRecord, LeadershipRecord, PlacedExecution, Predecessor, RequestedSnapshot, ReservedCheckpoint, RestoredFrom,
-    SnapshotOutcome,
+    ArtifactRecord, CheckpointHead, CompletedCheckpoint, DesiredState, DiscardedCheckpoint, ExecutionRecord,
+    JobArtifact, JobHead, JobRecord, LeadershipRecord, PlacedExecution, Predecessor, RequestedSnapshot,
+    ReservedCheckpoint, RestoredFrom, SnapshotOutcome,
 };
 pub use store::{Member, MembershipWatch, MetaStore, RaftRole, Standing, Written};

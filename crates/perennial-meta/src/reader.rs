@@ -2,6 +2,7 @@
 
 use perennial_rpc::dispatcher::SignOuts;
 use perennial_rpc::dispatcher::query::Outages;
+use perennial_rpc::taskmanager::{ArtifactParts, Program};
 use perennial_types::deployment::record::Deployment;
 use perennial_types::sql_catalog::Catalog;
 use perennial_types::{
@@ -11,8 +12,8 @@ use tokio::sync::watch;
 
 use crate::kv::{self, StateError, list, read};
 use crate::record::{
-    ArtifactRecord, CheckpointHead, CompletedCheckpoint, DiscardedCheckpoint, JobHead, JobRecord, LeadershipRecord,
-    PlacedExecution, Predecessor, RequestedSnapshot,
+    ArtifactRecord, CheckpointHead, CompletedCheckpoint, DiscardedCheckpoint, JobArtifact, JobHead, JobRecord,
+    LeadershipRecord, PlacedExecution, Predecessor, RequestedSnapshot,
 };
 use crate::state::{Shared, StateDb};
 
@@ -132,7 +133,21 @@ impl StateReader {
         Ok(kv::deployment::all(&Shared(&self.state))?)
     }
 
-    /// One artifact.
+    /// What a job's digest stands for. If the artifact is stored both whole and split, the whole one is used.
+    pub fn job_artifact(&self, digest: ArtifactDigest) -> Result<Option<JobArtifact>, ReadError> {
+        if let Some(ArtifactRecord { name, size, .. }) = self.artifact(digest)? {
+            return Ok(Some(JobArtifact { digest, name, size, parts: None }));
+        }
+        let split = read::<kv::split_artifact::SplitArtifacts>(&Shared(&self.state), &digest)?;
+        let Some(split) = split else { return Ok(None) };
+        let Some(program) = self.artifact(split.program)? else { return Ok(None) };
+        let Some(attachments) = self.artifact(split.attachments)? else { return Ok(None) };
+        let part = |record: &ArtifactRecord| Program { artifact: record.digest, size: record.size };
+        let parts = ArtifactParts { program: part(&program), attachments: part(&attachments) };
+        Ok(Some(JobArtifact { digest, name: program.name, size: split.size, parts: Some(parts) }))
+    }
+
+    /// One stored artifact. A split artifact has no such record, but each of its parts has.
     pub fn artifact(&self, digest: ArtifactDigest) -> Result<Option<ArtifactRecord>, ReadError> {
         Ok(read::<kv::artifact::Artifact>(&Shared(&self.state), &digest)?)
     }

@@ -1,5 +1,6 @@
 //! What the replicated state holds, as callers read it.
 
+use perennial_rpc::taskmanager::{ArtifactParts, Program};
 use perennial_types::{
     AllocationId, ArtifactDigest, CheckpointId, ClusterId, ExecutionAttemptId, Incarnation, JobGraph, JobId,
     JobManagerId, JobStatus, LeaderEpoch, PlanRequest, RequestId, SlotIndex, SnapshotKind, SnapshotRequest,
@@ -144,6 +145,29 @@ pub struct ArtifactRecord {
     pub size: u64,
     /// JobManagers known to hold the bytes, ascending.
     pub holders: Vec<JobManagerId>,
+}
+
+/// The artifact of a job, whether it is stored whole or split.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobArtifact {
+    /// SHA-256 of the whole.
+    pub digest: ArtifactDigest,
+    /// File name, for people.
+    pub name: String,
+    /// Size of the whole in bytes.
+    pub size: u64,
+    /// `None` if it is stored whole.
+    pub parts: Option<ArtifactParts>,
+}
+
+impl JobArtifact {
+    /// The stored artifacts that have its bytes.
+    pub fn stored(&self) -> Vec<Program> {
+        match self.parts {
+            Some(parts) => vec![parts.program, parts.attachments],
+            None => vec![Program { artifact: self.digest, size: self.size }],
+        }
+    }
 }
 
 /// One leadership.

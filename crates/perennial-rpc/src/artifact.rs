@@ -6,17 +6,18 @@ mod grpc;
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use perennial_base::{BoxFuture, spawn_blocking};
+use perennial_base::{BoxFuture, Sha256, spawn_blocking};
 use perennial_types::ArtifactDigest;
 use tokio::sync::mpsc;
-use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
 
 use crate::dispatcher::Unavailable;
 
@@ -34,11 +35,16 @@ pub type ArtifactBytes = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 /// The reading thread also closes the file. The last close of a deleted file takes about a second for each gigabyte, which would stop a
 /// TaskManager's pulses on a thread of the runtime.
 pub fn file_bytes(file: File) -> ArtifactBytes {
+    file_range(file, 0..u64::MAX)
+}
+
+/// Like [`file_bytes`], for a range of the file.
+pub fn file_range(file: File, range: Range<u64>) -> ArtifactBytes {
     let (sender, receiver) = mpsc::channel(1);
     drop(spawn_blocking(move || {
-        let mut offset = 0;
-        loop {
-            let mut chunk = vec![0; CHUNK_BYTES_MAX];
+        let mut offset = range.start;
+        while offset < range.end {
+            let mut chunk = vec![0; (range.end - offset).min(CHUNK_BYTES_MAX as u64) as usize];
             match file.read_at(&mut chunk, offset) {
                 Ok(0) => return,
                 Ok(read) => chunk.truncate(read),
@@ -52,6 +58,17 @@ pub fn file_bytes(file: File) -> ArtifactBytes {
         }
     }));
     Box::pin(ReceiverStream::new(receiver))
+}
+
+/// The SHA-256 of a stream.
+pub fn digest_of(mut bytes: ArtifactBytes) -> BoxFuture<'static, io::Result<ArtifactDigest>> {
+    Box::pin(async move {
+        let mut hash = Sha256::new();
+        while let Some(chunk) = bytes.next().await {
+            hash.update(&chunk?);
+        }
+        Ok(ArtifactDigest::from_bytes(hash.finalize()))
+    })
 }
 
 /// Bytes that are read once a future has ended; it begins when the first of them are asked for.

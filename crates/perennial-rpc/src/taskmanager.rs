@@ -299,6 +299,15 @@ pub enum Action {
     NotifyCheckpoint(NotifyCheckpoint),
 }
 
+/// The stored parts of a split artifact.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ArtifactParts {
+    /// The program, which runs without the other part.
+    pub program: Program,
+    /// The attached files.
+    pub attachments: Program,
+}
+
 /// All an executor needs to rebuild its job.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StartExecutor {
@@ -308,6 +317,8 @@ pub struct StartExecutor {
     pub artifact_size: u64,
     /// Its file name, for people.
     pub artifact_name: String,
+    /// What to download instead, if the artifact is [split](perennial_types::SplitArtifact).
+    pub parts: Option<ArtifactParts>,
     /// What the JobGraph was planned from.
     pub request: PlanRequest,
     /// Hash the rebuilt JobGraph must have.

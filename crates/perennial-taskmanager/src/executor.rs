@@ -23,13 +23,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use perennial_base::spawn_blocking;
 use perennial_rpc::executor::{ExecutorAction, ExecutorSpec, Hello, JobNames};
 use perennial_rpc::taskmanager::{
-    CheckpointReport, CommandError, ExecutionReport, GroupWatermark, LeaseRequest, StartExecutor, TaskProgress,
+    CheckpointReport, CommandError, ExecutionReport, GroupWatermark, LeaseRequest, Program, StartExecutor, TaskProgress,
 };
 use perennial_types::config::{Origin as ConfigOrigin, options};
 use perennial_types::planted::Bug;
-use perennial_types::{ClusterId, Configuration, Fence, JobId, ProtocolRange, TaskManagerId};
+use perennial_types::{
+    ClusterId, Configuration, Fence, JobId, ProtocolRange, TaskManagerId, attached_files_directory,
+    extract_attached_files,
+};
 use rustix::io::Errno;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -293,10 +297,11 @@ impl<S: Sink> Supervisor<S> {
         cluster: Option<ClusterId>,
     ) -> Result<Running, StartEnd> {
         let begun = Instant::now();
-        let fetch = self.cache.get(start.artifact, start.artifact_size, &jobmanagers);
-        let artifact = tokio::select! {
-            fetched = fetch => fetched?,
-            end = stopped(&mut self.orders, &self.leave) => return Err(end),
+        let whole = Program { artifact: start.artifact, size: start.artifact_size };
+        let artifact = self.fetch(start.parts.map_or(whole, |parts| parts.program), &jobmanagers).await?;
+        let attachments = match start.parts {
+            Some(parts) => Some(self.fetch(parts.attachments, &jobmanagers).await?),
+            None => None,
         };
         let config = self.settings.executor_config(start.config);
         let cancellation_timeout = cancellation_timeout(&config, self.settings.cancellation_timeout);
@@ -325,6 +330,12 @@ impl<S: Sink> Supervisor<S> {
         };
         let failed = |error| StartEnd::Unfit(cause(error));
         self.files.prepare(&spec).map_err(failed)?;
+        if let Some(attachments) = attachments {
+            let directory = attached_files_directory(&self.files.spec());
+            let extracted = spawn_blocking(move || extract_attached_files(attachments.path(), &directory)).await;
+            // As when a job extracts its own files: they may be too large, which must not cost other jobs their slots.
+            extracted.map_err(io::Error::other).flatten().map_err(|error| StartEnd::Failed(cause(error)))?;
+        }
         let mut environment = process::environment(&spec.config);
         environment.push((perennial_types::sql_result::SOCKET_VARIABLE.into(), self.files.result_socket().into()));
         let spawned = Process::spawn(artifact.path(), &self.files.spec(), &self.files.stdout(), environment).await;
@@ -338,6 +349,7 @@ impl<S: Sink> Supervisor<S> {
             start_ticks: process.start_ticks(),
             socket: spec.socket,
             artifact: start.artifact,
+            program: start.parts.map(|parts| parts.program.artifact),
             structural_hash: start.structural_hash,
             cluster,
             cancellation_timeout: Some(cancellation_timeout),
@@ -352,8 +364,15 @@ impl<S: Sink> Supervisor<S> {
         Ok(running)
     }
 
+    async fn fetch(&mut self, stored: Program, jobmanagers: &[String]) -> Result<Artifact, StartEnd> {
+        tokio::select! {
+            fetched = self.cache.get(stored.artifact, stored.size, jobmanagers) => Ok(fetched?),
+            end = stopped(&mut self.orders, &self.leave) => Err(end),
+        }
+    }
+
     async fn adopt(&mut self, process: Process, record: Record) -> Result<Running, StartEnd> {
-        let artifact = self.cache.lend(record.artifact);
+        let artifact = self.cache.lend(record.program.unwrap_or(record.artifact));
         let running = self.link(process, record, artifact, ADOPT_TIMEOUT, Begin::End).await?;
         info!(job = %self.job, pid = running.record.pid, "executor adopted");
         Ok(running)

@@ -55,7 +55,10 @@ mod upload;
 mod warning;
 
 pub use address::{first_page, with_port};
-pub use attached::{AttachedFile, attach_files, attached_files};
+pub use attached::{
+    ATTACHMENTS_HEADER_BYTES, ATTACHMENTS_MAGIC, AttachedFile, SplitArtifact, attach_files, attached_files,
+    attached_files_directory, attachments_header, extract_attached_files, split_offset,
+};
 pub use calendar::{civil, days_from_civil, utc};
 pub use cause::{CheckpointCause, WaitCause};
 pub use certificate_end::CertificateEnd;

@@ -54,6 +54,9 @@ struct State {
     /// An upload is answered once its client has asked so often for the progress of its copies.
     polls_needed: u64,
     polls: u64,
+    /// Whether its release knows split artifacts.
+    splits: bool,
+    uploaded_bytes: usize,
     submitted: BTreeMap<RequestId, JobId>,
     status: Option<JobStatus>,
     cluster: Option<perennial_types::ClusterId>,
@@ -152,6 +155,10 @@ impl DispatcherGateway for Fake {
             }
             AnyRequest::PlannerVersion(_) => AnyResponse::PlannerVersion(Some(OlderPlan::FirstPlanner)),
             AnyRequest::Watch(request::Watch(job)) => AnyResponse::Watch(self.watch(job)?),
+            AnyRequest::AddSplitArtifact(request::AddSplitArtifact(split)) if self.shared.lock().unwrap().splits => {
+                let state = self.shared.lock().unwrap();
+                AnyResponse::AddSplitArtifact(split.parts().into_iter().find(|it| !state.artifacts.contains_key(it)))
+            }
             AnyRequest::ReplicatedBytes(_) => {
                 let mut state = self.shared.lock().unwrap();
                 state.polls += 1;
@@ -225,7 +232,10 @@ impl ArtifactGateway for Fake {
         while self.shared.lock().map(|state| state.polls < state.polls_needed).unwrap() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        self.shared.lock().unwrap().artifacts.insert(actual, whole);
+        assert_eq!(whole.len() as u64, artifact.size);
+        let mut state = self.shared.lock().unwrap();
+        state.uploaded_bytes += whole.len();
+        state.artifacts.insert(actual, whole);
         Ok(())
     }
 
@@ -408,6 +418,29 @@ async fn a_submission_uploads_what_is_missing_and_survives_lost_answers_as_one_j
     assert_eq!(state.submitted.values().copied().collect::<Vec<_>>(), [job]);
     assert_eq!(state.artifacts.len(), 1);
     assert_eq!(state.artifacts[&prepared.artifact.digest()].len() as u64, prepared.artifact.size());
+}
+
+#[tokio::test]
+async fn a_program_with_other_files_is_uploaded_again_only_if_the_cluster_cannot_split_it() {
+    const PROGRAM_BYTES: usize = 1 << 20;
+    let dir = tempfile::tempdir().unwrap();
+    let path = prepared(dir.path(), PROGRAM_BYTES).artifact.path().to_owned();
+    let program = std::fs::read(&path).unwrap();
+    for (splits, programs) in [(true, 1), (false, 2)] {
+        let fake = Fake::default();
+        fake.shared.lock().unwrap().splits = splits;
+        let (address, _stop) = fake.serve().await;
+        let client = Client::new(&[address], LIMIT).unwrap();
+        for rules in ["first", "second"] {
+            let files = [("rules".to_owned(), rules.as_bytes())];
+            perennial_types::attach_files(&program[..], files, &mut std::fs::File::create(&path).unwrap()).unwrap();
+            let artifact = crate::artifact::ArtifactFile::inspect(&path).unwrap().digest(None).unwrap();
+            client.upload(&artifact).await.unwrap();
+            assert_eq!(artifact.sent(), artifact.size());
+            assert_eq!(fake.shared.lock().unwrap().artifacts.contains_key(&artifact.digest()), !splits);
+        }
+        assert_eq!(fake.shared.lock().unwrap().uploaded_bytes / PROGRAM_BYTES, programs);
+    }
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Whether bytes are a job artifact for this cluster, told from the bytes alone: nothing is run.
 
 use perennial_rpc::artifact::PutArtifactError;
-use perennial_types::MANIFEST_MAGIC;
+use perennial_types::{ATTACHMENTS_MAGIC, MANIFEST_MAGIC};
 
 /// Bytes of an ELF header up to the field that names the machine.
 const ELF_HEADER_BYTES: usize = 20;
@@ -37,6 +37,9 @@ impl Inspection {
 
     /// What the bytes were, all of them seen.
     pub(crate) fn judge(&self) -> Result<(), PutArtifactError> {
+        if self.header.starts_with(&ATTACHMENTS_MAGIC) {
+            return Ok(());
+        }
         let not_an_artifact = |reason: &str| PutArtifactError::NotAnArtifact { reason: reason.to_owned() };
         let Some(target) = target(&self.header) else {
             return Err(not_an_artifact("it is not an executable for Linux"));

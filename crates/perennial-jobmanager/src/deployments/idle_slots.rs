@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use perennial_meta::StateReader;
 use perennial_rpc::dispatcher::{ErrorCode, RequestError};
-use perennial_types::deployment::DeploymentStatus;
 use perennial_types::deployment::record::Deployment;
+use perennial_types::deployment::{DeploymentSpec, DeploymentStatus};
 use perennial_types::{ReplicationSlot, lock};
 
 use crate::dispatcher::replication_slots::check_slots_are_free;
@@ -41,12 +41,15 @@ impl IdleSlots {
         Self { metadata, runner: OnceLock::new(), state: Mutex::default() }
     }
 
+    fn submitted(&self, spec: &DeploymentSpec) -> SubmittedJob {
+        let parts = self.metadata.job_artifact(spec.artifact).ok().flatten().and_then(|artifact| artifact.parts);
+        (parts.map_or(spec.artifact, |parts| parts.attachments.artifact), spec.plan.clone())
+    }
+
     pub(super) fn remember_deleted(&self, deployment: &Deployment) {
         let latest = deployment.rollout.iter().map(|rollout| &rollout.target).chain(&deployment.current);
         let specs = latest.chain(deployment.previous.iter().rev()).map(|version| &version.spec);
-        let plans = specs
-            .filter(|spec| !spec.graph.replication_slots().is_empty())
-            .map(|spec| (spec.artifact, spec.plan.clone()));
+        let plans = specs.filter(|spec| !spec.graph.replication_slots().is_empty()).map(|spec| self.submitted(spec));
         let plans = Vec::from_iter(plans);
         if !plans.is_empty() {
             let deleted = &mut lock(&self.state).deleted;
@@ -99,7 +102,7 @@ impl IdleSlots {
         let specs = idle.filter_map(|known| Some((known.name, known.current?.spec)));
         specs
             .filter(|(_, spec)| !spec.graph.replication_slots().is_empty())
-            .map(|(name, spec)| (name, (spec.artifact, spec.plan)))
+            .map(|(name, spec)| (name, self.submitted(&spec)))
             .collect()
     }
 

@@ -131,5 +131,7 @@ fn start_executor(state: &StateReader, settings: &Settings, version: &Version) -
     default_to_incremental(&mut config);
     let directory = checkpointing(&config, &settings.checkpoint_dir).directory;
     config.insert(options::CHECKPOINTING_DIR.key.to_owned(), directory);
-    Ok(state.artifact(spec.artifact)?.map(|artifact| wire::start_executor(&artifact, &request, &spec.graph, &config)))
+    Ok(state
+        .job_artifact(spec.artifact)?
+        .map(|artifact| wire::start_executor(&artifact, &request, &spec.graph, &config)))
 }

@@ -16,9 +16,9 @@ use perennial_types::sql_catalog::Change;
 use super::Local;
 use super::retained::retained_snapshots;
 use crate::error::{unreadable, unwritten};
-use crate::health;
 use crate::leader::Leader;
 use crate::upgrade::is_upgraded;
+use crate::{health, split_artifacts};
 
 /// Handles a request on this member. `leader` is there if the request's responder is the leader.
 pub(super) async fn handle(
@@ -41,7 +41,7 @@ pub(super) async fn handle(
         })),
         AnyRequest::Submit(request::Submit(job)) => {
             local.room.check()?;
-            AnyResponse::Submit(match local.artifacts.is_lost(job.artifact).await? {
+            AnyResponse::Submit(match split_artifacts::is_lost(local, job.artifact).await? {
                 true => Err(SubmitJobError::UnknownArtifact { digest: job.artifact }),
                 false => split_unavailable(dispatcher()?.submit(*job).await)?,
             })
@@ -91,6 +91,9 @@ pub(super) async fn handle(
         }
         AnyRequest::ReplicatedBytes(request::ReplicatedBytes(digest)) => {
             AnyResponse::ReplicatedBytes(local.artifacts.replicated_bytes(digest))
+        }
+        AnyRequest::AddSplitArtifact(request::AddSplitArtifact(split)) => {
+            AnyResponse::AddSplitArtifact(split_artifacts::add(local, split).await?)
         }
         AnyRequest::Outages(_) => AnyResponse::Outages(local.meta.state().outages().map_err(unreadable)?),
         AnyRequest::RecordSignOuts(request::RecordSignOuts(sign_outs)) => {
@@ -143,7 +146,7 @@ async fn deploy(
         }));
     }
     local.room.check()?;
-    if !apply.dry_run && local.artifacts.is_lost(apply.spec.artifact).await? {
+    if !apply.dry_run && split_artifacts::is_lost(local, apply.spec.artifact).await? {
         return Ok(Err(DeploymentError::UnknownArtifact { digest: apply.spec.artifact }));
     }
     split_unavailable(leader.deployments.apply(apply).await)

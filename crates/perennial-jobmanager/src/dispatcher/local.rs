@@ -35,6 +35,7 @@ pub(crate) struct Local {
     /// Whether it is in maintenance.
     pub(crate) maintenance: watch::Receiver<bool>,
     pub(crate) artifacts: ArtifactHandle,
+    pub(crate) artifact_bytes_max: u64,
     pub(crate) repair: Repair,
     pub(crate) peers: Peers,
     pub(crate) backups: watch::Receiver<ScheduleStatus>,

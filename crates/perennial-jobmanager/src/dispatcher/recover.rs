@@ -12,7 +12,7 @@ use perennial_coordination::job::{Job, Record};
 use perennial_coordination::restart_strategy::RestartStrategy;
 use perennial_coordination::slot::Ledger;
 use perennial_coordination::validate;
-use perennial_meta::{ArtifactRecord, Command, DesiredState, JobRecord, MetaStore, PlacedExecution, ReadError};
+use perennial_meta::{Command, DesiredState, JobArtifact, JobRecord, MetaStore, PlacedExecution, ReadError};
 use perennial_state::Places;
 use perennial_types::config::options;
 use perennial_types::{
@@ -40,7 +40,7 @@ const LATE_UPLOADS: Duration = Duration::from_secs(10);
 pub(crate) struct Found {
     record: JobRecord,
     executions: Vec<PlacedExecution>,
-    artifact: Option<ArtifactRecord>,
+    artifact: Option<JobArtifact>,
     /// Its checkpoints, with the directory they are below, or why they are not known.
     checkpoints: Result<(CheckpointRecord, Option<String>), CannotRecover>,
     exceptions: JobExceptions,
@@ -85,7 +85,7 @@ pub(crate) fn awaited(jobs: &[Found]) -> Awaited {
 fn find(places: &Places, meta: &MetaStore, job: JobId) -> Result<Option<Found>, ReadError> {
     let state = meta.state();
     let Some(record) = state.job(job)? else { return Ok(None) };
-    let artifact = state.artifact(record.artifact)?;
+    let artifact = state.job_artifact(record.artifact)?;
     let checkpoints = match checkpoints::recovered(places, &state, job) {
         Err(CannotRecover::Read(error)) => return Err(error),
         checkpoints => checkpoints,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use perennial_blobs::BlobHandle;
-use perennial_meta::ArtifactRecord;
+use perennial_meta::JobArtifact;
 use perennial_state::Places;
 use perennial_types::{CheckpointId, ClusterId, JobId, JobOrigin, PlanRequest};
 
@@ -17,7 +17,7 @@ pub(crate) struct About {
     pub(crate) job: JobId,
     pub(crate) cluster: ClusterId,
     pub(crate) plan: PlanRequest,
-    pub(crate) artifact: ArtifactRecord,
+    pub(crate) artifact: JobArtifact,
     pub(crate) submitted_ms: u64,
     /// Effective options of the job.
     pub(crate) config: BTreeMap<String, String>,

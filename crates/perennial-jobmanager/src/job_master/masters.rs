@@ -140,8 +140,7 @@ impl Masters {
         jobs.retain(|job| job.view.borrow().first_checkpoint.is_some());
         jobs.sort_by_key(|job| (job.about.submitted_ms, job.about.job));
         let mut programs = Vec::new();
-        for job in jobs {
-            let program = Program { artifact: job.about.artifact.digest, size: job.about.artifact.size };
+        for program in jobs.iter().flat_map(|job| job.about.artifact.stored()) {
             if programs.len() < PROGRAMS_MAX && !programs.contains(&program) {
                 programs.push(program);
             }

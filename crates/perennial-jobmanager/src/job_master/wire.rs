@@ -7,7 +7,7 @@ use perennial_base::unix_ms;
 use perennial_coordination::checkpoint::{StateAssigner, StoredCheckpoint};
 use perennial_coordination::execution_graph::Placement;
 use perennial_coordination::job::Command;
-use perennial_meta::ArtifactRecord;
+use perennial_meta::JobArtifact;
 use perennial_rpc::taskmanager::{
     Action, Deploy, ExecutorAddress, NotifyCheckpoint, StartExecutor, TaskDeployment, TaskPlacement, TriggerCheckpoint,
     VertexShape,
@@ -59,7 +59,7 @@ pub(super) fn action(
 
 /// The command that starts an executor. `config` has the job's effective options.
 pub(crate) fn start_executor(
-    artifact: &ArtifactRecord,
+    artifact: &JobArtifact,
     plan: &PlanRequest,
     graph: &JobGraph,
     config: &BTreeMap<String, String>,
@@ -68,6 +68,7 @@ pub(crate) fn start_executor(
         artifact: artifact.digest,
         artifact_size: artifact.size,
         artifact_name: artifact.name.clone(),
+        parts: artifact.parts,
         request: PlanRequest { config: for_executable(&plan.config), ..plan.clone() },
         structural_hash: graph.structural_hash,
         config: for_executable(config),

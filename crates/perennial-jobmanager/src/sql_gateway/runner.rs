@@ -34,7 +34,7 @@ pub trait StatementRunner: Send + Sync {
     ) -> BoxFuture<'_, Result<Vec<ReplicationSlot>, RequestError>>;
 }
 
-/// The artifact of a job, which may have its script, and what it was planned with.
+/// The stored artifact that has a job's attached files, such as its script, and what the job was planned with.
 pub type SubmittedJob = (ArtifactDigest, PlanRequest);
 
 /// A statement to start.

@@ -10,6 +10,7 @@ mod outages;
 mod rescale;
 mod restart;
 mod retention;
+mod split_artifacts;
 mod support;
 mod takeover;
 mod threads;

@@ -7,6 +7,7 @@ use perennial_types::{
     JobGraph, JobManagerId, PlanRequest, RestartMemory, SlotIndex, TakeOver, TaskManagerId, VertexId,
 };
 
+mod artifact;
 mod checkpoint;
 mod deployment;
 mod rescale;

@@ -88,6 +88,11 @@ mod tests {
         ("Disks", "null", Role::Viewer),
         ("Lagging", "[null, [3]]", Role::Operator),
         ("ReplicatedBytes", "DIGEST", Role::Submitter),
+        (
+            "AddSplitArtifact",
+            r#"{"digest": DIGEST, "size": 1, "program": DIGEST, "attachments": DIGEST}"#,
+            Role::Submitter,
+        ),
         ("Outages", "null", Role::Viewer),
         ("RecordSignOuts", "{}", Role::Operator),
         ("IsSignedOut", "[\"ann\", 7]", Role::Operator),

@@ -14,7 +14,7 @@ use perennial_types::deployment::{DeploymentPlan, DeploymentStatus};
 use perennial_types::layout::OlderPlan;
 use perennial_types::{
     ArtifactDigest, ClusterId, JobId, JobManagerId, LeaderEpoch, Parallelism, ReplicationSlot, RequestId,
-    TaskManagerId, sql_catalog,
+    SplitArtifact, TaskManagerId, sql_catalog,
 };
 use serde::{Deserialize, Serialize};
 
@@ -238,6 +238,11 @@ requests! {
         Lagging(Option<ClusterId>, Vec<JobManagerId>) { name: "Lagging", role: Operator, responder: AnyMember, response: () }
         /// How many bytes of an artifact the leader has sent to other members, while it copies the artifact to a majority.
         ReplicatedBytes(ArtifactDigest) { name: "ReplicatedBytes", role: Submitter, responder: Leader, response: u64 }
+        /// Records an artifact as its parts, or else returns a part that has to be uploaded first. After a refusal, the client uploads the
+        /// artifact whole.
+        AddSplitArtifact(SplitArtifact) {
+            name: "AddSplitArtifact", role: Submitter, responder: Leader, response: Option<ArtifactDigest>
+        }
         /// The record of outages, as the asked member has applied it.
         Outages { name: "Outages", role: Viewer, responder: AnyMember, response: query::Outages }
         /// Records sessions of the web UI as ended.

@@ -415,11 +415,17 @@ fn start_executor() -> impl Strategy<Value = StartExecutor> {
     let texts = || btree_map(any::<String>(), any::<String>(), FEW);
     let plan = (option::of(any::<String>()), vec(any::<String>(), FEW), texts())
         .prop_map(|(job, args, config)| PlanRequest { job, args, config });
-    (any::<[u8; 32]>(), any::<u64>(), any::<String>(), plan, any::<u64>(), texts()).prop_map(
-        |(artifact, artifact_size, artifact_name, request, structural_hash, config)| StartExecutor {
+    let part = || {
+        any::<([u8; 32], u64)>()
+            .prop_map(|(digest, size)| super::Program { artifact: ArtifactDigest::from_bytes(digest), size })
+    };
+    let parts = (part(), part()).prop_map(|(program, attachments)| super::ArtifactParts { program, attachments });
+    (any::<[u8; 32]>(), any::<u64>(), any::<String>(), option::of(parts), plan, any::<u64>(), texts()).prop_map(
+        |(artifact, artifact_size, artifact_name, parts, request, structural_hash, config)| StartExecutor {
             artifact: ArtifactDigest::from_bytes(artifact),
             artifact_size,
             artifact_name,
+            parts,
             request,
             structural_hash,
             config,

@@ -9,9 +9,9 @@ use perennial_types::config::secret::shown_text;
 use perennial_types::{CheckpointId, JobManagerId, LeaderEpoch, MaxParallelism, SlotIndex, TaskManagerId};
 
 use super::{
-    Action, Command, CommandAnswer, CommandDone, CommandError, ExecutionReport, ExecutorAddress, ExecutorReport,
-    FromTaskManager, Hardware, Leadership, LogLevel, Registration, StartExecutor, TaskDeployment, TaskProgress,
-    ToTaskManager, VertexShape,
+    Action, ArtifactParts, Command, CommandAnswer, CommandDone, CommandError, ExecutionReport, ExecutorAddress,
+    ExecutorReport, FromTaskManager, Hardware, Leadership, LogLevel, Registration, StartExecutor, TaskDeployment,
+    TaskProgress, ToTaskManager, VertexShape,
 };
 use crate::wire::{WireError, execution_state, id, pb};
 
@@ -427,6 +427,10 @@ impl From<StartExecutor> for pb::StartExecutor {
             artifact: raw(start.artifact.as_bytes()),
             artifact_size: start.artifact_size,
             artifact_name: start.artifact_name,
+            parts: start.parts.map(|parts| pb::ArtifactParts {
+                program: Some(parts.program.into()),
+                attachments: Some(parts.attachments.into()),
+            }),
             request: Some(start.request.into()),
             structural_hash: start.structural_hash,
             config: start.config.into_iter().collect(),
@@ -442,9 +446,21 @@ impl TryFrom<pb::StartExecutor> for StartExecutor {
             artifact: id(&start.artifact, "start_executor.artifact")?,
             artifact_size: start.artifact_size,
             artifact_name: start.artifact_name,
+            parts: start.parts.map(TryInto::try_into).transpose()?,
             request: required(start.request, "start_executor.request")?.into(),
             structural_hash: start.structural_hash,
             config: start.config.into_iter().collect(),
+        })
+    }
+}
+
+impl TryFrom<pb::ArtifactParts> for ArtifactParts {
+    type Error = WireError;
+
+    fn try_from(parts: pb::ArtifactParts) -> Result<Self, WireError> {
+        Ok(Self {
+            program: required(parts.program, "start_executor.parts.program")?.try_into()?,
+            attachments: required(parts.attachments, "start_executor.parts.attachments")?.try_into()?,
         })
     }
 }

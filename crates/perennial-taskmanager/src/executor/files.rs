@@ -36,6 +36,9 @@ pub(crate) struct Record {
     pub(crate) socket: PathBuf,
     /// What it runs.
     pub(crate) artifact: ArtifactDigest,
+    /// Its file in the cache, if that artifact is split.
+    #[serde(default)]
+    pub(crate) program: Option<ArtifactDigest>,
     /// Hash of the JobGraph it was told to expect.
     pub(crate) structural_hash: u64,
     /// The cluster it works for.
@@ -199,6 +202,7 @@ mod tests {
             start_ticks: 8,
             socket: files.socket(),
             artifact: ArtifactDigest::from_bytes([2; 32]),
+            program: Some(ArtifactDigest::from_bytes([4; 32])),
             structural_hash: u64::MAX,
             cluster: Some(ClusterId::from_bytes([3; 16])),
             cancellation_timeout: Some(Duration::from_millis(1500)),
@@ -208,8 +212,9 @@ mod tests {
         let written = fs::read_to_string(files.dir.join("executor.json")).unwrap();
         let mut older: serde_json::Value = serde_json::from_str(&written).unwrap();
         older.as_object_mut().unwrap().remove("cancellation_timeout");
+        older.as_object_mut().unwrap().remove("program");
         fs::write(files.dir.join("executor.json"), older.to_string()).unwrap();
-        assert_eq!(files.read_record().unwrap(), Record { cancellation_timeout: None, ..record });
+        assert_eq!(files.read_record().unwrap(), Record { cancellation_timeout: None, program: None, ..record });
         fs::write(files.dir.join("executor.json"), b"{\"job\":").unwrap();
         assert!(files.read_record().is_err());
     }

@@ -118,7 +118,7 @@ impl Owner {
             };
         };
         if let Stage::Stopping { next, .. } = &mut executor.stage {
-            next.get_or_insert_with(|| (start, Vec::new())).1.push(reply);
+            next.get_or_insert_with(|| (Box::new(start), Vec::new())).1.push(reply);
             return None;
         }
         if executor.identity != identity {

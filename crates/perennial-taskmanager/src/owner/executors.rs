@@ -56,7 +56,7 @@ pub(super) enum Stage {
         /// Who wants to know when it has.
         waiting: Vec<ReplyTo>,
         /// What to start then, and who wants to know.
-        next: Option<(StartExecutor, Vec<ReplyTo>)>,
+        next: Option<(Box<StartExecutor>, Vec<ReplyTo>)>,
     },
 }
 
@@ -339,7 +339,7 @@ impl Owner {
                     self.answer(reply, Ok(CommandDone::Done));
                 }
                 if let Some((start, waiting)) = next {
-                    self.start_next(job, start, waiting);
+                    self.start_next(job, *start, waiting);
                 }
             }
             Stage::Adopting | Stage::Ready => {}

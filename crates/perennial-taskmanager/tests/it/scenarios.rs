@@ -76,6 +76,7 @@ fn start(digest: ArtifactDigest, bytes: &[u8]) -> Action {
         artifact: digest,
         artifact_size: bytes.len() as u64,
         artifact_name: "job".to_owned(),
+        parts: None,
         request: PlanRequest::default(),
         structural_hash: 5,
         config: std::collections::BTreeMap::new(),

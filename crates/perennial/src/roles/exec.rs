@@ -5,12 +5,12 @@ use std::path::Path;
 use perennial_rpc::executor::ExecutorSpec;
 use perennial_types::config::options::PIPELINE_SQL_QUERY_TIME;
 
-use super::{RoleError, lay_files, log, read_json};
+use super::{RoleError, extract_files, log, read_json};
 use crate::JobRegistry;
 
 /// Rebuilds the job and serves its TaskManager until it is told to stop.
 pub(super) fn exec(registry: &JobRegistry, spec: &Path) -> Result<(), RoleError> {
-    let files = lay_files(spec)?;
+    let files = extract_files(spec)?;
     let spec: ExecutorSpec = read_json(spec, "a valid startup file for the job's process")?;
     log::to_output(&spec.config);
     // The job has read the clock when it was planned, and every executor needs that time.

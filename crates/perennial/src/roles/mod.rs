@@ -14,14 +14,12 @@ mod log;
 mod plan;
 
 use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::fs;
 
 use perennial_types::config::options;
-use perennial_types::{PlanRequest, attached_files};
+use perennial_types::{PlanRequest, attached_files_directory, extract_attached_files};
 
 use crate::{JobError, JobRegistry};
 
@@ -170,23 +168,15 @@ fn local_request(arguments: &[OsString]) -> Result<PlanRequest, RoleError> {
     Ok(request)
 }
 
-/// Lays the files that came with the job beside the one that says what to do, for nobody else to read. Whoever started this process
-/// removes them with it.
-fn lay_files(told: &Path) -> Result<PathBuf, RoleError> {
-    let directory = told.with_file_name("files");
-    let lay = || -> io::Result<()> {
-        // By this name it is found after the artifact's cache has let go of it, too.
-        let mut artifact = File::open("/proc/self/exe")?;
-        for file in attached_files(&mut artifact)? {
-            fs::create_dir_all(&directory)?;
-            artifact.seek(SeekFrom::Start(file.at))?;
-            let mut laid = File::options().write(true).create_new(true).mode(0o600).open(directory.join(file.name))?;
-            io::copy(&mut (&artifact).take(file.bytes), &mut laid)?;
-        }
-        Ok(())
-    };
-    lay().map_err(|source| RoleError::File { path: directory.clone(), done: "written", source })?;
-    Ok(directory)
+/// Extracts the files that are appended to this program, and returns the directory of the job's files. If the cluster stores them apart from
+/// the program, the TaskManager has filled that directory. The process that started this one removes it.
+fn extract_files(request: &Path) -> Result<PathBuf, RoleError> {
+    let directory = attached_files_directory(request);
+    // This name stays valid after the TaskManager's cache has evicted the artifact.
+    match extract_attached_files(Path::new("/proc/self/exe"), &directory) {
+        Ok(()) => Ok(directory),
+        Err(source) => Err(RoleError::File { path: directory, done: "written", source }),
+    }
 }
 
 /// Reads a JSON document.

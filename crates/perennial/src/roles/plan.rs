@@ -4,12 +4,12 @@ use std::path::Path;
 
 use perennial_types::PlanRequest;
 
-use super::{RoleError, lay_files, read_json};
+use super::{RoleError, extract_files, read_json};
 use crate::JobRegistry;
 
 /// Runs the builder and writes the JobGraph. No source is opened.
 pub(super) fn plan(registry: &JobRegistry, request: &Path, output: &Path) -> Result<(), RoleError> {
-    let files = lay_files(request)?;
+    let files = extract_files(request)?;
     let request: PlanRequest = read_json(request, "a valid request to build the job graph")?;
     let env = registry.build(&request, Some(files))?;
     let graph = env.job_graph().map_err(RoleError::Job)?;

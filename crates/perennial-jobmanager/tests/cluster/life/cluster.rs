@@ -20,6 +20,7 @@ use tokio::time::sleep;
 use super::output::{Output, TasksOn};
 use super::{Checked, LIMIT};
 use crate::fake_taskmanager::{Attached, FakeTaskManager};
+use crate::split_artifacts::Sample;
 use crate::support::{artifact_bytes, config, digest_of, try_upload};
 
 pub(super) const POLL: Duration = Duration::from_millis(50);
@@ -240,6 +241,19 @@ impl Cluster {
             }
         }
         Ok(digest)
+    }
+
+    /// Uploads that artifact with an attached file, as two parts.
+    pub(super) async fn split_artifact(&self, rules: &str) -> Checked<ArtifactDigest> {
+        let sample = Sample::new(Bytes::from(artifact_bytes()).slice(..ARTIFACT_BYTES), rules);
+        let deadline = Instant::now() + LIMIT;
+        while let Err(error) = sample.upload(self.jobmanager()).await.map_err(|error| error.to_string()) {
+            if Instant::now() > deadline {
+                return Err(format!("no upload: {error}"));
+            }
+            sleep(POLL).await;
+        }
+        Ok(sample.split.digest)
     }
 
     /// Returns the location of the backup.

@@ -290,7 +290,11 @@ impl Operator {
             from_savepoint = Some(location);
         }
         self.version.apply(change);
-        let artifact = self.cluster.artifact().await.map_err(|error| self.note(error)).ok()?;
+        let artifact = match self.version.program.attached_file() {
+            Some(rules) => self.cluster.split_artifact(&rules).await,
+            None => self.cluster.artifact().await,
+        };
+        let artifact = artifact.map_err(|error| self.note(error)).ok()?;
         let mut apply = ApplyDeployment::new(NAME, self.version.spec(artifact, timeout));
         apply.from_savepoint = from_savepoint;
         let limit = self.version.has_autoscaler.then_some(AUTOSCALER_LIMIT.max(self.version.parallelism));

@@ -28,6 +28,11 @@ pub(super) struct Program {
 }
 
 impl Program {
+    /// Every other program has an attached file of its own.
+    pub(super) fn attached_file(&self) -> Option<String> {
+        (self.number % 2 == 1).then(|| self.number.to_string())
+    }
+
     pub(super) fn of(plan: &PlanRequest) -> Self {
         serde_json::from_str(plan.args.first().unwrap()).unwrap()
     }

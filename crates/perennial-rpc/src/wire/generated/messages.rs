@@ -720,6 +720,15 @@ pub struct StartExecutor {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    #[prost(message, optional, tag = "7")]
+    pub parts: ::core::option::Option<ArtifactParts>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ArtifactParts {
+    #[prost(message, optional, tag = "1")]
+    pub program: ::core::option::Option<Program>,
+    #[prost(message, optional, tag = "2")]
+    pub attachments: ::core::option::Option<Program>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Deploy {
