@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Result;
 use perennial::testing::wire;
 use perennial_cluster::Parts;
-use perennial_state::{Places, read_metadata};
+use perennial_storage::{StorageResolver, read_metadata};
 use perennial_types::{OperatorId, Record};
 
 use crate::evidence::Part;
@@ -29,7 +29,7 @@ type StoredSplit = ((u32, u32), (u64, u64, u64));
 
 /// How many records the source had emitted at a savepoint. It started with `u64::MAX` remaining ones.
 pub(crate) fn records_at(savepoint: &str) -> Result<u64> {
-    let metadata = read_metadata(&Places::default(), savepoint)?.metadata;
+    let metadata = read_metadata(&StorageResolver::default(), &savepoint.into())?.metadata;
     let operators = metadata.vertices.iter().flat_map(|vertex| &vertex.subtasks).flat_map(|subtask| &subtask.operators);
     let mut splits = operators.filter(|it| it.operator == OperatorId::of_uid("numbers")).flat_map(|it| &it.union_list);
     splits.try_fold(u64::MAX, |records, split| {

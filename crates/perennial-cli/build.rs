@@ -17,7 +17,7 @@ use flate2::write::GzEncoder;
 const COMMIT_DIGITS: usize = 12;
 
 /// The crates that a job is compiled from. `perennial new` writes them into the directory `perennial` of the job.
-const OF_JOBS: [&str; 17] = [
+const OF_JOBS: [&str; 18] = [
     "perennial",
     "perennial-base",
     "perennial-config",
@@ -34,6 +34,7 @@ const OF_JOBS: [&str; 17] = [
     "perennial-sql-expr",
     "perennial-sql-planner",
     "perennial-state",
+    "perennial-storage",
     "perennial-types",
 ];
 

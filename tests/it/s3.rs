@@ -268,8 +268,8 @@ fn a_directory_in_a_bucket_is_one() -> Result<()> {
     for (key, value) in server.options() {
         config.set(key, &value, Origin::Flag(key.to_owned()))?;
     }
-    let places = perennial_state::Places::new(&config);
-    let storage = places.open("s3://bucket/some/where")?;
+    let resolver = perennial_storage::StorageResolver::new(&config);
+    let storage = resolver.open(&"s3://bucket/some/where".into())?;
     ensure!(storage.list("")?.is_empty());
     storage.delete_all("")?;
 
@@ -329,7 +329,7 @@ fn a_directory_in_a_bucket_is_one() -> Result<()> {
     ensure!(listed("")? == ["mark"]);
     storage.delete_all("mark")?;
     ensure!(server.keys("")?.is_empty());
-    let elsewhere = places.open("s3://nowhere/x")?.list("").err().context("there is no such bucket")?;
+    let elsewhere = resolver.open(&"s3://nowhere/x".into())?.list("").err().context("there is no such bucket")?;
     ensure!(elsewhere.to_string().contains("NoSuchBucket"), "{elsewhere}");
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use perennial_types::{Home, JobId};
+use perennial_types::{JobId, Location};
 use serde_json::Value;
 
 use super::Play;
@@ -206,7 +206,7 @@ impl Play<'_> {
         let mut savepoint = self.stop_with_savepoint(job)?;
         if !matches!(self.backend, Backend::Processes(_)) {
             // The savepoint directory of a user's compose file is inside its containers.
-            if Home::of(&savepoint) != Home::Cluster {
+            if !Location::new(&savepoint).is_cluster() {
                 return Ok(());
             }
             let copy = self.scratch.join("files-savepoint").display().to_string();

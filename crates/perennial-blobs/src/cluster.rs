@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use perennial_rpc::blob::{BlobGateway, BlobPeers};
 use perennial_rpc::dispatcher::Unavailable;
-use perennial_types::{CheckpointId, JobId, JobManagerId, JobStatus, SnapshotKind};
+use perennial_types::{CheckpointId, JobId, JobManagerId, JobStatus, Location, SnapshotKind};
 use tokio::sync::watch;
 
 /// The log, as far as this member has applied it. Entries may be applied between any two calls.
@@ -44,7 +44,7 @@ pub struct CompletedCheckpoint {
     /// Whether it is a checkpoint or a savepoint.
     pub kind: SnapshotKind,
     /// Begins with `cluster:` if its files are in this store.
-    pub location: String,
+    pub location: Location,
     /// CRC-32 of its metadata: the JSON of a `CheckpointMetadata`.
     pub metadata_crc: u32,
     /// That JSON; `None` when it is too large for the log and only in its file.

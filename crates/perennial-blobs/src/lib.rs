@@ -50,7 +50,7 @@ use cluster::Peers;
 pub use cluster::{CheckpointHead, CompletedCheckpoint, Log, Member, ReadError};
 pub use files::{Draft, Files, UNFINISHED};
 pub use lagging::Lagging;
-pub use metadata::{hide_packs, state_files, stored_files};
+pub use metadata::{hide_packs, stored_files};
 use packed::PackIndex;
 pub use repair::{Count, Repair};
 pub use scrub::spawn_scrub;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use perennial_base::spawn_blocking;
 use perennial_rpc::blob::{BlobContent, GetBlobError};
-use perennial_types::{CheckpointMetadata, FileDigest, Home, JobId, lock};
+use perennial_types::{CheckpointMetadata, FileDigest, JobId, lock};
 use tokio_util::sync::CancellationToken;
 
-use super::{BlobHandle, CompletedCheckpoint, Log, state_files};
+use super::{BlobHandle, CompletedCheckpoint, Log};
 
 /// How long members may take to say that they lack a file, before the log is searched too. One of them may never answer.
 const SEARCH_DELAY: Duration = Duration::from_millis(250);
@@ -111,7 +111,7 @@ impl Position {
 async fn positions_with(digest: FileDigest, completed: CompletedCheckpoint, store: &BlobHandle) -> Option<Positions> {
     let encoded = match completed.inline {
         Some(inline) => inline,
-        None => store.read_whole(Home::metadata_at(&completed.location)?).await.ok()?,
+        None => store.read_whole(completed.location.metadata_blob()?).await.ok()?,
     };
     let parse = move || {
         // Searching is much cheaper than parsing.
@@ -119,7 +119,7 @@ async fn positions_with(digest: FileDigest, completed: CompletedCheckpoint, stor
         serde_json::from_slice::<CheckpointMetadata>(text.as_bytes()).ok()
     };
     let metadata = spawn_blocking(parse).await.ok()??;
-    let positions = state_files(&metadata).filter_map(|file| {
+    let positions = metadata.files().filter_map(|file| {
         let packed = file.packed?;
         Some((packed.digest, Position { pack: file.digest?, offset: packed.offset, bytes: file.bytes }))
     });
@@ -185,7 +185,7 @@ mod tests {
             Ok(vec![CompletedCheckpoint {
                 id: CheckpointId(1),
                 kind: SnapshotKind::Checkpoint,
-                location: format!("cluster:/{job}/chk-1"),
+                location: format!("cluster:/{job}/chk-1").into(),
                 metadata_crc: 0,
                 inline: serde_json::to_vec(&self.0).ok(),
             }])

@@ -3,12 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use perennial_types::{CheckpointId, CheckpointMetadata, FileDigest, Home, JobId, JobStatus};
+use perennial_types::{CheckpointId, CheckpointMetadata, FileDigest, JobId, JobStatus, Location};
 
 use super::{BlobHandle, CompletedCheckpoint, Log, ReadError, stored_files};
-
-/// What locations of checkpoints begin with that the cluster keeps.
-const CLUSTER: &str = "cluster:";
 
 /// Files by digest, with their length where that is known.
 pub(super) type Named = BTreeMap<FileDigest, Option<u64>>;
@@ -132,22 +129,20 @@ pub fn drop_outgrown(
         return;
     }
     // A location with a digest can be restored without the entry of another job, as that of an imported savepoint is.
-    let is_of_another_job = |location: &str| {
-        Home::job_at(location).is_some_and(|owner| owner != job) && Home::metadata_at(location).is_none()
+    let is_of_another_job = |location: &Location| {
+        location.cluster_job().is_some_and(|owner| owner != job) && location.metadata_blob().is_none()
     };
     checkpoints.retain(|it| !(it.id == restored && it.kind.is_savepoint() && is_of_another_job(&it.location)));
 }
 
 /// The files of the store that a checkpoint names, its metadata included if that is one.
 async fn files(job: JobId, completed: CompletedCheckpoint, store: &BlobHandle) -> Result<Named, Unreadable> {
-    // Metadata that is too large for the log is a file: `cluster:/{job}/chk-42@{digest}`.
-    let in_cluster = completed.location.strip_prefix(CLUSTER);
-    let file = in_cluster.and_then(|place| place.rsplit_once('@')?.1.parse::<FileDigest>().ok());
+    let file = completed.location.metadata_blob();
     let unreadable = |reason: String| Unreadable { job, checkpoint: completed.id, file, reason };
     let encoded = match (completed.inline, file) {
         (Some(inline), _) => inline,
         (None, Some(file)) => store.read_whole(file).await.map_err(unreadable)?,
-        (None, None) if in_cluster.is_some() => {
+        (None, None) if completed.location.is_cluster() => {
             return Err(unreadable("the checkpoint's location is not recorded".to_owned()));
         }
         // Nothing in a directory names files of the store.
@@ -174,7 +169,7 @@ mod tests {
 
     fn completed(location: String, inline: Option<Vec<u8>>) -> CompletedCheckpoint {
         let (id, kind) = (CheckpointId(42), SnapshotKind::Checkpoint);
-        CompletedCheckpoint { id, kind, location, metadata_crc: 0, inline }
+        CompletedCheckpoint { id, kind, location: location.into(), metadata_crc: 0, inline }
     }
 
     /// The metadata of a checkpoint with one file, which has this digest.

@@ -11,7 +11,7 @@ use perennial_client::Client;
 use perennial_config::Loader;
 use perennial_rpc::transport::{self, Bearer, Identity};
 use perennial_security::{Members, RestTrust, ShownCertificates, Usage};
-use perennial_state::Places;
+use perennial_storage::StorageResolver;
 use perennial_types::config::{ConfigOption, PortRanges, options};
 use perennial_types::{Configuration, WarningKind, with_port};
 use tracing::info;
@@ -164,7 +164,7 @@ fn log_dirs(config: &Configuration) -> impl Iterator<Item = PathBuf> {
 pub fn unserved_places(config: &Configuration) -> Vec<String> {
     let places = [options::CHECKPOINTING_DIR, options::SAVEPOINT_DIR, options::JOBMANAGER_ARCHIVE_DIR];
     let problem = |option: ConfigOption<Option<String>>| {
-        let error = Places::new(config).open(&config.get(&option)?).err()?;
+        let error = StorageResolver::new(config).open(&config.get(&option)?.into()).err()?;
         Some(format!("{}: {error}", option.key))
     };
     places.into_iter().filter_map(problem).collect()

@@ -97,7 +97,7 @@ pub use lines::{LINE_BYTES_MAX, LineTooLong};
 pub use perennial_derive::CsvRow;
 pub use perennial_formats::{CsvReader, CsvRow, CsvRowError as CsvError, CsvWriter, TextRecord};
 #[cfg(feature = "s3")]
-pub use perennial_state::s3::S3Settings;
+pub use perennial_storage::s3::S3Settings;
 pub use perennial_types::CsvField;
 #[cfg(feature = "postgres-cdc")]
 pub use postgres::cdc::{PostgresCdcSource, PostgresCdcSources};

@@ -27,12 +27,13 @@ use perennial_coordination::checkpoint::{
     CannotRestore, CheckpointRecord, OperatorFit, StoredCheckpoint, Taken, adapt, check_output, compare, differences,
 };
 use perennial_meta::{CompletedCheckpoint, ReadError, RequestedSnapshot, StateReader};
-use perennial_state::{
-    EncodedMetadata, METADATA_FILE, MetadataError, Places, StateHeader, as_savepoint, check_files, copy_as_savepoint,
+use perennial_state::{StateHeader, check_files};
+use perennial_storage::{
+    EncodedMetadata, MetadataError, StorageResolver, as_savepoint, checkpoint_directory, copy_as_savepoint,
     encode_metadata, read_metadata, write_metadata,
 };
 use perennial_types::{
-    CheckpointId, CheckpointMetadata, ClaimMode, Home, JobGraph, JobId, JobOrigin, RestoreSettings, SnapshotKind,
+    CheckpointId, CheckpointMetadata, ClaimMode, JobGraph, JobId, JobOrigin, Location, RestoreSettings, SnapshotKind,
     SnapshotRequest,
 };
 
@@ -51,16 +52,6 @@ pub(crate) const STORAGE_DEADLINE: Duration = Duration::from_secs(5);
 /// metadata is read from its file by the next leader.
 const INLINE_BYTES_MAX: usize = 4 << 20;
 
-/// Directory of the checkpoints of one job, below that of all.
-pub(crate) fn directory(all: &str, job: JobId) -> String {
-    format!("{}/{job}", all.trim_end_matches('/'))
-}
-
-/// Directory of one checkpoint.
-pub(crate) fn location(all: &str, job: JobId, checkpoint: CheckpointId) -> String {
-    format!("{}/chk-{checkpoint}", directory(all, job))
-}
-
 /// A checkpoint as the log keeps it.
 pub(crate) fn completed(stored: &StoredCheckpoint) -> CompletedCheckpoint {
     CompletedCheckpoint {
@@ -77,10 +68,10 @@ pub(crate) fn completed(stored: &StoredCheckpoint) -> CompletedCheckpoint {
 
 /// What a new leader finds of a job's checkpoints, and the directory of all jobs that they are in.
 pub(crate) fn recovered(
-    places: &Places,
+    resolver: &StorageResolver,
     state: &StateReader,
     job: JobId,
-) -> Result<(CheckpointRecord, Option<String>), CannotRecover> {
+) -> Result<(CheckpointRecord, Option<Location>), CannotRecover> {
     let Some(head) = state.checkpoint_head(job)? else {
         let requests = open_requests(state, job)?;
         return Ok((CheckpointRecord { requests, ..CheckpointRecord::default() }, None));
@@ -91,9 +82,9 @@ pub(crate) fn recovered(
     let newest = state.checkpoints(job)?.into_iter().filter(counts).max_by_key(|checkpoint| checkpoint.id);
     // Where the newest one lies: they may have moved since the first. What the job was started from lies anywhere.
     let own = newest.as_ref().filter(|newest| Some(newest.id) != restored && !newest.kind.is_savepoint());
-    let of_job = own.and_then(|newest| newest.location.rsplit_once('/')).map_or(&*head.directory, |(of_job, _)| of_job);
-    let all = of_job.strip_suffix(&format!("/{job}")).map(str::to_owned);
-    let mut completed = newest.map(|newest| stored(places, newest)).transpose()?;
+    let of_job = own.map_or(head.directory, |newest| newest.location.parent());
+    let all = (of_job.name() == job.to_string()).then(|| of_job.parent());
+    let mut completed = newest.map(|newest| stored(resolver, newest)).transpose()?;
     let final_id = final_checkpoint::completed(state, job)?;
     if let Some(newest) = completed.as_mut().filter(|newest| Some(newest.id) == final_id) {
         newest.kind = final_checkpoint::STOP;
@@ -127,21 +118,16 @@ pub(crate) fn origin(
         return Ok(None);
     }
     let (of, output) = (newest.metadata.job, newest.metadata.prepared_output());
-    let newer = latest_after(state, job, newest, &newest.location)?;
+    let newer = latest_after(state, job, newest)?;
     Ok(Some((newest.id, JobOrigin { job: Some(of), output, newer })))
 }
 
 /// Where the newest checkpoint or savepoint is that was taken after this one: of the same job, or of one that has started from any of these. Their
 /// numbers do not tell which is newer, since jobs that start from the same savepoint count alike.
-fn latest_after(
-    state: &StateReader,
-    asks: JobId,
-    from: &StoredCheckpoint,
-    location: &str,
-) -> Result<Option<String>, ReadError> {
+fn latest_after(state: &StateReader, asks: JobId, from: &StoredCheckpoint) -> Result<Option<String>, ReadError> {
     let mut others = state.job_heads()?;
     others.retain(|other| other.job != asks);
-    let (mut known, mut newest) = (BTreeSet::from([location.to_owned()]), None::<CompletedCheckpoint>);
+    let (mut known, mut newest) = (BTreeSet::from([from.location.clone()]), None::<CompletedCheckpoint>);
     loop {
         let mut found = None;
         for (at, other) in others.iter().enumerate() {
@@ -159,15 +145,18 @@ fn latest_after(
             }
         }
     }
-    Ok(newest.map(|newest| newest.location))
+    Ok(newest.map(|newest| newest.location.into()))
 }
 
-pub(crate) fn stored(places: &Places, completed: CompletedCheckpoint) -> Result<StoredCheckpoint, CannotRecover> {
+pub(crate) fn stored(
+    resolver: &StorageResolver,
+    completed: CompletedCheckpoint,
+) -> Result<StoredCheckpoint, CannotRecover> {
     let CompletedCheckpoint { id, kind, started_ms, location, metadata_crc: crc, inline, .. } = completed;
     let damaged = |what: String| CannotRecover::Damaged { checkpoint: id, what };
     let encoded: Arc<[u8]> = match inline {
         Some(inline) => inline.into(),
-        None => match read_metadata(places, &location).map_err(|error| damaged(error.to_string()))? {
+        None => match read_metadata(resolver, &location).map_err(|error| damaged(error.to_string()))? {
             // Noted since, at the end of a job that was stopped.
             EncodedMetadata { metadata, crc: noted, .. } if noted != crc && metadata.output.is_some() => {
                 let recorded = serde_json::to_vec(&CheckpointMetadata { output: None, ..metadata });
@@ -204,61 +193,61 @@ struct NotShared {
 /// Writes the metadata of a checkpoint that was begun at `started_ms`. When it returns without error it is durable. Writing
 /// it again does no harm. Blocks.
 pub(crate) fn store(
-    places: &Places,
-    location: String,
+    resolver: &StorageResolver,
+    location: Location,
     metadata: CheckpointMetadata,
     kind: SnapshotKind,
     started_ms: u64,
 ) -> std::io::Result<Arc<StoredCheckpoint>> {
-    if kind.is_savepoint() && Home::of(&location) == Home::Storage {
+    if kind.is_savepoint() && !location.is_cluster() {
         // Its files are for somebody who comes later, from anywhere: what this machine cannot read is lost with another.
-        check_files(places, &location, &metadata).map_err(|source| std::io::Error::other(NotShared { source }))?;
+        check_files(resolver, &location, &metadata).map_err(|source| std::io::Error::other(NotShared { source }))?;
     }
     let id = metadata.checkpoint;
-    let (location, EncodedMetadata { metadata, encoded, crc }) = match Home::of(&location) {
-        Home::Cluster => keep_metadata(places, location, metadata)?,
-        Home::Storage => (location.clone(), write_metadata(places, &location, metadata)?),
+    let (location, EncodedMetadata { metadata, encoded, crc }) = match location.is_cluster() {
+        true => keep_metadata(resolver, location, metadata)?,
+        false => (location.clone(), write_metadata(resolver, &location, metadata)?),
     };
     Ok(Arc::new(StoredCheckpoint { id, metadata, kind, started_ms, encoded: encoded.into(), crc, location }))
 }
 
 /// The metadata of a checkpoint that the cluster keeps. The entry that completes the checkpoint has it, or names the file.
 fn keep_metadata(
-    places: &Places,
-    location: String,
+    resolver: &StorageResolver,
+    location: Location,
     metadata: CheckpointMetadata,
-) -> std::io::Result<(String, EncodedMetadata)> {
+) -> std::io::Result<(Location, EncodedMetadata)> {
     in_cluster::check_uploaded(&metadata)?;
     let metadata = encode_metadata(metadata)?;
     let location = match metadata.encoded.len() <= INLINE_BYTES_MAX {
         true => location,
-        false => format!("{location}@{}", places.cluster()?.put(metadata.encoded.clone())?),
+        false => location.with_metadata_blob(resolver.cluster()?.put(metadata.encoded.clone())?),
     };
     Ok((location, metadata))
 }
 
 /// Makes a savepoint of a checkpoint, under a number of its own, as long as the log has it in flight. Else nothing is left of it. Blocks.
 pub(crate) fn copy(
-    places: &Places,
+    resolver: &StorageResolver,
     state: &StateReader,
     of: &StoredCheckpoint,
     id: CheckpointId,
-    location: String,
+    location: Location,
 ) -> std::io::Result<Arc<StoredCheckpoint>> {
     let job = of.metadata.job;
     let is_wanted = || match state.checkpoint_head(job) {
         Ok(head) => head.is_some_and(|head| head.in_flight.iter().any(|reserved| reserved.id == id)),
         Err(_) => true,
     };
-    let is_in_cluster = Home::of(&location) == Home::Cluster && Home::of(&of.location) == Home::Cluster;
+    let is_in_cluster = location.is_cluster() && of.location.is_cluster();
     let (location, EncodedMetadata { metadata, encoded, crc }) = if is_in_cluster {
         // The store has the files already, and keeps them as long as the log names them.
-        keep_metadata(places, location, as_savepoint(of.metadata.clone()))?
+        keep_metadata(resolver, location, as_savepoint(of.metadata.clone()))?
     } else {
-        let copied = copy_as_savepoint(places, &of.location, &of.metadata, &location, &is_wanted);
-        if !is_wanted() {
+        let copied = copy_as_savepoint(resolver, &of.location, &of.metadata, &location, &is_wanted);
+        if !is_wanted() && !location.is_cluster() {
             // Whoever has given it up may have deleted it before the last file came.
-            places.open(&location)?.delete_all("")?;
+            resolver.open(&location)?.delete_all("")?;
         }
         (location, copied?)
     };
@@ -274,17 +263,17 @@ pub(crate) enum CannotStart {
     Metadata(#[from] MetadataError),
     /// The job does not fit it.
     #[error("the job cannot start from {location}: {source}")]
-    Fit { location: String, source: CannotRestore },
+    Fit { location: Location, source: CannotRestore },
 }
 
 /// Looks at what a job is to be started from, makes the job fit, and returns what the log says of it. Blocks.
 pub(crate) fn open_restored(
-    places: &Places,
+    resolver: &StorageResolver,
     settings: &RestoreSettings,
     graph: &mut JobGraph,
     check: Check,
 ) -> Result<CompletedCheckpoint, CannotStart> {
-    open_and_compare(places, settings, graph, check, check_files).map(|(restored, _)| restored)
+    open_and_compare(resolver, settings, graph, check, check_files).map(|(restored, _)| restored)
 }
 
 /// What a checkpoint is compared with a job for.
@@ -307,17 +296,15 @@ pub(crate) struct Fit {
 
 /// Like [`open_restored`], and also returns what happens to each operator's state. Blocks.
 pub(crate) fn open_and_compare(
-    places: &Places,
+    resolver: &StorageResolver,
     settings: &RestoreSettings,
     graph: &mut JobGraph,
     check: Check,
-    read_states: impl FnOnce(&Places, &str, &CheckpointMetadata) -> Result<Vec<StateHeader>, MetadataError>,
+    read_states: impl FnOnce(&StorageResolver, &Location, &CheckpointMetadata) -> Result<Vec<StateHeader>, MetadataError>,
 ) -> Result<(CompletedCheckpoint, Fit), CannotStart> {
-    // Whoever copies the path of the file means its directory.
-    let path = settings.path.trim_end_matches('/');
-    let location = path.strip_suffix(&format!("/{METADATA_FILE}")).unwrap_or(path).to_owned();
-    let EncodedMetadata { metadata, encoded, crc } = read_metadata(places, &location)?;
-    let states = read_states(places, &location, &metadata)?;
+    let location = checkpoint_directory(&Location::new(&settings.path).trimmed());
+    let EncodedMetadata { metadata, encoded, crc } = read_metadata(resolver, &location)?;
+    let states = read_states(resolver, &location, &metadata)?;
     let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();
     let taken = Taken { metadata: &metadata, keyed: &keyed };
     let adapted = adapt(&taken, graph, settings.allow_non_restored);
@@ -366,13 +353,14 @@ mod tests {
         let kind = SnapshotKind::Checkpoint;
         let metadata =
             CheckpointMetadata { job, checkpoint, kind, at_ms: 9, vertices, counts: Default::default(), output: None };
-        let location = location(directory.path().to_str().unwrap(), job, checkpoint);
-        let written = store(&Places::default(), location.clone(), metadata, SnapshotKind::Checkpoint, 5).unwrap();
+        let location = Location::new(directory.path().to_string_lossy()).join(job).checkpoint(checkpoint);
+        let written =
+            store(&StorageResolver::default(), location.clone(), metadata, SnapshotKind::Checkpoint, 5).unwrap();
         let entry = completed(&written);
         assert!(written.encoded.len() > 4 << 20 && entry.inline.is_none());
-        assert_eq!(stored(&Places::default(), entry.clone()).unwrap(), *written);
+        assert_eq!(stored(&StorageResolver::default(), entry.clone()).unwrap(), *written);
         std::fs::write(format!("{location}/_metadata"), "{}\n{}").unwrap();
-        assert!(matches!(stored(&Places::default(), entry), Err(CannotRecover::Damaged { .. })));
+        assert!(matches!(stored(&StorageResolver::default(), entry), Err(CannotRecover::Damaged { .. })));
     }
 
     #[test]
@@ -400,8 +388,8 @@ mod tests {
                 counts: Default::default(),
                 output: None,
             };
-            let location = format!("cluster:/{}/chk-3", metadata.job);
-            store(&Places::default(), location, metadata, SnapshotKind::Checkpoint, 5)
+            let location = Location::cluster().join(metadata.job).join("chk-3");
+            store(&StorageResolver::default(), location, metadata, SnapshotKind::Checkpoint, 5)
                 .map_err(|error| error.to_string())
         };
         keep(Some(FileDigest::from_bytes([1; 32])), None).unwrap();
@@ -421,13 +409,15 @@ mod tests {
             counts: Default::default(),
             output: None,
         };
-        assert!(store(&Places::default(), "/proc/nowhere".to_owned(), metadata, SnapshotKind::Checkpoint, 5).is_err());
+        assert!(
+            store(&StorageResolver::default(), "/proc/nowhere".into(), metadata, SnapshotKind::Checkpoint, 5).is_err()
+        );
     }
 
     #[test]
     fn a_restored_checkpoint_is_the_jobs_only_if_it_claims_it() {
         let directory = tempfile::tempdir().unwrap();
-        let location = directory.path().display().to_string();
+        let location = Location::new(directory.path().to_string_lossy());
         let (job, kind) = (JobId::from_bytes([7; 16]), SnapshotKind::Checkpoint);
         let metadata = CheckpointMetadata {
             job,
@@ -438,7 +428,7 @@ mod tests {
             counts: Default::default(),
             output: None,
         };
-        store(&Places::default(), location.clone(), metadata, SnapshotKind::Checkpoint, 5).unwrap();
+        store(&StorageResolver::default(), location.clone(), metadata, SnapshotKind::Checkpoint, 5).unwrap();
         let mut graph = JobGraph {
             name: "job".to_owned(),
             vertices: Vec::new(),
@@ -448,7 +438,7 @@ mod tests {
         };
         let mut open = |path: String, claim| {
             open_restored(
-                &Places::default(),
+                &StorageResolver::default(),
                 &RestoreSettings { path, allow_non_restored: false, claim },
                 &mut graph,
                 Check::Final,

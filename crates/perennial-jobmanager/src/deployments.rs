@@ -23,7 +23,8 @@ use perennial_meta::{Command, MetaStore, Outcome, ReadError};
 use perennial_rpc::dispatcher::{
     ApplyDeployment, DeploymentError, PlannedRestore, RequestSnapshotError, RollBackDeployment, SubmitJob, Unavailable,
 };
-use perennial_state::{StateHeader, check_files, read_metadata};
+use perennial_state::{StateHeader, check_files};
+use perennial_storage::read_metadata;
 use perennial_types::config::options;
 use perennial_types::deployment::record::{Deployment, Rollout, Version, highest};
 use perennial_types::deployment::{
@@ -502,11 +503,11 @@ impl Deployments {
             // Over a slow link, reading every file may take longer than a running job keeps a checkpoint. The submission checks all.
             let read_states = if attempt == 0 { check_files } else { checkpoints::sample_files };
             let Some(location) = latest()? else { return Ok(None) };
-            let places = self.settings.places.clone();
+            let resolver = self.settings.resolver.clone();
             let restore = restore_settings(version, location.clone());
             let mut graph = version.graph();
             let opened = spawn_blocking(move || {
-                checkpoints::open_and_compare(&places, &restore, &mut graph, check, read_states)
+                checkpoints::open_and_compare(&resolver, &restore, &mut graph, check, read_states)
             })
             .await;
             match opened.map_err(|panic| Unavailable::Store { reason: panic.to_string() })? {
@@ -535,10 +536,10 @@ impl Deployments {
                 _ => break,
             };
             let Some(location) = location.filter(|it| Some(it) != failed_location.as_ref()) else { break };
-            let (places, directory) = (self.settings.places.clone(), savepoint_at(&location));
+            let (resolver, directory) = (self.settings.resolver.clone(), savepoint_at(&location));
             let read = move || {
-                let metadata = read_metadata(&places, &directory)?.metadata;
-                checkpoints::sample_files(&places, &directory, &metadata).map(|states| (metadata, states))
+                let metadata = read_metadata(&resolver, &directory)?.metadata;
+                checkpoints::sample_files(&resolver, &directory, &metadata).map(|states| (metadata, states))
             };
             match spawn_blocking(read).await {
                 Ok(Ok((metadata, states))) => {

@@ -27,7 +27,7 @@ use perennial_coordination::conflicts::Program;
 use perennial_coordination::validate;
 use perennial_meta::{Command, CompletedCheckpoint, MetaStore, Outcome};
 use perennial_rpc::dispatcher::{SubmitJob, SubmitJobError};
-use perennial_state::Places;
+use perennial_storage::StorageResolver;
 use perennial_types::{ClaimMode, JobGraph, JobId, RestoreSettings, error_chain};
 use tokio::sync::{Mutex, Notify};
 use tracing::warn;
@@ -76,7 +76,7 @@ impl Dispatcher {
         takeover: &Takeover,
     ) -> Arc<Self> {
         let in_use = Arc::<InUse>::default();
-        let signs = checkpoints::leave_signs(settings.places.clone(), Arc::clone(&in_use), leadership.cluster);
+        let signs = checkpoints::leave_signs(settings.resolver.clone(), Arc::clone(&in_use), leadership.cluster);
         leadership.spawn("signs-of-life", signs);
         Arc::new(Self {
             leadership: Arc::clone(leadership),
@@ -153,7 +153,7 @@ impl Dispatcher {
                     return Err(SubmitJobError::CannotRestore { reason });
                 }
                 let check = self.settings.restore_check(&submit.plan, &submit.graph);
-                Some(open_restored(self.settings.places.clone(), restore, &mut submit.graph, check).await?)
+                Some(open_restored(self.settings.resolver.clone(), restore, &mut submit.graph, check).await?)
             }
             None => None,
         };
@@ -190,9 +190,9 @@ impl Dispatcher {
         if checkpointing.when.interval.is_none() {
             return Ok(());
         }
-        let (directory, cluster) = (checkpoints::directory(&checkpointing.directory, job), self.leadership.cluster);
-        let places = self.settings.places.clone();
-        let checking = perennial_base::spawn_blocking(move || checkpoints::check(&places, &directory, cluster));
+        let (directory, cluster) = (checkpointing.directory.join(job), self.leadership.cluster);
+        let resolver = self.settings.resolver.clone();
+        let checking = perennial_base::spawn_blocking(move || checkpoints::check(&resolver, &directory, cluster));
         match tokio::time::timeout(STORAGE_DEADLINE, checking).await {
             Ok(Ok(Err(error @ CannotClaim::Other { .. }))) => {
                 Err(SubmitJobError::CannotCheckpoint { reason: error.to_string() })
@@ -214,14 +214,14 @@ impl Dispatcher {
 
 /// Looks at what a job is to be started from, and makes the job fit.
 async fn open_restored(
-    places: Places,
+    resolver: StorageResolver,
     restore: RestoreSettings,
     graph: &mut JobGraph,
     check: Check,
 ) -> Result<CompletedCheckpoint, SubmitJobError> {
     let mut adapted = graph.clone();
     let opening = perennial_base::spawn_blocking(move || {
-        let restored = checkpoints::open_restored(&places, &restore, &mut adapted, check);
+        let restored = checkpoints::open_restored(&resolver, &restore, &mut adapted, check);
         restored.map(|restored| (restored, adapted))
     });
     let refused = |reason: String| SubmitJobError::CannotRestore { reason };

@@ -130,7 +130,7 @@ impl JobMaster {
             offers,
             offered,
             tasks: JoinSet::new(),
-            log: LogWriter::new(meta.clone(), about.job, about.places.clone()),
+            log: LogWriter::new(meta.clone(), about.job, about.resolver.clone()),
             places,
             heard: HashMap::new(),
             ended_ms: None,
@@ -350,7 +350,7 @@ impl JobMaster {
         if let Some(stored) = self.job.checkpoints().completed() {
             let duration_ms = stored.metadata.at_ms.saturating_sub(stored.started_ms);
             let (checkpoint, bytes) = (stored.checkpoint().0, stored.bytes());
-            info!(checkpoint, duration_ms, bytes, location = stored.location, "checkpoint completed");
+            info!(checkpoint, duration_ms, bytes, location = stored.location.as_str(), "checkpoint completed");
         }
     }
 
@@ -359,7 +359,7 @@ impl JobMaster {
         if let Some(stored) = self.job.checkpoints().savepoint() {
             let duration_ms = stored.metadata.at_ms.saturating_sub(stored.started_ms);
             let (savepoint, bytes) = (stored.checkpoint().0, stored.bytes());
-            info!(savepoint, duration_ms, bytes, location = stored.location, "savepoint completed");
+            info!(savepoint, duration_ms, bytes, location = stored.location.as_str(), "savepoint completed");
         }
     }
 
@@ -428,7 +428,7 @@ impl JobMaster {
             view.summary.waiting_for = too_old::advice(&self.meta.state(), self.about.job, &view.graph, checkpoint);
         }
         if self.job.checkpoints().are_taken() {
-            view.checkpoint_directory = self.job_directory().path;
+            view.checkpoint_directory = self.job_directory().path.into();
         }
         self.view.send_if_modified(|shown| {
             let changed = **shown != view;

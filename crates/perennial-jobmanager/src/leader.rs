@@ -65,7 +65,7 @@ impl Leader {
             }
         };
         let index = *applied.borrow();
-        let (recovered, ledger, lost) = recover::read(&settings.places, &meta)?;
+        let (recovered, ledger, lost) = recover::read(&settings.resolver, &meta)?;
         let jobs = recovered.len();
         let unverified = deployments::unverified_jobs(&meta.state())?;
         let awaited = recover::awaited(&recovered);

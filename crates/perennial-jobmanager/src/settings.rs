@@ -14,11 +14,11 @@ use perennial_diagnosis::AutoscalerSettings;
 use perennial_meta::StateReader;
 use perennial_rpc::taskmanager::PULSE_INTERVAL;
 use perennial_rpc::transport::peer_timeout;
-use perennial_state::Places;
+use perennial_storage::StorageResolver;
 use perennial_types::config::{
     AUTOSCALER_OPTIONS, CheckpointingMode, ConfigOption, ExternalizedCheckpointRetention, Origin, options,
 };
-use perennial_types::{Configuration, Home, JobGraph, PlanRequest};
+use perennial_types::{Configuration, JobGraph, Location, PlanRequest};
 use tracing::warn;
 
 use crate::checkpoints::{Check, InCluster};
@@ -75,7 +75,7 @@ pub(crate) struct Settings {
     /// Whether a deployment retains only the last checkpoint that no job has continued from.
     pub(crate) prunes_deployment_checkpoints: bool,
     /// Where checkpoints and savepoints may lie.
-    pub(crate) places: Places,
+    pub(crate) resolver: StorageResolver,
     /// The files of those that the cluster keeps.
     pub(crate) blobs: BlobHandle,
 }
@@ -114,7 +114,7 @@ impl Settings {
             checkpoint_dir: format!("file://{}", data_dir.join("checkpoints").display()),
             cluster_options: cluster_options(config),
             prunes_deployment_checkpoints: config.get(&options::DEPLOYMENTS_PRUNE_CHECKPOINTS),
-            places: Places::new(config).with_cluster(InCluster::new(state, blobs.clone())),
+            resolver: StorageResolver::new(config).with_cluster(InCluster::new(state, blobs.clone())),
             blobs,
         }
     }
@@ -144,9 +144,9 @@ impl Settings {
     }
 
     /// The external directory of all jobs' checkpoints that the options of a job name, if they name one.
-    pub(crate) fn external_directory(&self, plan: &PlanRequest, graph: &JobGraph) -> Option<String> {
+    pub(crate) fn external_directory(&self, plan: &PlanRequest, graph: &JobGraph) -> Option<Location> {
         let named = self.effective_config(plan, graph).remove(options::CHECKPOINTING_DIR.key)?;
-        (Home::of(&named) == Home::Storage).then(|| named.trim_end_matches('/').to_owned())
+        Some(Location::new(named).trimmed()).filter(|directory| !directory.is_cluster())
     }
 
     /// A client with the configuration of the cluster sends what that says. The directory is the cluster's then and not the job's, which
@@ -224,7 +224,7 @@ pub(crate) struct Checkpointing {
     /// Whether they stay when the job has ended.
     pub(crate) externalized: ExternalizedCheckpointRetention,
     /// Directory of all jobs' checkpoints.
-    pub(crate) directory: String,
+    pub(crate) directory: Location,
     /// Directory of savepoints that are asked for without one.
     pub(crate) savepoint_directory: Option<String>,
 }
@@ -237,7 +237,7 @@ pub(crate) fn checkpointing(job: &BTreeMap<String, String>, default: &str) -> Ch
         mode: config.get(&options::CHECKPOINTING_MODE),
         retained: config.get(&options::CHECKPOINTING_RETAINED).get(),
         externalized: config.get(&options::CHECKPOINTING_EXTERNALIZED),
-        directory: config.get(&options::CHECKPOINTING_DIR).unwrap_or_else(|| default.to_owned()),
+        directory: config.get(&options::CHECKPOINTING_DIR).unwrap_or_else(|| default.to_owned()).into(),
         savepoint_directory: config.get(&options::SAVEPOINT_DIR),
     }
 }
@@ -245,17 +245,17 @@ pub(crate) fn checkpointing(job: &BTreeMap<String, String>, default: &str) -> Ch
 /// Makes checkpoints in the cluster's store incremental, unless the option is set. The leader passes this default to the executors, so
 /// it also applies to jobs that were compiled against an older release.
 pub(crate) fn default_to_incremental(job: &mut BTreeMap<String, String>) {
-    if job.get(options::CHECKPOINTING_DIR.key).is_none_or(|directory| Home::of(directory) == Home::Cluster) {
+    if job.get(options::CHECKPOINTING_DIR.key).is_none_or(|directory| Location::new(directory).is_cluster()) {
         job.entry(options::CHECKPOINTING_INCREMENTAL.key.to_owned()).or_insert_with(|| true.to_string());
     }
 }
 
 /// Whether a restored job may run only if the backup has a checkpoint of it: its later checkpoints may be lost with the cluster, and
 /// it does not accept duplicates. `recorded` is its checkpoint directory in the log, if it had begun a checkpoint.
-pub(crate) fn needs_backed_up_checkpoint(job: &BTreeMap<String, String>, recorded: Option<&str>) -> bool {
+pub(crate) fn needs_backed_up_checkpoint(job: &BTreeMap<String, String>, recorded: Option<&Location>) -> bool {
     let config = options_of(job, "execution.");
     checkpoint::Settings::new(&config).interval.is_some()
-        && recorded.is_none_or(|directory| Home::of(directory) == Home::Cluster)
+        && recorded.is_none_or(Location::is_cluster)
         && !config.get(&options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT)
 }
 
@@ -386,7 +386,7 @@ mod tests {
     fn checkpoints_are_taken_when_an_interval_is_set_and_are_where_the_job_says() {
         let none = checkpointing(&BTreeMap::new(), "file:///data/checkpoints");
         assert_eq!((none.when.interval, none.retained), (None, 1));
-        assert_eq!(none.directory, "file:///data/checkpoints");
+        assert_eq!(none.directory.as_str(), "file:///data/checkpoints");
         let options = [
             ("execution.checkpointing.interval", "2 s"),
             ("execution.checkpointing.min-pause", "1 s"),

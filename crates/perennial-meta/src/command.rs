@@ -11,8 +11,8 @@ use perennial_types::deployment::record::Deployment;
 use perennial_types::sql_catalog::{Entry, Name};
 use perennial_types::{
     ArtifactDigest, CheckpointId, ClusterId, ExecutionAttemptId, JobExceptions, JobGraph, JobId, JobManagerId,
-    JobStatus, LeaderEpoch, PlanRequest, RequestId, RescaleMove, SnapshotKind, SnapshotRequest, SplitArtifact,
-    TakeOver, Upload, VertexParallelism,
+    JobStatus, LeaderEpoch, Location, PlanRequest, RequestId, RescaleMove, SnapshotKind, SnapshotRequest,
+    SplitArtifact, TakeOver, Upload, VertexParallelism,
 };
 use serde::{Deserialize, Serialize};
 
@@ -147,7 +147,7 @@ pub enum Command {
         /// What for.
         kind: SnapshotKind,
         /// Of a checkpoint: the directory of all of the job's checkpoints. Of a savepoint: its own. Absolute.
-        directory: String,
+        directory: Location,
         /// The client's name for the request, of a savepoint.
         request: Option<RequestId>,
         /// Discarded checkpoints whose files are gone; those not discarded are ignored.

@@ -3,7 +3,7 @@
 use perennial_rpc::taskmanager::{ArtifactParts, Program};
 use perennial_types::{
     AllocationId, ArtifactDigest, CheckpointId, ClusterId, ExecutionAttemptId, Incarnation, JobGraph, JobId,
-    JobManagerId, JobStatus, LeaderEpoch, PlanRequest, RequestId, SlotIndex, SnapshotKind, SnapshotRequest,
+    JobManagerId, JobStatus, LeaderEpoch, Location, PlanRequest, RequestId, SlotIndex, SnapshotKind, SnapshotRequest,
     TaskManagerId,
 };
 use serde::{Deserialize, Serialize};
@@ -191,7 +191,7 @@ pub struct CheckpointHead {
     /// Reserved, and neither completed nor aborted yet; ascending.
     pub in_flight: Vec<ReservedCheckpoint>,
     /// Directory of the job's checkpoints, as the first of them named it; empty before.
-    pub directory: String,
+    pub directory: Location,
     /// What the job was started from.
     pub restored: Option<RestoredFrom>,
 }
@@ -202,7 +202,7 @@ pub struct RestoredFrom {
     /// Its number.
     pub checkpoint: CheckpointId,
     /// Directory of its files.
-    pub location: String,
+    pub location: Location,
 }
 
 /// A checkpoint that is being taken.
@@ -213,7 +213,7 @@ pub struct ReservedCheckpoint {
     /// What for.
     pub kind: SnapshotKind,
     /// Of a checkpoint: the directory of all of the job's checkpoints. Of a savepoint: its own. Absolute.
-    pub directory: String,
+    pub directory: Location,
     /// The client's name for the request, of a savepoint.
     pub request: Option<RequestId>,
     /// When it was reserved, in milliseconds of the Unix epoch.
@@ -222,9 +222,9 @@ pub struct ReservedCheckpoint {
 
 impl ReservedCheckpoint {
     /// The directory of its files.
-    pub fn location(&self) -> String {
+    pub fn location(&self) -> Location {
         match self.kind {
-            SnapshotKind::Checkpoint | SnapshotKind::FullCheckpoint => format!("{}/chk-{}", self.directory, self.id),
+            SnapshotKind::Checkpoint | SnapshotKind::FullCheckpoint => self.directory.checkpoint(self.id),
             SnapshotKind::Savepoint | SnapshotKind::Suspend { .. } => self.directory.clone(),
         }
     }
@@ -242,7 +242,7 @@ pub struct CompletedCheckpoint {
     /// When its last part was there.
     pub at_ms: u64,
     /// Directory of its files.
-    pub location: String,
+    pub location: Location,
     /// Bytes of its files.
     pub bytes: u64,
     /// CRC-32 of its metadata: the JSON of a `CheckpointMetadata`.
@@ -268,7 +268,7 @@ pub struct DiscardedCheckpoint {
     /// Its number.
     pub id: CheckpointId,
     /// Directory of its files.
-    pub location: String,
+    pub location: Location,
 }
 
 /// A snapshot that a user has asked for.

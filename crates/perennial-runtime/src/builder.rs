@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use perennial_exchange::{Cork, Counters, EventTime, OutChannel, Room, Route, WriteError, Writer, WriterControl};
-use perennial_state::{Budget, Places, SpillDirectory, StateHome};
+use perennial_state::{Budget, SpillDirectory, StateHome};
+use perennial_storage::StorageResolver;
 use perennial_types::{KeyGroupRange, MaxParallelism, OperatorId, OperatorInfo, Record, TaskRestore};
 
 use crate::batch::BatchLimit;
@@ -61,7 +62,7 @@ pub struct TaskBuilder {
     meters: Arc<TaskMeters>,
     /// The checkpoint to go on from.
     restore: Option<Arc<TaskRestore>>,
-    places: Places,
+    resolver: StorageResolver,
     /// The budget of its slot, and where stores spill.
     memory: Option<(Arc<Budget>, Arc<SpillDirectory>)>,
     clock: TaskClock,
@@ -89,14 +90,14 @@ impl TaskBuilder {
         room: Arc<Room>,
     ) -> Self {
         let (clock, writers, threads) = (TaskClock::new(), Vec::new(), RefCell::default());
-        let (held, ended, places) = (Arc::default(), Arc::default(), Places::default());
+        let (held, ended, resolver) = (Arc::default(), Arc::default(), StorageResolver::default());
         Self {
             context,
             edges,
             settings,
             meters,
             restore,
-            places,
+            resolver,
             memory: None,
             clock,
             room,
@@ -113,8 +114,8 @@ impl TaskBuilder {
     }
 
     /// With the places of its process, where the files of the checkpoint lie.
-    pub(crate) fn with_places(self, places: Places) -> Self {
-        Self { places, ..self }
+    pub(crate) fn with_resolver(self, resolver: StorageResolver) -> Self {
+        Self { resolver, ..self }
     }
 
     /// With the watermark groups of its process.
@@ -189,7 +190,7 @@ impl TaskBuilder {
             Some((all, of))
         });
         if let Some((all, restore)) = restore {
-            let state = OperatorState::open(&self.places, restore, all.checkpoint, groups);
+            let state = OperatorState::open(&self.resolver, restore, all.checkpoint, groups);
             let mut state = state.map_err(|error| of.error(error))?;
             (state.job_went_on, state.origin) = (all.job_went_on, all.origin.clone());
             of.restored = Restored::From(state);

@@ -32,7 +32,8 @@ use perennial_rpc::executor::{
 };
 use perennial_rpc::taskmanager::{CheckpointReport, CommandError, ExecutionReport};
 use perennial_security::{Members, SecurityError};
-use perennial_state::{Places, Purger};
+use perennial_state::Purger;
+use perennial_storage::StorageResolver;
 use perennial_types::config::{SetError, options};
 use perennial_types::{ARTIFACT_PROTOCOL, Fence, with_port};
 
@@ -154,15 +155,16 @@ impl From<Uploaded> for Event {
 pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError> {
     let config = configuration(&spec.config).map_err(ExecutorError::Config)?;
     let settings = TaskSettings::new(&config);
-    let mut places =
-        Places::new(&config).with_keeper(std::env::var(KEEPER_VARIABLE).ok()).with_carried(Some(spec.carried.clone()));
     let leadership = Leadership::default();
+    let mut resolver = StorageResolver::new(&config).with_keeper(std::env::var(KEEPER_VARIABLE).ok());
+    let mut uploader = None;
     if let Some(socket) = spec.relay.clone() {
         let retries = Retries::new(Arc::clone(&leadership.is_awaited));
         let interval = config.checkpointing_interval().unwrap_or_default();
-        places = places.with_uploader(relayed::uploader(socket.clone(), interval, retries.clone()));
-        places = places.with_cluster(Relayed { socket, retries });
+        uploader = Some(relayed::uploader(socket.clone(), interval, retries.clone()));
+        resolver = resolver.with_cluster(Relayed { socket, retries });
     }
+    let resolver = resolver.with_staging(spec.carried.clone(), uploader);
     let data = bind_data_port(spec)?;
     let data_port = data.local_addr().map(|address| address.port()).unwrap_or_default();
     let socket_error = |source| ExecutorError::Socket { path: spec.socket.display().to_string(), source };
@@ -182,11 +184,11 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
         job: job.clone(),
         taskmanager: spec.taskmanager.clone(),
         config: Arc::new(spec.config.clone()),
-        places: places.clone(),
+        resolver: resolver.clone(),
         memory: StateMemory::new(spec.state.clone()),
     };
     let _purger = Purger::start().map_err(ExecutorError::Thread)?;
-    let uploads = Uploads::new(events.clone(), places);
+    let uploads = Uploads::new(events.clone(), resolver);
     let wake = events.clone();
     let leases = Leases::new(config.get(&options::SINK_FENCING), move || _ = wake.send(Event::LeasesChanged));
     let start_slot = Box::new(move |name: &str| Slot::start(name, settings, events.clone()));

@@ -8,11 +8,12 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
-use perennial_state::{Places, StateFileError, StateFileReader, StateHome};
+use perennial_state::{StateFileError, StateFileReader, StateHome};
+use perennial_storage::{FileReader, StorageResolver};
 use perennial_types::layout::{Conversion, decoded};
 use perennial_types::{
-    CheckpointId, JobOrigin, KeyGroupRange, MISSING_STATE_HINT, OperatorId, OperatorInfo, OperatorRestore, Record,
-    StateFile, error_chain,
+    CheckpointId, JobOrigin, KeyGroupRange, Location, MISSING_STATE_HINT, OperatorId, OperatorInfo, OperatorRestore,
+    Record, StateFile, error_chain,
 };
 
 use crate::{OperatorMeters, TaskError};
@@ -48,9 +49,9 @@ pub struct OperatorState {
     /// The operator as the checkpoint knows it.
     taken: Box<OperatorInfo>,
     files: Vec<StateFileReader>,
-    /// The runs that these files may name, by name, each with its address.
-    runs: HashMap<String, (String, StateFile)>,
-    places: Places,
+    /// The runs that these files may name, by name, each with its location.
+    runs: HashMap<String, (Location, StateFile)>,
+    resolver: StorageResolver,
     groups: KeyGroupRange,
     /// The checkpoint it is from.
     pub checkpoint: CheckpointId,
@@ -69,7 +70,7 @@ pub struct OperatorState {
 impl OperatorState {
     /// Opens the files that hold the state.
     pub(crate) fn open(
-        places: &Places,
+        resolver: &StorageResolver,
         of: &OperatorRestore,
         checkpoint: CheckpointId,
         groups: KeyGroupRange,
@@ -77,8 +78,8 @@ impl OperatorState {
         let mut files = Vec::new();
         let (runs, others): (Vec<_>, Vec<_>) = of.keyed.iter().cloned().partition(|(_, file)| file.is_run());
         for (location, file) in &others {
-            let (storage, name) = places.open_file(file, location).map_err(StateFileError::Read)?;
-            files.push(StateFileReader::open(storage, name, file.bytes).map_err(hint_if_missing)?);
+            let reader = FileReader::open(resolver, file, location).map_err(StateFileError::Read)?;
+            files.push(StateFileReader::open(reader, file.bytes).map_err(hint_if_missing)?);
         }
         let runs = runs.into_iter().map(|run| (run.1.name.clone(), run)).collect();
         let list = of.list.clone();
@@ -86,8 +87,8 @@ impl OperatorState {
         let broadcast = of.broadcast.as_deref().map(<[u8]>::to_vec);
         let taken = of.taken.clone().unwrap_or_else(|| OperatorInfo { id: of.operator, ..OperatorInfo::new("", "") });
         let taken = Box::new(taken);
-        let (job_went_on, origin, places) = (false, None, places.clone());
-        Ok(Self { taken, files, runs, places, groups, checkpoint, job_went_on, origin, list, union_list, broadcast })
+        let (job_went_on, origin, resolver) = (false, None, resolver.clone());
+        Ok(Self { taken, files, runs, resolver, groups, checkpoint, job_went_on, origin, list, union_list, broadcast })
     }
 }
 
@@ -126,7 +127,8 @@ impl StateContext {
             union_list: parts.iter().flat_map(|part| part.union_list.clone()).collect(),
             broadcast: parts.iter().find_map(|part| part.broadcast.as_deref().map(Arc::from)),
         };
-        let state = OperatorState::open(&Places::default(), &restore, CheckpointId(1), of.home.groups).unwrap();
+        let state =
+            OperatorState::open(&StorageResolver::default(), &restore, CheckpointId(1), of.home.groups).unwrap();
         Self { restored: Restored::From(state), ..of }
     }
 

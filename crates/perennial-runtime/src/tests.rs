@@ -10,8 +10,8 @@ use perennial_exchange::{Barrier, Counters, Guarantee, Network, Peer, Room};
 use perennial_types::config::Configuration;
 use perennial_types::{
     CheckpointId, DEFAULT_SLOT_SHARING_GROUP, Declined, ExecutionAttemptId, ExecutionState, JobEdge, JobGraph, JobId,
-    JobVertex, KeyGroupRange, MaxParallelism, OperatorId, OperatorInfo, OperatorRestore, Record, ShipStrategy,
-    SnapshotKind, TaskRestore, TaskSnapshot, VertexId,
+    JobVertex, KeyGroupRange, Location, MaxParallelism, OperatorId, OperatorInfo, OperatorRestore, Record,
+    ShipStrategy, SnapshotKind, TaskRestore, TaskSnapshot, VertexId,
 };
 
 use crate::mailbox::{Mailbox, TaskCommand};
@@ -332,7 +332,7 @@ fn restore_of(snapshot: &TaskSnapshot, directory: &str) -> TaskRestore {
     let operators = snapshot.operators.iter().map(|one| OperatorRestore {
         operator: one.operator,
         taken: None,
-        keyed: one.keyed.iter().map(|file| (file.location(directory), file.clone())).collect(),
+        keyed: one.keyed.iter().map(|file| (file.location(&Location::new(directory)), file.clone())).collect(),
         list: one.list.clone(),
         union_list: one.union_list.clone().into(),
         broadcast: one.broadcast.clone().map(Into::into),
@@ -355,7 +355,7 @@ fn a_job_goes_on_from_a_checkpoint_as_if_nothing_had_happened() {
     let mut furthest = 0;
     for one in taken {
         let attempt = one.of.attempt;
-        let snapshot = upload(&Default::default(), one, directory).unwrap();
+        let snapshot = upload(&Default::default(), one, &Location::new(directory)).unwrap();
         assert_eq!(snapshot.operators.len(), 1);
         for position in snapshot.operators.iter().flat_map(|one| &one.list) {
             furthest = furthest.max(u64::decode(&mut position.as_slice()).unwrap());
@@ -387,7 +387,7 @@ fn a_task_whose_input_has_ended_ends_with_a_checkpoint_that_it_has_taken_since()
     let mut restore = BTreeMap::new();
     for one in running.checkpoint(2) {
         let attempt = one.of.attempt;
-        let snapshot = upload(&Default::default(), one, directory).unwrap();
+        let snapshot = upload(&Default::default(), one, &Location::new(directory)).unwrap();
         assert!(snapshot.finished && snapshot.operators.is_empty(), "a finished chain has no state: {snapshot:?}");
         restore.insert(attempt, TaskRestore { finished: true, ..restore_of(&snapshot, directory) });
     }
@@ -449,7 +449,7 @@ fn a_damaged_state_file_is_decoded_from_the_failure_of_a_restore() {
     let taken = running.checkpoint(1);
     let of_consumer = taken.into_iter().find(|one| one.of.attempt.vertex == VertexId::from_bytes([2; 16])).unwrap();
     let attempt = of_consumer.of.attempt;
-    let restore = restore_of(&upload(&Default::default(), of_consumer, directory).unwrap(), directory);
+    let restore = restore_of(&upload(&Default::default(), of_consumer, &Location::new(directory)).unwrap(), directory);
     running.cancel();
     for (_, file) in restore.operators.iter().flat_map(|operator| &operator.keyed) {
         std::fs::write(format!("{directory}/{}", file.name), vec![0; file.bytes as usize]).unwrap();
@@ -472,7 +472,7 @@ fn a_state_file_that_is_gone_fails_the_task() {
     let taken = running.checkpoint(1);
     let of_consumer = taken.into_iter().find(|one| one.of.attempt.vertex == VertexId::from_bytes([2; 16])).unwrap();
     let attempt = of_consumer.of.attempt;
-    let restore = restore_of(&upload(&Default::default(), of_consumer, directory).unwrap(), "/nowhere");
+    let restore = restore_of(&upload(&Default::default(), of_consumer, &Location::new(directory)).unwrap(), "/nowhere");
     // Not before: a task that ends breaks off what it still writes of its snapshot.
     running.cancel();
     let running = start(&job(u64::MAX, &Arc::default()), &BTreeMap::from([(attempt, restore)]));
@@ -509,7 +509,7 @@ fn states_are_found_by_name_and_by_version() {
     let job = JobId::from_bytes([3; 16]);
     let of_snapshot = SnapshotOf { job, attempt, parallelism: 1, max_parallelism };
     let taken = Taken { of: of_snapshot, writer, incremental: None, align: Duration::ZERO, sync: Duration::ZERO };
-    let restore = restore_of(&upload(&Default::default(), taken, directory).unwrap(), directory);
+    let restore = restore_of(&upload(&Default::default(), taken, &Location::new(directory)).unwrap(), directory);
 
     let restored = |now| {
         let groups = KeyGroupRange { first: 0, last: 127 };

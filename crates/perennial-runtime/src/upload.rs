@@ -4,7 +4,6 @@
 //! sequence, a checkpoint would wait for a slow storage once for each subtask.
 
 mod keyed;
-mod large_files;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +13,11 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use perennial_state::{KeyedState, Places, SnapshotCount};
+use perennial_state::{KeyedState, SnapshotCount};
+use perennial_storage::StorageResolver;
 use perennial_types::{
-    CLUSTER_MARK, CheckpointId, Declined, ExecutionAttemptId, JobId, MaxParallelism, OperatorSnapshot, TaskSnapshot,
-    VertexId, lock,
+    CLUSTER_MARK, CheckpointId, Declined, ExecutionAttemptId, JobId, Location, MaxParallelism, OperatorSnapshot,
+    TaskSnapshot, VertexId, lock,
 };
 
 use crate::TaskContext;
@@ -85,23 +85,23 @@ struct UploadThread {
 /// What a thread does, in order.
 enum Work {
     /// Write a snapshot below a directory.
-    Write(Box<Taken>, String),
+    Write(Box<Taken>, Location),
     /// Nothing more waits of a checkpoint that was given up. The last thread to get here removes the directory of a savepoint.
-    End(CheckpointId, Option<Arc<String>>),
+    End(CheckpointId, Option<Arc<Location>>),
 }
 
 impl Uploads {
     /// Results go to `events`.
-    pub(crate) fn new<E>(events: Sender<E>, places: Places) -> Self
+    pub(crate) fn new<E>(events: Sender<E>, resolver: StorageResolver) -> Self
     where
         E: From<Uploaded> + Send + 'static,
     {
         let start = move || {
             let (waiting, work) = sync_channel(WAITING_MAX);
             let given_up = Arc::new(Mutex::new(BTreeSet::new()));
-            let (known, events, places) = (Arc::clone(&given_up), events.clone(), places.clone());
+            let (known, events, resolver) = (Arc::clone(&given_up), events.clone(), resolver.clone());
             let thread = std::thread::Builder::new().name("upload".to_owned());
-            let thread = thread.spawn(move || run(&places, &work, &known, &events))?;
+            let thread = thread.spawn(move || run(&resolver, &work, &known, &events))?;
             Ok(UploadThread { waiting, given_up, thread })
         };
         Self { start: Box::new(start), threads: BTreeMap::new(), assigned: BTreeMap::new(), subtasks_with_state: 0 }
@@ -131,7 +131,7 @@ impl Uploads {
                 Err(error) => return Err(declined(format!("cannot start the checkpoint upload thread: {error}"))),
             },
         };
-        let reason = match thread.waiting.try_send(Work::Write(Box::new(taken), directory)) {
+        let reason = match thread.waiting.try_send(Work::Write(Box::new(taken), directory.into())) {
             Ok(()) => return Ok(()),
             Err(TrySendError::Full(_)) => "too many snapshots are waiting to be written to checkpoint storage",
             Err(TrySendError::Disconnected(_)) => "the checkpoint upload thread has ended",
@@ -146,7 +146,7 @@ impl Uploads {
     /// refuses files: then it would only keep the next checkpoint waiting.
     pub(crate) fn give_up(&self, checkpoint: CheckpointId, savepoint: Option<String>) {
         // `repeat_n` moves the original into its last item, so only threads hold the directory.
-        let directories = std::iter::repeat_n(savepoint.map(Arc::new), self.threads.len());
+        let directories = std::iter::repeat_n(savepoint.map(Location::new).map(Arc::new), self.threads.len());
         for (thread, savepoint) in self.threads.values().zip(directories) {
             thread.give_up(checkpoint, savepoint);
         }
@@ -154,7 +154,7 @@ impl Uploads {
 }
 
 impl UploadThread {
-    fn give_up(&self, checkpoint: CheckpointId, savepoint: Option<Arc<String>>) {
+    fn give_up(&self, checkpoint: CheckpointId, savepoint: Option<Arc<Location>>) {
         lock(&self.given_up).insert(checkpoint);
         if self.waiting.try_send(Work::End(checkpoint, savepoint)).is_err() {
             lock(&self.given_up).remove(&checkpoint);
@@ -167,7 +167,7 @@ impl UploadThread {
 }
 
 fn run<E: From<Uploaded>>(
-    places: &Places,
+    resolver: &StorageResolver,
     waiting: &Receiver<Work>,
     given_up: &Mutex<BTreeSet<CheckpointId>>,
     events: &Sender<E>,
@@ -179,7 +179,7 @@ fn run<E: From<Uploaded>>(
             Work::End(checkpoint, savepoint) => {
                 lock(given_up).remove(&checkpoint);
                 let Some(directory) = savepoint.and_then(Arc::into_inner) else { continue };
-                if let Err(error) = places.open(&directory).and_then(|storage| storage.delete_all("")) {
+                if let Err(error) = resolver.open(&directory).and_then(|storage| storage.delete_all("")) {
                     tracing::warn!(
                         "savepoint {checkpoint} was aborted and could not be deleted: {}",
                         perennial_types::error_chain(&error)
@@ -196,15 +196,15 @@ fn run<E: From<Uploaded>>(
                 return Ok(Err(Declined::Failed("the checkpoint was aborted".to_owned())));
             }
             if !taken.writer.kind().is_savepoint() {
-                let (of_job, _) = directory.trim_end_matches('/').rsplit_once('/').unwrap_or_default();
-                if shared.as_deref() != Some(of_job) {
-                    if let Err(error) = find_mark(places, of_job) {
+                let of_job = directory.parent();
+                if shared.as_ref() != Some(&of_job) {
+                    if let Err(error) = find_mark(resolver, &of_job) {
                         return Ok(Err(error.into()));
                     }
-                    shared = Some(of_job.to_owned());
+                    shared = Some(of_job);
                 }
             }
-            Ok(upload(places, *taken, &directory))
+            Ok(upload(resolver, *taken, &directory))
         });
         let result = result.unwrap_or_else(|panic| Err(Declined::Failed(panic.to_string())));
         refuses = result.is_err();
@@ -215,12 +215,12 @@ fn run<E: From<Uploaded>>(
 
 /// Makes sure that the directory of a job's checkpoints is the one that the leader sees: it has left its mark there. Else what is written here could
 /// be read on this machine alone, and the job would be lost with it.
-fn find_mark(places: &Places, directory: &str) -> io::Result<()> {
-    let names = places.open(directory)?.list("")?;
+fn find_mark(resolver: &StorageResolver, directory: &Location) -> io::Result<()> {
+    let names = resolver.open(directory)?.list("")?;
     if names.iter().any(|name| name.starts_with(CLUSTER_MARK)) {
         return Ok(());
     }
-    Err(io::Error::other(NotShared { directory: directory.to_owned() }))
+    Err(io::Error::other(NotShared { directory: directory.clone() }))
 }
 
 /// Checkpoints would lie where only this machine finds them.
@@ -231,11 +231,11 @@ fn find_mark(places: &Places, directory: &str) -> io::Result<()> {
      share, such as a network file system or a bucket"
 )]
 struct NotShared {
-    directory: String,
+    directory: Location,
 }
 
 /// Makes a snapshot durable.
-pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<TaskSnapshot, Declined> {
+pub(crate) fn upload(resolver: &StorageResolver, taken: Taken, directory: &Location) -> Result<TaskSnapshot, Declined> {
     let started = Instant::now();
     let Taken { of, writer, incremental, align, sync } = taken;
     let (checkpoint, finished) = (writer.checkpoint(), writer.is_finished());
@@ -252,7 +252,7 @@ pub(crate) fn upload(places: &Places, taken: Taken, directory: &str) -> Result<T
         }));
     }
     let elements = operators.iter().flat_map(|(_, lists, broadcast)| lists.iter().flatten().chain(broadcast));
-    let mut files = keyed::write(places, of, (checkpoint, kind), incremental.as_ref(), directory, keyed)?;
+    let mut files = keyed::write(resolver, of, (checkpoint, kind), incremental.as_ref(), directory, keyed)?;
     let bytes = elements.map(|element| element.len() as u64).sum::<u64>() + files.written_bytes;
     let operators = operators.into_iter().map(|(operator, [list, union_list], broadcast)| {
         let keyed = files.by_operator.remove(&operator).unwrap_or_default();
@@ -307,7 +307,7 @@ mod tests {
     fn a_slow_snapshot_delays_only_those_of_its_own_subtask() {
         let directory = tempfile::tempdir().unwrap();
         let (events, uploaded) = channel::<Uploaded>();
-        let mut uploads = Uploads::new(events, Places::default());
+        let mut uploads = Uploads::new(events, StorageResolver::default());
         let (resume, resumed) = channel();
         let snapshots = [
             taken(1, SnapshotKind::Savepoint, move || resumed.recv().unwrap()),
@@ -328,7 +328,7 @@ mod tests {
         const WITH_STATE: u32 = 24;
         let directory = tempfile::tempdir().unwrap();
         let (events, uploaded) = channel::<Uploaded>();
-        let mut uploads = Uploads::new(events, Places::default());
+        let mut uploads = Uploads::new(events, StorageResolver::default());
         let all_writing = Arc::new(std::sync::Barrier::new(WITH_STATE as usize));
         for subtask in 0..2 * WITH_STATE {
             let all_writing = Arc::clone(&all_writing);
@@ -349,7 +349,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let place = |name: &str| directory.path().join(name).display().to_string();
         let (events, uploaded) = channel::<Uploaded>();
-        let mut uploads = Uploads::new(events, Places::default());
+        let mut uploads = Uploads::new(events, StorageResolver::default());
         let (step, steps) = sync_channel(0);
         let slow = taken(1, SnapshotKind::Savepoint, move || steps.iter().take(2).for_each(|()| {}));
         let write_other = |uploads: &mut Uploads, number, name| {
@@ -375,7 +375,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let place = |name: &str| directory.path().join(name).display().to_string();
         let (events, uploaded) = channel::<Uploaded>();
-        let mut uploads = Uploads::new(events, Places::default());
+        let mut uploads = Uploads::new(events, StorageResolver::default());
         let (begun, begins) = channel();
         let (go_on, goes_on) = channel();
         let slow = move || {
@@ -409,7 +409,7 @@ mod tests {
             std::fs::write(directory.path().join("cluster-x"), "").unwrap();
             let place = directory.path().join("chk-1").display().to_string();
             let (events, uploaded) = channel::<Uploaded>();
-            let mut uploads = Uploads::new(events, Places::default());
+            let mut uploads = Uploads::new(events, StorageResolver::default());
             let (go_on, goes_on) = channel::<()>();
             let mut first = taken(1, SnapshotKind::Checkpoint, || {});
             first.writer.durable(Box::new(move || {
@@ -431,7 +431,7 @@ mod tests {
     fn a_checkpoint_that_only_this_machine_could_read_is_declined() {
         let directory = tempfile::tempdir().unwrap();
         let (events, uploaded) = channel::<Uploaded>();
-        let mut uploads = Uploads::new(events, Places::default());
+        let mut uploads = Uploads::new(events, StorageResolver::default());
         let mut upload = |name: &str| {
             let place = directory.path().join(name).display().to_string();
             uploads

@@ -4,9 +4,9 @@ use std::any::Any;
 use std::io;
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Work on fewer entries is done at once: a thread would take longer to start.
@@ -127,29 +127,6 @@ impl Work {
 /// A thread that works for a store.
 pub(crate) fn thread() -> std::thread::Builder {
     std::thread::Builder::new().name("state".to_owned())
-}
-
-/// Maps items with up to so many threads, among them the caller's. Starts no item after an error.
-pub fn concurrently<T: Sync, U: Send + Sync, E: Send + Sync>(
-    items: &[T],
-    threads: usize,
-    map: &(dyn Fn(&T) -> Result<U, E> + Sync),
-) -> Result<Vec<U>, E> {
-    let results: Vec<_> = items.iter().map(|item| (item, OnceLock::new())).collect();
-    let next = AtomicUsize::new(0);
-    let work = || {
-        while let Some((item, result)) = results.get(next.fetch_add(1, Ordering::Relaxed)) {
-            if result.get_or_init(|| map(item)).is_err() {
-                next.store(items.len(), Ordering::Relaxed);
-            }
-        }
-    };
-    std::thread::scope(|scope| {
-        // The other threads do the work of one that cannot be started.
-        (1..threads.min(items.len())).for_each(|_| drop(std::thread::Builder::new().spawn_scoped(scope, work)));
-        work();
-    });
-    results.into_iter().filter_map(|(_, result)| result.into_inner()).collect()
 }
 
 fn receive<T>(coming: &Receiver<T>, patience: Patience) -> Option<T> {

@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use perennial_storage::is_remote;
 use perennial_types::frozen_text::STATE_UNREADABLE;
 use perennial_types::{FileDigest, RequestId};
 
 use crate::StateFileError;
 use crate::run::RunFile;
 use crate::spool::Spool;
-use crate::storage::is_remote;
 
 /// Earlier releases use `perennial-state-ID` without a lock, so their directories must not match.
 const PREFIX: &str = "perennial-state-locked-";

@@ -36,7 +36,7 @@ use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::taskmanager::{CheckpointReport, Deploy};
 use perennial_rpc::transport::ClusterTag;
 use perennial_types::{
-    CLUSTER_MARK, CheckpointId, ClusterId, Declined, ExecutionAttemptId, FileDigest, Home, JobId, MISSING_STATE_HINT,
+    CLUSTER_MARK, CheckpointId, ClusterId, Declined, ExecutionAttemptId, FileDigest, JobId, MISSING_STATE_HINT,
     SHARED_DIRECTORY, StateFile, TaskSnapshot, lock,
 };
 use tokio::sync::Semaphore;
@@ -399,9 +399,7 @@ impl Courier {
     /// by themselves.
     pub(crate) fn has_to_fetch(deploy: &Deploy) -> bool {
         let operators = deploy.tasks.iter().flat_map(|task| &task.restore).flat_map(|restore| &restore.operators);
-        operators
-            .flat_map(|operator| &operator.keyed)
-            .any(|(location, file)| Home::of(location) == Home::Cluster && !file.is_run())
+        operators.flat_map(|operator| &operator.keyed).any(|(location, file)| location.is_cluster() && !file.is_run())
     }
 
     /// Has the files here from which the tasks of a deployment start, and tells the tasks where. An executor that uses the [`Relay`] fetches
@@ -421,7 +419,7 @@ impl Courier {
         for restore in deploy.tasks.iter_mut().flat_map(|task| &mut task.restore) {
             let checkpoint = restore.checkpoint;
             for (location, file) in restore.operators.iter_mut().flat_map(|operator| &mut operator.keyed) {
-                if Home::of(location) == Home::Storage {
+                if !location.is_cluster() {
                     continue;
                 }
                 let path = self.path(job, checkpoint, file);
@@ -433,7 +431,7 @@ impl Courier {
                     relayed.insert(path);
                     continue;
                 }
-                (*location, file.inline) = (path.display().to_string(), None);
+                (*location, file.inline) = (path.display().to_string().into(), None);
                 self.note_restore(job, checkpoint);
                 wanted.insert(path.clone());
                 if !matches!(way, Way::Here) && !std::mem::replace(&mut has_place, true) {
@@ -570,7 +568,7 @@ impl Courier {
         // Nobody waits for it, and what is left is looked at again with the next checkpoint.
         drop(spawn_blocking(move || {
             for name in names(&of_job) {
-                let number = name.strip_prefix("chk-").and_then(|number| number.parse().ok()).map(CheckpointId);
+                let number = CheckpointId::from_directory_name(&name);
                 if number.is_some_and(|number| number < newest) {
                     remove(&of_job.join(name));
                 }
@@ -783,7 +781,7 @@ async fn digest(path: &Path) -> io::Result<FileDigest> {
 
 /// Whether a shared file is neither named by the newest checkpoint nor written after it.
 fn is_over(name: &str, newest: CheckpointId, named: &BTreeSet<String>) -> bool {
-    let number = name.strip_suffix(".state").and_then(|name| name.rsplit_once('-')?.1.parse().ok()).map(CheckpointId);
+    let number = StateFile::checkpoint_of(name);
     number.is_some_and(|number| number <= newest) && !named.contains(name)
 }
 

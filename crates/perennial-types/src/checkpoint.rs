@@ -10,7 +10,9 @@ use std::{fmt, io};
 use serde::{Deserialize, Serialize};
 
 use crate::id::hex_id;
-use crate::{CheckpointId, Home, JobId, KeyGroupRange, OperatorId, OperatorInfo, ParseIdError, VertexId, error_chain};
+use crate::{
+    CheckpointId, JobId, KeyGroupRange, Location, OperatorId, OperatorInfo, ParseIdError, VertexId, error_chain,
+};
 
 /// Why a snapshot is taken, and what follows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -178,6 +180,21 @@ impl StateFile {
     /// What sets the name of a run apart from that of any other file in a checkpoint.
     pub const RUN: &str = "-run";
 
+    /// A file that is not in the cluster's store.
+    pub fn new(name: String, shared: bool, bytes: u64, crc: u32, key_groups: Option<KeyGroupRange>) -> Self {
+        Self { name, shared, bytes, crc, key_groups, digest: None, inline: None, packed: None }
+    }
+
+    /// The name of a file that `owner` writes for a checkpoint.
+    pub fn name_of(owner: &str, checkpoint: CheckpointId) -> String {
+        format!("{owner}-{checkpoint}.state")
+    }
+
+    /// The checkpoint in a name from [`name_of`](Self::name_of).
+    pub fn checkpoint_of(name: &str) -> Option<CheckpointId> {
+        name.strip_suffix(".state")?.rsplit_once('-')?.1.parse().ok().map(CheckpointId)
+    }
+
     /// Whether it is a run: a file of state on disk, which a task reads in blocks.
     pub fn is_run(&self) -> bool {
         self.name.contains(Self::RUN)
@@ -196,13 +213,11 @@ impl StateFile {
     }
 
     /// Where the file is, when this is the directory of its checkpoint. The cluster has all its files in one place, by their digest.
-    pub fn location(&self, checkpoint: &str) -> String {
-        if let (Some(digest), Home::Cluster) = (self.content_digest(), Home::of(checkpoint)) {
-            return format!("{}/{digest}", Home::CLUSTER);
-        }
-        match checkpoint.trim_end_matches('/').rsplit_once('/') {
-            Some((above, _)) if self.shared => format!("{above}/{SHARED_DIRECTORY}/{}", self.name),
-            _ => format!("{checkpoint}/{}", self.name),
+    pub fn location(&self, checkpoint: &Location) -> Location {
+        match self.content_digest() {
+            Some(digest) if checkpoint.is_cluster() => Location::cluster().join(digest),
+            _ if self.shared => checkpoint.parent().join(SHARED_DIRECTORY).join(&self.name),
+            _ => checkpoint.join(&self.name),
         }
     }
 }
@@ -322,7 +337,7 @@ pub struct OperatorRestore {
     pub taken: Option<OperatorInfo>,
     /// Files with keyed state, each with its absolute location. Several after a change of the parallelism, one subtask after the
     /// other, and several of each when checkpoints are incremental.
-    pub keyed: Vec<(String, StateFile)>,
+    pub keyed: Vec<(Location, StateFile)>,
     /// Its share of the elements.
     pub list: Vec<Vec<u8>>,
     /// Elements of all subtasks that each is to have.
@@ -353,6 +368,18 @@ pub struct CheckpointMetadata {
 }
 
 impl CheckpointMetadata {
+    /// The keyed state files of all operators. Operators of one subtask repeat the files that they share.
+    pub fn files(&self) -> impl Iterator<Item = &StateFile> {
+        let subtasks = self.vertices.iter().flat_map(|vertex| &vertex.subtasks);
+        subtasks.flat_map(|subtask| &subtask.operators).flat_map(|operator| &operator.keyed)
+    }
+
+    /// Like [`files`](Self::files), but mutable.
+    pub fn files_mut(&mut self) -> impl Iterator<Item = &mut StateFile> {
+        let subtasks = self.vertices.iter_mut().flat_map(|vertex| &mut vertex.subtasks);
+        subtasks.flat_map(|subtask| &mut subtask.operators).flat_map(|operator| &mut operator.keyed)
+    }
+
     /// What is known of its output. A savepoint that does not say it was taken beside the checkpoints of its job.
     pub fn prepared_output(&self) -> PreparedOutput {
         let unknown = if self.kind.is_recovery_point() { PreparedOutput::Promised } else { PreparedOutput::Doubtful };

@@ -82,7 +82,7 @@ pub use id::{
 };
 pub use job_graph::{DEFAULT_SLOT_SHARING_GROUP, JobEdge, JobGraph, JobVertex, OperatorInfo, ShipStrategy};
 pub use key_group::{KeyGroup, KeyGroupRange, MaxParallelism, key_group, murmur, subtask_of};
-pub use location::{Home, local_path};
+pub use location::{Location, bucket_and_key, local_path};
 #[doc(hidden)]
 pub use lock::lock;
 pub use manifest::{

@@ -21,7 +21,7 @@ use perennial_rpc::taskmanager::{
     TaskManagerGateway, TaskManagerServer, ToTaskManager, attach,
 };
 use perennial_rpc::transport::{self, Port};
-use perennial_state::{Places, read_metadata};
+use perennial_storage::{StorageResolver, read_metadata};
 use perennial_tests::Process;
 use perennial_types::{CheckpointId, ExecutionAttemptId, ExecutionState, JobManagerId, LeaderEpoch};
 use serde_json::Value;
@@ -113,7 +113,8 @@ impl Recording {
         assert_eq!(BTreeMap::from_iter(placement), self.placement);
         assert_eq!(BTreeSet::from_iter(deploy.tasks.iter().map(|task| task.attempt)), self.executions());
 
-        let savepoint = read_metadata(&Places::default(), &self.files.path().display().to_string())?.metadata;
+        let savepoint =
+            read_metadata(&StorageResolver::default(), &self.files.path().display().to_string().into())?.metadata;
         let subtasks = savepoint.vertices.iter().flat_map(|vertex| &vertex.subtasks);
         let saved = BTreeMap::from_iter(subtasks.flat_map(|task| &task.operators).map(|state| (state.operator, state)));
         let (mut union_lists, mut broadcasts) = (Vec::new(), Vec::new());

@@ -35,7 +35,7 @@ impl Log for Checkpoint {
             }
             Self::WithMetadataIn(file) => (format!("{location}@{}", file.digest), None),
         };
-        Ok(vec![CompletedCheckpoint { id, kind, location, metadata_crc: 0, inline }])
+        Ok(vec![CompletedCheckpoint { id, kind, location: location.into(), metadata_crc: 0, inline }])
     }
 }
 

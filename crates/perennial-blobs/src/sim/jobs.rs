@@ -170,7 +170,7 @@ impl World {
         let entry = CompletedCheckpoint {
             id,
             kind,
-            location: format!("cluster:/{job}/chk-{id}{suffix}"),
+            location: format!("cluster:/{job}/chk-{id}{suffix}").into(),
             metadata_crc: crc32fast::hash(&encoded),
             inline: external.is_none().then_some(encoded),
         };

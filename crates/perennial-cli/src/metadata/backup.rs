@@ -13,7 +13,7 @@ use perennial_jobmanager::backup::{
 };
 use perennial_rpc::blob::BlobGateway;
 use perennial_types::config::{Origin, options};
-use perennial_types::{Configuration, Home, WarningKind};
+use perennial_types::{Configuration, Location, WarningKind};
 use serde_json::json;
 
 use super::snapshot::{member, offline};
@@ -88,7 +88,7 @@ pub(crate) async fn run(command: BackupCommand, global: &Global, config: &Config
 
 /// Names the jobs whose checkpoints in the backup expire as their replication slots advance.
 async fn warn_of_slots(client: &Client, jobs: &[JobSummary]) {
-    for job in jobs.iter().filter(|job| job.checkpoint.as_deref().is_some_and(|it| Home::of(it) == Home::Cluster)) {
+    for job in jobs.iter().filter(|job| job.checkpoint.as_deref().is_some_and(|it| Location::new(it).is_cluster())) {
         // The backup is complete, whether or not the cluster still answers.
         let Ok(details) = client.ask(query::Job(job.id)).await else { return };
         for slot in details.iter().flat_map(|details| details.graph.replication_slots()).filter(|it| !it.is_replaceable)
@@ -183,7 +183,7 @@ fn bar(verb: &str, (done, total): (u64, u64)) -> String {
 
 fn describe(manifest: &Manifest) -> String {
     let job = |JobSummary { id, name, checkpoint, .. }: &JobSummary| match checkpoint {
-        Some(location) if Home::of(location) == Home::Cluster => {
+        Some(location) if Location::new(location).is_cluster() => {
             format!("\njob {id} ({name}): the backup includes {location}")
         }
         Some(location) => format!("\njob {id} ({name}): its checkpoints are external and not included: {location}"),

@@ -12,7 +12,7 @@ use perennial_client::{GroupGateway, SnapshotContent};
 use perennial_jobmanager::backup::{JobSummary, running_jobs};
 use perennial_meta::{Inventory, MetaConfig, OpenError, SnapshotSummary};
 use perennial_types::config::{Origin, options};
-use perennial_types::{Configuration, Home};
+use perennial_types::{Configuration, Location};
 use serde_json::json;
 use tokio_stream::StreamExt;
 
@@ -101,7 +101,7 @@ fn jobs_without_state(file: &Path) -> Result<String, Failure> {
     let inventory = std::fs::File::open(file).and_then(|mut file| Inventory::read(&mut file));
     let jobs = running_jobs(&inventory.with_context(|| format!("could not read {}", file.display()))?);
     let line = |JobSummary { id, name, checkpoint, .. }| {
-        let location = checkpoint.filter(|location| Home::of(location) == Home::Cluster)?;
+        let location = checkpoint.filter(|location| Location::new(location).is_cluster())?;
         Some(format!(
             "\njob {id} ({name}) needs the files of {location}, which the snapshot does not include, or a \
             savepoint downloaded with perennial savepoint get"

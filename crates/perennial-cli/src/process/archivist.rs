@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::Router;
 use perennial_client::{Ask, DispatcherGateway, query};
-use perennial_state::Storage;
+use perennial_storage::Storage;
 use perennial_types::JobId;
 use perennial_web::archive::Archive;
 use tracing::{info, warn};

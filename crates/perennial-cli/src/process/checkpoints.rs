@@ -1,6 +1,6 @@
 //! Checkpoints of TaskManagers that do not share their directory with the JobManager: it keeps them, as Flink's does.
 //!
-//! The other side is `perennial-state`'s `storage/jobmanager.rs`.
+//! The other side is `perennial-storage`'s `jobmanager.rs`.
 
 use std::io;
 use std::path::Path;
@@ -11,7 +11,7 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use perennial_security::{is_https, is_mutual_tls};
-use perennial_state::{CHECKPOINTS_PATH, LocalDirectory, Storage, marked_directory};
+use perennial_storage::{CHECKPOINTS_PATH, LocalDirectory, Storage, marked_directory};
 use perennial_types::config::options;
 use perennial_types::{Configuration, error_chain};
 use tokio::sync::mpsc;
@@ -111,7 +111,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
 
 #[cfg(test)]
 mod tests {
-    use perennial_state::AtJobManager;
+    use perennial_storage::AtJobManager;
     use perennial_types::config::Origin;
 
     use super::*;

@@ -1,6 +1,7 @@
 //! `perennial history-server`: what there was to know of jobs whose cluster may be gone.
 
 use perennial_commands::{Exit, Failure, StopSignals, output};
+use perennial_storage::{Storage, StorageResolver};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,9 +10,8 @@ use std::time::Duration;
 use anyhow::Context;
 use perennial_base::{OnError, TaskGroup};
 use perennial_security::Tokens;
-use perennial_state::{Places, Storage};
 use perennial_types::config::options;
-use perennial_types::{Configuration, JobId, with_port};
+use perennial_types::{Configuration, JobId, Location, with_port};
 use perennial_web::Server;
 use perennial_web::archive::Archive;
 use perennial_web::history::{History, HistoryGateway, router};
@@ -31,9 +31,9 @@ struct Archives {
 }
 
 impl Archives {
-    fn open(places: &Places, names: Vec<String>) -> Result<Self, Failure> {
+    fn open(resolver: &StorageResolver, names: Vec<String>) -> Result<Self, Failure> {
         let open = |name: String| {
-            let opened = places.open(&name).context("historyserver.archive.fs.dir");
+            let opened = resolver.open(&Location::new(&name)).context("historyserver.archive.fs.dir");
             Ok((name, opened.map_err(|error| Failure::new(Exit::Usage, error))?))
         };
         let directories: Vec<_> = names.into_iter().map(open).collect::<Result<_, Failure>>()?;
@@ -80,7 +80,8 @@ impl Archives {
 pub(crate) async fn run(config: &Configuration, host: &str) -> Result<Exit, Failure> {
     let mut signals = StopSignals::listen()?;
     let service = Service::of_this_process()?;
-    let archives = Arc::new(Archives::open(&Places::new(config), config.get(&options::HISTORYSERVER_ARCHIVE_DIRS))?);
+    let archives =
+        Arc::new(Archives::open(&StorageResolver::new(config), config.get(&options::HISTORYSERVER_ARCHIVE_DIRS))?);
     let tokens = Tokens::new(config).map_err(Failure::of_token_file)?;
     let listener = bind(config, host).await?;
     let address = listener.local_addr().map_err(anyhow::Error::from)?;

@@ -2,6 +2,7 @@
 
 use perennial_commands::bind::{self, Port};
 use perennial_commands::{Exit, Failure, StopSignals, output, settings};
+use perennial_storage::StorageResolver;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,6 @@ use perennial_rpc::dispatcher::DispatcherServer;
 use perennial_rpc::group::GroupServer;
 use perennial_rpc::transport;
 use perennial_security::{RestServer, Tokens, Usage};
-use perennial_state::Places;
 use perennial_types::Configuration;
 use perennial_types::config::options;
 use perennial_web::Server;
@@ -61,7 +61,7 @@ pub(crate) async fn run(
     let service = Service::of_this_process()?;
     let archives =
         config.get(&options::JOBMANAGER_ARCHIVE_DIR).filter(|_| !config.get(&options::JOBMANAGER_BACKUP_DRILL));
-    let archives = archives.map(|directory| Places::new(config).open(&directory));
+    let archives = archives.map(|directory| StorageResolver::new(config).open(&directory.into()));
     let archives = archives.transpose().context("jobmanager.archive.fs.dir");
     let archives = archives.map_err(|error| Failure::new(Exit::Usage, error))?;
     for problem in settings::unserved_places(config) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use perennial_security::rustls::crypto::ring;
 use perennial_security::web_authorities;
-use perennial_state::Places;
+use perennial_storage::StorageResolver;
 use perennial_types::config::options;
 use perennial_types::{Configuration, private};
 use ureq::http::{StatusCode, Uri};
@@ -33,8 +33,8 @@ pub(crate) async fn file(address: &str, to: &Path, config: &Configuration) -> Re
         let fetched = perennial_base::spawn_blocking(move || from_server(&agent, uri, &into, bytes_max)).await?;
         fetched.with_context(|| format!("cannot fetch {shown}"))?;
     } else {
-        let (places, from, into) = (Places::new(config), address.to_owned(), to.to_owned());
-        perennial_base::spawn_blocking(move || from_store(&places, &from, &into, bytes_max)).await??;
+        let (resolver, from, into) = (StorageResolver::new(config), address.to_owned(), to.to_owned());
+        perennial_base::spawn_blocking(move || from_store(&resolver, &from, &into, bytes_max)).await??;
     }
     // It may be a program.
     Ok(std::fs::set_permissions(to, std::fs::Permissions::from_mode(0o700))?)
@@ -48,9 +48,9 @@ fn without_credentials(url: &str) -> String {
     format!("{scheme}://{}{path}", authority.rsplit('@').next().unwrap_or_default())
 }
 
-fn from_store(places: &Places, address: &str, to: &Path, bytes_max: u64) -> Result<()> {
+fn from_store(resolver: &StorageResolver, address: &str, to: &Path, bytes_max: u64) -> Result<()> {
     let (directory, name) = address.rsplit_once('/').with_context(|| format!("the URL {address} has no file name"))?;
-    let storage = places.open(directory)?;
+    let storage = resolver.open(&directory.into())?;
     // Files come as a whole: the first byte too many is asked for before memory is taken.
     ensure!(storage.get(name, Some(bytes_max..bytes_max + 1)).is_err(), "{address} {}", too_large(bytes_max));
     let content = storage.get(name, None)?;

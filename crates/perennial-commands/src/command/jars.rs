@@ -6,7 +6,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use perennial_state::Places;
+use perennial_storage::StorageResolver;
 use perennial_types::config::options;
 use perennial_types::{ByteSize, Configuration, attach_files, local_path};
 
@@ -45,7 +45,7 @@ impl Jar {
                 if !["http", "https"].contains(&scheme) {
                     // Asks no server, but knows what cannot be reached.
                     let hint = "specify a local file, such as /opt/job, or an https:// address";
-                    Places::default().open(named).map_err(|error| usage(error.to_string(), hint))?;
+                    StorageResolver::default().open(&named.into()).map_err(|error| usage(error.to_string(), hint))?;
                 }
                 let path = rest.split_once('/').map_or("", |(_, path)| path);
                 (Place::Address(named.to_owned()), path.split(['?', '#']).next().unwrap_or_default())

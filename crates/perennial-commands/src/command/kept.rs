@@ -1,13 +1,14 @@
 //! Savepoints and checkpoints that a cluster keeps: read from here, and brought there.
 
+use std::collections::HashMap;
 use std::io;
 use std::ops::Range;
 
 use perennial_base::Sha256;
 use perennial_client::{Ask, Client, query};
 use perennial_rpc::blob_bytes;
-use perennial_state::{ClusterFiles, EncodedMetadata, Places, encode_metadata, metadata_file, read_metadata};
-use perennial_types::{Configuration, FileDigest, Home, StateFile};
+use perennial_storage::{ClusterFiles, EncodedMetadata, FileReader, StorageResolver, encode_metadata, read_metadata};
+use perennial_types::{Configuration, FileDigest, Location};
 use tokio::runtime::Handle;
 
 /// What a cluster keeps, as a client reaches it.
@@ -16,9 +17,9 @@ struct KeptByCluster {
     runtime: Handle,
 }
 
-/// The places of this process, and what the cluster of the client keeps.
-pub(super) fn places(config: &Configuration, client: Client) -> Places {
-    Places::new(config).with_cluster(KeptByCluster { client, runtime: Handle::current() })
+/// Reaches the storages of this process, and the store of the client's cluster.
+pub(super) fn resolver(config: &Configuration, client: Client) -> StorageResolver {
+    StorageResolver::new(config).with_cluster(KeptByCluster { client, runtime: Handle::current() })
 }
 
 impl KeptByCluster {
@@ -28,10 +29,10 @@ impl KeptByCluster {
 }
 
 impl ClusterFiles for KeptByCluster {
-    fn metadata(&self, location: &str) -> io::Result<Vec<u8>> {
-        let found =
-            self.wait(async { self.client.ask(query::Metadata(location.to_owned())).await.map_err(io::Error::other) })?;
-        metadata_file(&encode_metadata(found.ok_or(io::ErrorKind::NotFound)?)?.encoded)
+    fn metadata(&self, location: &Location) -> io::Result<Vec<u8>> {
+        let found = self
+            .wait(async { self.client.ask(query::Metadata(location.to_string())).await.map_err(io::Error::other) })?;
+        Ok(encode_metadata(found.ok_or(io::ErrorKind::NotFound)?)?.encoded)
     }
 
     fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
@@ -46,24 +47,19 @@ impl ClusterFiles for KeptByCluster {
 }
 
 /// Brings a savepoint of this machine to the cluster, and returns where it is there. The cluster keeps it for the job that starts from it. Blocks.
-pub(super) fn bring(places: &Places, place: &str) -> io::Result<String> {
-    let cluster = places.cluster()?;
-    let EncodedMetadata { mut metadata, .. } = read_metadata(places, place).map_err(io::Error::other)?;
-    let subtasks = metadata.vertices.iter_mut().flat_map(|vertex| &mut vertex.subtasks);
-    let operators = subtasks.flat_map(|subtask| &mut subtask.operators);
-    let mut brought: Vec<StateFile> = Vec::new();
-    for file in operators.flat_map(|operator| &mut operator.keyed) {
-        // The operators of a subtask share their files.
-        if let Some(known) = brought.iter().find(|known| known.name == file.name) {
-            file.digest = known.digest;
-            continue;
+pub(super) fn bring(resolver: &StorageResolver, location: &Location) -> io::Result<String> {
+    let cluster = resolver.cluster()?;
+    let EncodedMetadata { mut metadata, .. } = read_metadata(resolver, location).map_err(io::Error::other)?;
+    // The operators of a subtask share their files.
+    let mut digests = HashMap::new();
+    for file in metadata.files_mut() {
+        if !digests.contains_key(&file.name) {
+            let bytes = FileReader::open(resolver, file, &file.location(location))?.get(0..file.bytes)?;
+            digests.insert(file.name.clone(), cluster.put(bytes)?);
         }
-        let at = file.location(place);
-        let (storage, name) = places.open_file(file, &at)?;
-        file.digest = Some(cluster.put(storage.get(name, None)?)?);
-        brought.push(file.clone());
+        file.digest = digests.get(&file.name).copied();
     }
     let job = metadata.job;
     let digest = cluster.put(encode_metadata(metadata)?.encoded)?;
-    Ok(format!("{}/{job}/brought@{digest}", Home::CLUSTER))
+    Ok(Location::cluster().join(job).join("brought").with_metadata_blob(digest).into())
 }

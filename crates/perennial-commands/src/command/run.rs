@@ -11,9 +11,9 @@ use perennial_client::{
 };
 use perennial_rpc::dispatcher::request::{CheckSavepoint, SendRequest};
 use perennial_rpc::dispatcher::{ErrorCode, RequestError};
-use perennial_state::read_metadata;
+use perennial_storage::read_metadata;
 use perennial_types::config::options;
-use perennial_types::{Configuration, Home, JobId, JobStatus, PlanRequest, RequestId, RestoreSettings, local_path};
+use perennial_types::{Configuration, JobId, JobStatus, Location, PlanRequest, RequestId, RestoreSettings};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
@@ -153,13 +153,14 @@ pub(super) async fn bring(
 ) -> Result<RestoreSettings, SubmitError> {
     let not_accepted = |reason| SubmitError::Submit(SubmitJobError::CannotRestore { reason });
     let Some(restore) = restore else { return Err(not_accepted(refused)) };
-    let places = kept::places(config, client.clone());
-    let is_local = Home::of(&restore.path) != Home::Cluster && read_metadata(&places, &restore.path).is_ok();
+    let resolver = kept::resolver(config, client.clone());
+    let location = Location::new(&restore.path);
+    let is_local = !location.is_cluster() && read_metadata(&resolver, &location).is_ok();
     if !is_local || !is_missing_in_cluster(client, &restore.path).await? {
         return Err(not_accepted(refused));
     }
-    let path = restore.path.clone();
-    let brought = perennial_base::spawn_blocking(move || kept::bring(&places, &path)).await;
+
+    let brought = perennial_base::spawn_blocking(move || kept::bring(&resolver, &location)).await;
     let brought = brought.map_err(|panic| not_accepted(panic.to_string()))?;
     let path = brought.map_err(|error| {
         not_accepted(format!(
@@ -233,9 +234,7 @@ pub fn restore_settings(flags: &Restore, config: &Configuration) -> Result<Optio
 
 /// A place that means the same to the JobManagers: a path is made absolute, a URI stays.
 pub(crate) fn location(path: &str) -> Result<String, Failure> {
-    let Ok(local) = local_path(path) else { return Ok(path.to_owned()) };
-    let absolute = std::path::absolute(local).with_context(|| format!("`{path}` is not a valid path"))?;
-    Ok(absolute.display().to_string())
+    Ok(Location::new(path).absolute().with_context(|| format!("`{path}` is not a valid path"))?.into())
 }
 
 /// Puts the artifact together and asks it for the job. The directory is needed until the artifact is uploaded.

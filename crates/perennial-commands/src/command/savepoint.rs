@@ -6,13 +6,14 @@ use perennial_client::{Prepared, Unavailable};
 use perennial_coordination::checkpoint::{
     OperatorFit, Taken, Values, adapt, check_output, compare, differences, older_plan,
 };
-use perennial_state::{
-    EncodedMetadata, METADATA_FILE, MetadataError, Places, StateHeader, check_files, copy_files, read_metadata,
-    stand_alone, write_metadata,
+use perennial_state::{StateHeader, check_files};
+use perennial_storage::{
+    EncodedMetadata, MetadataError, StorageResolver, checkpoint_directory, copy_files, read_metadata, self_contained,
+    write_metadata,
 };
 use perennial_types::config::ConfigValue;
 use perennial_types::config::options::STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT;
-use perennial_types::{CheckpointMetadata, Configuration, Home, JobGraph, OperatorId, SnapshotKind, error_chain};
+use perennial_types::{CheckpointMetadata, Configuration, JobGraph, Location, OperatorId, SnapshotKind, error_chain};
 use serde::Serialize;
 
 use super::run::{location, prepare, with_older_plan};
@@ -21,10 +22,10 @@ use crate::args::{Format, Global, JobChoice, SavepointCommand};
 use crate::failure::{Exit, Failure};
 use crate::{output, settings};
 
-async fn places(path: &str, global: &Global, config: &Configuration) -> Result<Places, Failure> {
-    Ok(match Home::of(path) {
-        Home::Cluster => kept::places(config, settings::client(global, config).await?),
-        Home::Storage => Places::new(config),
+async fn resolver(path: &str, global: &Global, config: &Configuration) -> Result<StorageResolver, Failure> {
+    Ok(match Location::new(path).is_cluster() {
+        true => kept::resolver(config, settings::client(global, config).await?),
+        false => StorageResolver::new(config),
     })
 }
 
@@ -35,13 +36,13 @@ pub(super) async fn list_differences(
     global: &Global,
     config: &Configuration,
 ) -> Result<(), Failure> {
-    let (places, place) = (places(path, global, config).await?, directory(path)?);
+    let (resolver, place) = (resolver(path, global, config).await?, directory(path)?);
     let read = move || {
-        let metadata = read_metadata(&places, &place)?.metadata;
+        let metadata = read_metadata(&resolver, &place)?.metadata;
         // Only a savepoint without definitions is compared by the layouts in its files.
         let mut operators = metadata.vertices.iter().flat_map(|vertex| &vertex.operators);
         let has_definitions = operators.any(|operator| operator.definition_text().is_some());
-        let states = if has_definitions { Vec::new() } else { check_files(&places, &place, &metadata)? };
+        let states = if has_definitions { Vec::new() } else { check_files(&resolver, &place, &metadata)? };
         Ok((metadata, states))
     };
     let (metadata, states) =
@@ -69,27 +70,27 @@ fn note_differences(taken: &Taken<'_>, graph: &JobGraph) {
 }
 
 /// The location of a savepoint, given that of its directory or its metadata.
-fn directory(path: &str) -> Result<String, Failure> {
-    location(path.strip_suffix(&format!("/{METADATA_FILE}")).unwrap_or(path))
+fn directory(path: &str) -> Result<Location, Failure> {
+    Ok(checkpoint_directory(&location(path)?.into()))
 }
 
 pub(crate) async fn run(command: SavepointCommand, global: &Global, config: &Configuration) -> Result<Exit, Failure> {
-    let places = async |path: &str| places(path, global, config).await;
+    let resolver = async |path: &str| resolver(path, global, config).await;
     match command {
         SavepointCommand::List { output } => {
             retained::list(&settings::client(global, config).await?, output.format).await
         }
         SavepointCommand::Get { path, directory } => {
-            let places = places(&path).await?;
-            blocking(move || get(&places, &path, &directory)).await
+            let resolver = resolver(&path).await?;
+            blocking(move || get(&resolver, &path, &directory)).await
         }
         SavepointCommand::Inspect { path, output } => {
-            let places = places(&path).await?;
-            blocking(move || inspect(&places, &path, output.format)).await
+            let resolver = resolver(&path).await?;
+            blocking(move || inspect(&resolver, &path, output.format)).await
         }
         SavepointCommand::Check { path, allow_non_restored, choice, output } => {
-            let places = places(&path).await?;
-            let found = blocking(move || read(&places, &path)).await?;
+            let resolver = resolver(&path).await?;
+            let found = blocking(move || read(&resolver, &path)).await?;
             check(found, allow_non_restored, &choice, output.format, global, config).await
         }
     }
@@ -149,13 +150,13 @@ impl Shown {
 }
 
 /// The location of a savepoint, its metadata, and what its files say of their states.
-type Found = (String, CheckpointMetadata, Vec<StateHeader>);
+type Found = (Location, CheckpointMetadata, Vec<StateHeader>);
 
 /// The metadata at a place, all of whose files are there.
-fn read(places: &Places, path: &str) -> Result<Found, Failure> {
+fn read(resolver: &StorageResolver, path: &str) -> Result<Found, Failure> {
     let place = directory(path)?;
-    let read = read_metadata(places, &place).and_then(|EncodedMetadata { metadata, .. }| {
-        let states = check_files(places, &place, &metadata)?;
+    let read = read_metadata(resolver, &place).and_then(|EncodedMetadata { metadata, .. }| {
+        let states = check_files(resolver, &place, &metadata)?;
         Ok((metadata, states))
     });
     match read {
@@ -175,22 +176,22 @@ fn is_denied(error: &MetadataError) -> bool {
 }
 
 /// Copies a savepoint or checkpoint, with all its files, into a directory of its own.
-fn get(places: &Places, path: &str, directory: &str) -> Result<Exit, Failure> {
-    let (place, metadata, _) = read(places, path)?;
-    let to = location(directory)?;
+fn get(resolver: &StorageResolver, path: &str, directory: &str) -> Result<Exit, Failure> {
+    let (place, metadata, _) = read(resolver, path)?;
+    let to = Location::new(location(directory)?);
     let refused = |error: std::io::Error| Failure::new(Exit::Refused, anyhow::anyhow!("{}", error_chain(&error)));
-    if !places.open(&to).and_then(|to| to.list("")).map_err(refused)?.is_empty() {
+    if !resolver.open(&to).and_then(|to| to.list("")).map_err(refused)?.is_empty() {
         let problem = anyhow::anyhow!("{to} is not empty");
         return Err(Failure::new(Exit::Refused, problem).hint("specify a directory that does not exist yet"));
     }
-    copy_files(places, &place, &metadata, &to, &|| true).map_err(refused)?;
-    write_metadata(places, &to, stand_alone(metadata)).map_err(refused)?;
+    copy_files(resolver, &place, &metadata, &to, &|| true).map_err(refused)?;
+    write_metadata(resolver, &to, self_contained(metadata)).map_err(refused)?;
     output::line(format_args!("copied {place} to {to}"))?;
     Ok(Exit::Done)
 }
 
-fn inspect(places: &Places, path: &str, format: Format) -> Result<Exit, Failure> {
-    let (place, metadata, states) = read(places, path)?;
+fn inspect(resolver: &StorageResolver, path: &str, format: Format) -> Result<Exit, Failure> {
+    let (place, metadata, states) = read(resolver, path)?;
     let shown = shown(&metadata, &states);
     let kind = match metadata.kind {
         SnapshotKind::Checkpoint | SnapshotKind::FullCheckpoint => "checkpoint",

@@ -157,7 +157,7 @@ impl From<FormatError> for FileError {
 
 #[cfg(feature = "s3")]
 fn is_of_s3(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|inner| inner.is::<perennial_state::s3::S3Error>())
+    error.get_ref().is_some_and(|inner| inner.is::<perennial_storage::s3::S3Error>())
 }
 
 /// Whether the system refused, or a server. Libraries that unpack files put such errors into their own.

@@ -8,7 +8,7 @@ mod sink;
 use std::path::Path;
 use std::sync::Arc;
 
-use perennial_state::s3::{Bucket, Object, S3Settings};
+use perennial_storage::s3::{Bucket, Object, S3Settings};
 
 use super::FileError;
 use super::find::{Changing, FoundFile, is_pattern, matches};
@@ -28,12 +28,11 @@ pub(super) struct Address<'a> {
 impl<'a> Address<'a> {
     pub(super) fn parse(path: &'a Path) -> Result<Self, &'static str> {
         let text = path.to_str().ok_or("is not UTF-8")?;
-        let (_, place) = text.split_once("://").ok_or("is not a valid address")?;
-        let (bucket, key) = place.split_once('/').unwrap_or((place, ""));
+        let (bucket, key) = perennial_types::bucket_and_key(text).ok_or("is not a valid address")?;
         if bucket.is_empty() {
             return Err("names no bucket");
         }
-        let start = text.get(..text.len() - place.len() + bucket.len()).unwrap_or_default();
+        let start = text.strip_suffix(key).unwrap_or(text).trim_end_matches('/');
         Ok(Self { start, bucket, key: key.trim_matches('/') })
     }
 

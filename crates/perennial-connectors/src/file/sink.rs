@@ -6,7 +6,7 @@ use std::sync::Arc;
 use perennial::Record;
 use perennial_formats::{CsvFormat, CsvRow, Framing, SerializationSchema, TextRecord, write_row, write_row_as};
 #[cfg(feature = "s3")]
-use perennial_state::s3::S3Settings;
+use perennial_storage::s3::S3Settings;
 
 use super::bucket::{BucketAssigner, Buckets};
 use super::compression::{Compression, Packer};

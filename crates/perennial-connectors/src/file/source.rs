@@ -11,7 +11,7 @@ use perennial_formats::{
     Partition, Text,
 };
 #[cfg(feature = "s3")]
-use perennial_state::s3::S3Settings;
+use perennial_storage::s3::S3Settings;
 
 use super::input::Content;
 use super::parts::Form;

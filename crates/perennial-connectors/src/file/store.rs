@@ -8,7 +8,7 @@ use std::time::Duration;
 use perennial::{JobError, StreamExecutionEnvironment, TaskContext};
 use perennial_formats::SeekRead;
 #[cfg(feature = "s3")]
-use perennial_state::s3::S3Settings;
+use perennial_storage::s3::S3Settings;
 use perennial_types::config::options;
 
 use super::FileError;
@@ -31,7 +31,7 @@ pub(super) enum Store {
 
 /// Whether a path is an address in S3.
 pub(super) fn is_in_s3(path: &Path) -> bool {
-    path.to_str().is_some_and(|path| path.starts_with("s3://") || path.starts_with("s3a://"))
+    path.to_str().and_then(perennial_types::bucket_and_key).is_some()
 }
 
 impl Store {

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use perennial_types::config::options::S3_ACCESS_KEY;
-use perennial_types::{local_path, sync_directory};
+use perennial_types::{bucket_and_key, local_path, sync_directory};
 
 use super::error::IcebergError;
 use super::unique_name;
@@ -116,7 +116,7 @@ pub(super) fn supports(location: &str) -> bool {
 }
 
 pub(super) fn is_in_s3(location: &str) -> bool {
-    ["s3://", "s3a://"].iter().any(|scheme| location.starts_with(scheme))
+    bucket_and_key(location).is_some()
 }
 
 fn path(location: &str) -> io::Result<&Path> {

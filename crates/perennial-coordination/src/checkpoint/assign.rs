@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use perennial_types::layout::{REQUESTS, SPLITS, decoded, encoded};
 use perennial_types::{
-    CheckpointMetadata, ExecutionAttemptId, JobGraph, JobVertex, KeyGroupRange, MaxParallelism, OperatorId,
+    CheckpointMetadata, ExecutionAttemptId, JobGraph, JobVertex, KeyGroupRange, Location, MaxParallelism, OperatorId,
     OperatorInfo, OperatorRestore, OperatorSnapshot, TaskRestore, VertexId, VertexSnapshot,
 };
 
@@ -164,7 +164,7 @@ fn divide_keyed(
     taken: &VertexSnapshot,
     operator: OperatorId,
     vertex: &JobVertex,
-    location: &str,
+    location: &Location,
     shares: &mut [OperatorRestore],
 ) {
     let range_of = |subtask| KeyGroupRange::of_subtask(subtask, vertex.max_parallelism, vertex.parallelism);
@@ -364,7 +364,7 @@ mod tests {
             counts: Default::default(),
             output: None,
         };
-        let (encoded, location) = (Arc::from([]), "file:///c".to_owned());
+        let (encoded, location) = (Arc::from([]), "file:///c".into());
         let kind = SnapshotKind::Savepoint;
         StoredCheckpoint { id: CheckpointId(3), metadata, kind, started_ms: 0, encoded, crc: 0, location }
     }
@@ -376,7 +376,7 @@ mod tests {
         assert_eq!(restore.checkpoint, CheckpointId(3));
         let first = restore.operators.first();
         let files = first.into_iter().flat_map(|first| &first.keyed).map(|(at, file)| {
-            assert_eq!(*at, format!("file:///c/{}", file.name));
+            assert_eq!(at.as_str(), format!("file:///c/{}", file.name));
             file.name.clone()
         });
         (files.collect(), first.map(|first| first.list.clone()).unwrap_or_default(), restore.finished)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use perennial_types::{
-    CheckpointId, CheckpointMetadata, ExecutionAttemptId, JobGraph, OperatorInfo, SnapshotKind, TaskSnapshot,
+    CheckpointId, CheckpointMetadata, ExecutionAttemptId, JobGraph, Location, OperatorInfo, SnapshotKind, TaskSnapshot,
     VertexSnapshot,
 };
 
@@ -24,7 +24,7 @@ pub struct StoredCheckpoint {
     /// CRC-32 of that.
     pub crc: u32,
     /// Directory of the checkpoint, which the names of its files are relative to.
-    pub location: String,
+    pub location: Location,
 }
 
 impl StoredCheckpoint {

@@ -37,7 +37,7 @@ fn stored(checkpoint: u64) -> Arc<StoredCheckpoint> {
         counts: Default::default(),
         output: None,
     };
-    let (encoded, location) = (Arc::from([]), "file:///c".to_owned());
+    let (encoded, location) = (Arc::from([]), "file:///c".into());
     Arc::new(StoredCheckpoint { id: checkpoint, metadata, kind, started_ms: 5, encoded, crc: 0, location })
 }
 

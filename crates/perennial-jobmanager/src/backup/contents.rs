@@ -2,7 +2,7 @@
 
 use perennial_blobs::drop_outgrown;
 use perennial_meta::{CompletedCheckpoint, Inventory, JobInventory};
-use perennial_types::{Home, JobId};
+use perennial_types::JobId;
 use serde::{Deserialize, Serialize};
 
 use crate::blobs::store_view;
@@ -24,7 +24,11 @@ pub fn running_jobs(inventory: &Inventory) -> Vec<JobSummary> {
     let running = inventory.jobs.iter().filter(|job| !job.head.status.is_globally_terminal());
     let summary = |job: &JobInventory| {
         let newest = job.checkpoints.iter().rfind(|it| it.kind.is_recovery_point() || is_start(job, it));
-        JobSummary { id: job.head.job, name: job.head.name.clone(), checkpoint: newest.map(|it| it.location.clone()) }
+        JobSummary {
+            id: job.head.job,
+            name: job.head.name.clone(),
+            checkpoint: newest.map(|it| it.location.to_string()),
+        }
     };
     running.map(summary).collect()
 }
@@ -34,7 +38,7 @@ pub(super) fn stored_checkpoints(job: &JobInventory) -> impl Iterator<Item = per
     let mut checkpoints = job.checkpoints.iter().cloned().map(store_view).collect();
     let restored = job.checkpoint_head.restored.as_ref().map(|from| from.checkpoint);
     drop_outgrown(job.head.job, job.head.status, restored, &mut checkpoints);
-    checkpoints.into_iter().filter(|it| Home::of(&it.location) == Home::Cluster)
+    checkpoints.into_iter().filter(|it| it.location.is_cluster())
 }
 
 fn is_start(job: &JobInventory, checkpoint: &CompletedCheckpoint) -> bool {

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant};
 
-use perennial_state::Storage;
+use perennial_storage::Storage;
 use perennial_types::RequestId;
 use tracing::warn;
 

@@ -7,8 +7,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::sync::Arc;
 
 use perennial_base::BoxFuture;
-use perennial_state::{Places, Storage};
-use perennial_types::{ClusterId, Configuration, FileDigest, RequestId, local_path};
+use perennial_storage::{Storage, StorageResolver};
+use perennial_types::{ClusterId, Configuration, FileDigest, Location, RequestId};
 
 use super::manifest::StoredFile;
 use super::transfer::{Chunks, verified};
@@ -23,7 +23,7 @@ const READ_BYTES: u64 = 8 << 20;
 /// A directory or bucket prefix with backups. Methods that return no future block. Cheap to clone.
 #[derive(Clone)]
 pub struct Repository {
-    location: String,
+    location: Location,
     pub(super) storage: Arc<dyn Storage>,
 }
 
@@ -50,12 +50,9 @@ pub(super) fn path_of(file: &StoredFile) -> String {
 impl Repository {
     /// The backups at a path or URI. Reads nothing yet.
     pub fn open(config: &Configuration, location: &str) -> Result<Self, BackupError> {
-        let location = match local_path(location) {
-            Ok(path) => std::path::absolute(path)?.display().to_string(),
-            Err(_) => location.to_owned(),
-        };
-        let storage = Places::new(config).open(&location)?;
-        Ok(Self { location: location.trim_end_matches('/').to_owned(), storage })
+        let location = Location::new(location).absolute()?;
+        let storage = StorageResolver::new(config).open(&location)?;
+        Ok(Self { location: location.trimmed(), storage })
     }
 
     /// Directory and number of a backup. `location` is its manifest, or a directory for the newest backup there.
@@ -65,7 +62,8 @@ impl Repository {
             return Ok((Self::open(config, parent)?, number));
         }
         let repository = Self::open(config, location)?;
-        let newest = repository.numbers()?.pop().ok_or_else(|| BackupError::NotFound(repository.location.clone()))?;
+        let newest =
+            repository.numbers()?.pop().ok_or_else(|| BackupError::NotFound(repository.location.to_string()))?;
         Ok((repository, newest))
     }
 
@@ -82,7 +80,7 @@ impl Repository {
     }
 
     fn locate(&self, path: &str) -> String {
-        format!("{}/{path}", self.location)
+        self.location.join(path).into()
     }
 
     /// Reads the manifest of a backup.
@@ -125,7 +123,7 @@ impl Repository {
         if !self.check_owner(this)? {
             self.storage.put(OWNER, &mut std::iter::once(format!("{this}\n").into_bytes()))?;
         }
-        if let Ok(path) = local_path(&self.locate(FILES)) {
+        if let Some(path) = self.location.join(FILES).local_path() {
             // Job options, artifacts and state may contain secrets.
             let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
             created.map_err(|source| BackupError::Write { path: path.into(), source })?;

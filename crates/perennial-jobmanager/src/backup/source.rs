@@ -12,7 +12,7 @@ use perennial_rpc::artifact::{ArtifactBytes, ArtifactGateway};
 use perennial_rpc::blob::{Blob, BlobGateway};
 use perennial_rpc::blob_bytes;
 use perennial_rpc::group::{GroupError, GroupGateway, LeaseStep};
-use perennial_types::{ArtifactDigest, CheckpointMetadata, ClusterId, FileDigest, Home, RequestId};
+use perennial_types::{ArtifactDigest, CheckpointMetadata, ClusterId, FileDigest, RequestId};
 use tokio::runtime::Handle;
 use tokio_stream::StreamExt;
 use tokio_util::task::AbortOnDropHandle;
@@ -100,7 +100,7 @@ impl<'a> Source<'a> {
         let mut state = BTreeMap::new();
         let mut missing = BTreeSet::new();
         for checkpoint in inventory.jobs.iter().flat_map(stored_checkpoints) {
-            let what = &checkpoint.location;
+            let what = &checkpoint.location.to_string();
             let blobs = wait(self.transfer, self.files_of(&checkpoint))?.map_err(|error| download_failed(what, error));
             for blob in on_damage.tolerate(blobs, &mut missing)?.unwrap_or_default() {
                 state.insert(blob.digest, PlannedFile { kind: FileKind::State, blob, what: what.clone() });
@@ -120,7 +120,7 @@ impl<'a> Source<'a> {
 
     /// The state files of a checkpoint, and its metadata if that is a file too.
     async fn files_of(&self, checkpoint: &CompletedCheckpoint) -> io::Result<Vec<Blob>> {
-        let file = match Home::metadata_at(&checkpoint.location) {
+        let file = match checkpoint.location.metadata_blob() {
             Some(digest) => Some(blob_bytes::read(&*self.cluster.blobs(), digest, None).await?),
             None => None,
         };

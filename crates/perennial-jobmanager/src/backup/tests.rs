@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
-use perennial_state::Storage;
+use perennial_storage::Storage;
 use perennial_types::{ClusterId, Configuration, RequestId};
 use tempfile::TempDir;
 

@@ -9,8 +9,9 @@ use std::io;
 use perennial_base::unix_ms;
 use perennial_coordination::checkpoint::StoredCheckpoint;
 use perennial_meta::{Command, CompletedCheckpoint};
-use perennial_state::{EncodedMetadata, MetadataError, Places, StateFileError, check_files, read_metadata};
-use perennial_types::{CheckpointId, Home, JobId, error_chain};
+use perennial_state::check_files;
+use perennial_storage::{EncodedMetadata, MetadataError, StorageResolver, read_metadata};
+use perennial_types::{CheckpointId, JobId, Location, error_chain};
 
 use super::CannotClaim;
 
@@ -22,7 +23,7 @@ const NUMBER_MS: u64 = 10;
 pub(crate) struct Look {
     pub(crate) job: JobId,
     /// The directory of this job alone.
-    pub(crate) path: String,
+    pub(crate) path: Location,
     /// When the job was submitted: what is older was left by another one with its id.
     pub(crate) submitted_ms: u64,
     /// Completed checkpoints that are kept.
@@ -39,13 +40,14 @@ pub(crate) struct Look {
 
 impl Look {
     /// The entry that corrects the log, if it went back in time. Blocks.
-    pub(crate) fn correction(&self, places: &Places) -> Result<Option<Command>, CannotClaim> {
-        let names = match Home::of(&self.path) {
+    pub(crate) fn correction(&self, resolver: &StorageResolver) -> Result<Option<Command>, CannotClaim> {
+        let names = match self.path.is_cluster() {
             // Of those that the cluster keeps itself nobody knows more than the log, but tasks know their numbers.
-            Home::Cluster => Vec::new(),
-            Home::Storage => places.open(&self.path)?.list("")?,
+            true => Vec::new(),
+            false => resolver.open(&self.path)?.list("")?,
         };
-        let mut numbers: Vec<CheckpointId> = names.iter().filter_map(|name| number(name)).collect();
+        let mut numbers: Vec<CheckpointId> =
+            names.iter().filter_map(|name| CheckpointId::from_directory_name(name)).collect();
         numbers.sort_unstable_by(|a, b| b.cmp(a));
         let used = numbers.first().copied().unwrap_or_default().max(self.told);
         if used <= self.logged && !self.is_inherited {
@@ -57,10 +59,10 @@ impl Look {
         for number in numbers {
             if found.len() < self.retained.max(1) as usize {
                 let unreadable = |error: io::Error| CannotClaim::Unreadable {
-                    location: format!("{}/chk-{number}", self.path),
+                    location: self.path.checkpoint(number),
                     cause: error_chain(&error),
                 };
-                found.extend(self.complete(places, number, found.is_empty()).map_err(unreadable)?);
+                found.extend(self.complete(resolver, number, found.is_empty()).map_err(unreadable)?);
             }
         }
         found.reverse();
@@ -70,14 +72,14 @@ impl Look {
     /// A checkpoint of this job that is complete. The newest one is restored from, and is looked at more closely.
     fn complete(
         &self,
-        places: &Places,
+        resolver: &StorageResolver,
         number: CheckpointId,
         is_newest: bool,
     ) -> io::Result<Option<CompletedCheckpoint>> {
-        let location = format!("{}/chk-{number}", self.path);
-        let read = read_metadata(places, &location).and_then(|read| {
+        let location = self.path.checkpoint(number);
+        let read = read_metadata(resolver, &location).and_then(|read| {
             if is_newest {
-                check_files(places, &location, &read.metadata)?;
+                check_files(resolver, &location, &read.metadata)?;
             }
             Ok(read)
         });
@@ -85,19 +87,9 @@ impl Look {
             Ok(read) => read,
             // Whoever does not reach the storage knows nothing of the newest one, and must not take an older one for it.
             Err(MetadataError::Read { source, .. }) if source.kind() != io::ErrorKind::NotFound => return Err(source),
-            Err(MetadataError::Partial { source: StateFileError::Read(source), .. })
-                if !matches!(source.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) =>
-            {
-                return Err(source);
-            }
+            Err(MetadataError::Partial { source, is_lost: false, .. }) => return Err(io::Error::other(source)),
             // A newer release can read it, so it must not be replaced by an older checkpoint.
-            Err(
-                error @ (MetadataError::Version { .. }
-                | MetadataError::Partial {
-                    source: StateFileError::Version { .. } | StateFileError::Newer { .. },
-                    ..
-                }),
-            ) => return Err(io::Error::other(error)),
+            Err(error @ MetadataError::Version { .. }) => return Err(io::Error::other(error)),
             Err(_) => return Ok(None),
         };
         if metadata.job != self.job || metadata.at_ms < self.submitted_ms || metadata.kind.is_savepoint() {
@@ -113,19 +105,18 @@ impl Look {
 }
 
 /// The location of the newest complete checkpoint in a job's directory, whatever the log says. Blocks.
-pub(crate) fn newest_complete(places: &Places, job: JobId, path: &str) -> Result<Option<String>, CannotClaim> {
-    let (path, none) = (path.to_owned(), CheckpointId(0));
+pub(crate) fn newest_complete(
+    resolver: &StorageResolver,
+    job: JobId,
+    path: &Location,
+) -> Result<Option<Location>, CannotClaim> {
+    let (path, none) = (path.clone(), CheckpointId(0));
     let look =
         Look { job, path, submitted_ms: 0, retained: 1, first: none, logged: none, told: none, is_inherited: true };
-    Ok(match look.correction(places)? {
+    Ok(match look.correction(resolver)? {
         Some(Command::CorrectCheckpoints { mut found, .. }) => found.pop().map(|newest| newest.location),
         _ => None,
     })
-}
-
-/// Of which checkpoint a directory is, by its name.
-fn number(name: &str) -> Option<CheckpointId> {
-    name.strip_prefix("chk-")?.parse().ok().map(CheckpointId)
 }
 
 /// A number above all that a job of this age was given. Checkpoints that have failed left no file, so nobody else knows their numbers.
@@ -147,18 +138,25 @@ mod tests {
 
     const JOB: JobId = JobId::from_bytes([7; 16]);
 
-    fn write(path: &str, number: u64, at_ms: u64) {
+    fn write(path: &Location, number: u64, at_ms: u64) {
         let (checkpoint, kind) = (CheckpointId(number), SnapshotKind::Checkpoint);
         let (vertices, counts) = (Vec::new(), Default::default());
         let metadata = CheckpointMetadata { job: JOB, checkpoint, kind, at_ms, vertices, counts, output: None };
-        store(&Places::default(), format!("{path}/chk-{number}"), metadata, SnapshotKind::Checkpoint, 5).unwrap();
+        store(
+            &StorageResolver::default(),
+            path.checkpoint(CheckpointId(number)),
+            metadata,
+            SnapshotKind::Checkpoint,
+            5,
+        )
+        .unwrap();
     }
 
     /// Checkpoint 3 is of a job that had the id before, 7 was never finished.
     #[test]
     fn the_newest_complete_checkpoints_of_this_job_are_found() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().display().to_string();
+        let path = Location::new(directory.path().to_string_lossy());
         [(3, 50), (4, 101), (5, 102), (6, 103)].into_iter().for_each(|(number, at_ms)| write(&path, number, at_ms));
         std::fs::create_dir(directory.path().join("chk-7")).unwrap();
         let look = |logged, told, retained| {
@@ -166,7 +164,7 @@ mod tests {
             let (path, is_inherited) = (path.clone(), false);
             let first = CheckpointId(0);
             let look = Look { job: JOB, path, submitted_ms: 100, retained, first, logged, told, is_inherited };
-            look.correction(&Places::default()).unwrap().map(|correction| match correction {
+            look.correction(&StorageResolver::default()).unwrap().map(|correction| match correction {
                 Command::CorrectCheckpoints { counter, found, .. } => {
                     assert!(
                         counter.0 > unix_ms() / NUMBER_MS - 1000,
@@ -187,7 +185,7 @@ mod tests {
     #[test]
     fn a_read_error_is_not_taken_for_an_incomplete_checkpoint() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().display().to_string();
+        let path = Location::new(directory.path().to_string_lossy());
         let file = serde_json::from_str(r#"{"name": "state", "bytes": 4096, "crc": 0}"#).unwrap();
         let operator = OperatorSnapshot {
             operator: OperatorId::of_uid("sum"),
@@ -204,10 +202,10 @@ mod tests {
             subtasks: vec![TaskSnapshot { operators: vec![operator], ..TaskSnapshot::default() }],
         };
         write(&path, 1, 100);
-        let places = Places::default();
-        let older = read_metadata(&places, &format!("{path}/chk-1")).unwrap().metadata;
+        let resolver = StorageResolver::default();
+        let older = read_metadata(&resolver, &path.join("chk-1")).unwrap().metadata;
         let newest = CheckpointMetadata { checkpoint: CheckpointId(2), vertices: vec![vertex], ..older };
-        store(&places, format!("{path}/chk-2"), newest, SnapshotKind::Checkpoint, 5).unwrap();
+        store(&resolver, path.join("chk-2"), newest, SnapshotKind::Checkpoint, 5).unwrap();
         let none = CheckpointId(0);
         let look = Look {
             job: JOB,
@@ -220,14 +218,14 @@ mod tests {
             is_inherited: true,
         };
         let state = directory.path().join("chk-2/state");
-        let is_skipped = || look.complete(&places, CheckpointId(2), true).unwrap().is_none();
+        let is_skipped = || look.complete(&resolver, CheckpointId(2), true).unwrap().is_none();
         assert!(is_skipped(), "a file is missing");
         std::fs::write(&state, "short").unwrap();
         assert!(is_skipped(), "a file is truncated");
         std::fs::remove_file(&state).unwrap();
         // Unlike permissions, a loop also fails for root.
         std::os::unix::fs::symlink(&state, &state).unwrap();
-        assert!(matches!(look.correction(&places), Err(CannotClaim::Unreadable { .. })));
+        assert!(matches!(look.correction(&resolver), Err(CannotClaim::Unreadable { .. })));
     }
 
     /// What happens to a job and its cluster.

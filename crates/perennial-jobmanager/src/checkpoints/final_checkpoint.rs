@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use perennial_meta::{CompletedCheckpoint, DesiredState, ReadError, SnapshotOutcome, StateReader};
-use perennial_types::{CheckpointId, JobId, JobStatus, OperatorInfo, RequestId, SnapshotKind, SnapshotRequest};
+use perennial_types::{
+    CheckpointId, JobId, JobStatus, Location, OperatorInfo, RequestId, SnapshotKind, SnapshotRequest,
+};
 
 /// Marks the request. Only savepoints use their salt, and the log cannot gain a kind while older members read it.
 const SALT: u64 = u64::from_be_bytes(*b"finalchk");
@@ -74,7 +76,7 @@ pub(crate) fn newest_snapshot(state: &StateReader, job: JobId) -> Result<Option<
 
 /// The snapshots whose output a later job has taken over: it has started from one, and has its own since or has finished.
 /// Each has the first such job.
-pub(crate) fn continued_locations(state: &StateReader) -> Result<BTreeMap<String, JobId>, ReadError> {
+pub(crate) fn continued_locations(state: &StateReader) -> Result<BTreeMap<Location, JobId>, ReadError> {
     let (mut locations, mut heads) = (BTreeMap::new(), state.job_heads()?);
     heads.sort_by_key(|head| head.submitted_ms);
     for head in heads {

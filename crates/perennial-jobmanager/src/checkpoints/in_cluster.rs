@@ -5,18 +5,18 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use perennial_base::Sha256;
-use perennial_blobs::state_files;
+use perennial_storage::ClusterFiles;
+
 use perennial_meta::{CompletedCheckpoint, StateReader};
 use perennial_rpc::blob::BlobGateway;
 use perennial_rpc::blob_bytes;
-use perennial_state::{ClusterFiles, encode_metadata, metadata_file};
-use perennial_types::{CheckpointMetadata, FileDigest, Home, JobStatus, PreparedOutput};
+use perennial_types::{CheckpointMetadata, FileDigest, JobStatus, Location, PreparedOutput};
 use tokio::runtime::Handle;
 
 /// Refuses a checkpoint that could not be restored: each file must be in the store, or inline with the checksum that its task
 /// computed.
 pub(super) fn check_uploaded(metadata: &CheckpointMetadata) -> io::Result<()> {
-    for file in state_files(metadata) {
+    for file in metadata.files() {
         let problem = match (&file.inline, file.digest) {
             (Some(content), _) if crc32fast::hash(content) != file.crc => "is damaged: its checksum is wrong",
             (None, None) => "was not uploaded; was it removed from the TaskManager's process.working-dir?",
@@ -46,7 +46,7 @@ impl InCluster {
 
     /// Whether a checkpoint has ended its job. Its sinks have committed everything then.
     fn has_finished_job(&self, completed: &CompletedCheckpoint) -> io::Result<bool> {
-        let Some(job) = Home::job_at(&completed.location) else { return Ok(false) };
+        let Some(job) = completed.location.cluster_job() else { return Ok(false) };
         if !completed.kind.ends_job() {
             return Ok(
                 super::final_checkpoint::committed(&self.state, job).map_err(io::Error::other)? == Some(completed.id)
@@ -58,22 +58,22 @@ impl InCluster {
 }
 
 impl ClusterFiles for InCluster {
-    fn metadata(&self, location: &str) -> io::Result<Vec<u8>> {
+    fn metadata(&self, location: &Location) -> io::Result<Vec<u8>> {
         let known =
-            Home::job_at(location).map(|job| self.state.checkpoints(job)).transpose().map_err(io::Error::other)?;
-        let known = known.into_iter().flatten().find(|completed| completed.location == location);
+            location.cluster_job().map(|job| self.state.checkpoints(job)).transpose().map_err(io::Error::other)?;
+        let known = known.into_iter().flatten().find(|completed| completed.location == *location);
         let has_finished_job = known.as_ref().map_or(Ok(false), |known| self.has_finished_job(known))?;
-        let encoded = match (Home::metadata_at(location), known.and_then(|known| known.inline)) {
+        let encoded = match (location.metadata_blob(), known.and_then(|known| known.inline)) {
             (Some(digest), _) => self.get(digest, None)?,
             (None, Some(inline)) => inline,
-            (None, None) => return Err(io::Error::new(io::ErrorKind::NotFound, location.to_owned())),
+            (None, None) => return Err(io::Error::new(io::ErrorKind::NotFound, location.to_string())),
         };
         if !has_finished_job {
-            return metadata_file(&encoded);
+            return Ok(encoded);
         }
         let metadata: CheckpointMetadata = serde_json::from_slice(&encoded)?;
         let output = Some(PreparedOutput::Committed);
-        metadata_file(&encode_metadata(CheckpointMetadata { output, ..metadata })?.encoded)
+        Ok(serde_json::to_vec(&CheckpointMetadata { output, ..metadata })?)
     }
 
     fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {

@@ -16,8 +16,8 @@
 
 use std::io;
 
-use perennial_state::{Places, Storage};
-use perennial_types::{CLUSTER_MARK as MARK, ClusterId, Home};
+use perennial_storage::{Storage, StorageResolver, marker_owner};
+use perennial_types::{CLUSTER_MARK as MARK, ClusterId, Location};
 
 /// Why a cluster does not use a directory.
 #[derive(Debug, thiserror::Error)]
@@ -28,7 +28,7 @@ pub(crate) enum CannotClaim {
          id or another execution.checkpointing.dir, or remove {directory}/{MARK}{owner} if that cluster no longer \
          exists"
     )]
-    Other { directory: String, owner: ClusterId, this: ClusterId },
+    Other { directory: Location, owner: ClusterId, this: ClusterId },
     /// It is that of a cluster whose metadata this one began with, and whose jobs are not taken over yet.
     #[error("{obstacle}")]
     Predecessor { obstacle: String },
@@ -37,7 +37,7 @@ pub(crate) enum CannotClaim {
         "the checkpoint at {location} cannot be read: {cause}; fix the storage, or move that checkpoint away to resume from an \
          older one, which may repeat output"
     )]
-    Unreadable { location: String, cause: String },
+    Unreadable { location: Location, cause: String },
     /// It cannot be reached, or takes no files.
     #[error(transparent)]
     Storage(#[from] io::Error),
@@ -51,19 +51,19 @@ impl CannotClaim {
 }
 
 /// Makes sure that no other cluster has marked a directory. Touches nothing. Blocks. Returns whether this one has.
-pub(crate) fn check(places: &Places, directory: &str, this: ClusterId) -> Result<bool, CannotClaim> {
-    if Home::of(directory) == Home::Cluster {
+pub(crate) fn check(resolver: &StorageResolver, directory: &Location, this: ClusterId) -> Result<bool, CannotClaim> {
+    if directory.is_cluster() {
         return Ok(true);
     }
-    check_in(&*places.open(directory)?, directory, this)
+    check_in(&*resolver.open(directory)?, directory, this)
 }
 
-fn check_in(storage: &dyn Storage, directory: &str, this: ClusterId) -> Result<bool, CannotClaim> {
+fn check_in(storage: &dyn Storage, directory: &Location, this: ClusterId) -> Result<bool, CannotClaim> {
     let mut is_own = false;
     for name in storage.list("")? {
-        match name.strip_prefix(MARK).and_then(|id| id.parse::<ClusterId>().ok()) {
+        match marker_owner(&name) {
             Some(owner) if owner != this => {
-                return Err(CannotClaim::Other { directory: directory.to_owned(), owner, this });
+                return Err(CannotClaim::Other { directory: directory.clone(), owner, this });
             }
             owner => is_own |= owner.is_some(),
         }
@@ -72,11 +72,11 @@ fn check_in(storage: &dyn Storage, directory: &str, this: ClusterId) -> Result<b
 }
 
 /// Marks a directory as this cluster's, unless another's mark is there. The mark is durable then. Blocks.
-pub(crate) fn claim(places: &Places, directory: &str, this: ClusterId) -> Result<(), CannotClaim> {
-    if Home::of(directory) == Home::Cluster {
+pub(crate) fn claim(resolver: &StorageResolver, directory: &Location, this: ClusterId) -> Result<(), CannotClaim> {
+    if directory.is_cluster() {
         return Ok(());
     }
-    let storage = places.open(directory)?;
+    let storage = resolver.open(directory)?;
     if check_in(&*storage, directory, this)? {
         return Ok(());
     }
@@ -88,8 +88,13 @@ pub(crate) fn claim(places: &Places, directory: &str, this: ClusterId) -> Result
 }
 
 /// Takes a directory over from a cluster that is gone: its mark gives way to this one's. Blocks.
-pub(crate) fn take_over(places: &Places, directory: &str, from: ClusterId, this: ClusterId) -> Result<(), CannotClaim> {
-    let storage = places.open(directory)?;
+pub(crate) fn take_over(
+    resolver: &StorageResolver,
+    directory: &Location,
+    from: ClusterId,
+    this: ClusterId,
+) -> Result<(), CannotClaim> {
+    let storage = resolver.open(directory)?;
     // The new one first: the directory is never without a mark.
     put_mark(&*storage, this)?;
     storage.delete_all(&format!("{MARK}{from}"))?;
@@ -103,7 +108,6 @@ fn put_mark(storage: &dyn Storage, this: ClusterId) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use perennial_state::is_mark;
 
     use super::*;
 
@@ -114,21 +118,23 @@ mod tests {
     fn a_directory_is_of_the_cluster_that_claims_it_first_and_of_no_other() {
         let directory = tempfile::tempdir().unwrap();
         let job = directory.path().join("all/job");
-        let path = job.to_str().unwrap();
+        let path = &Location::new(job.to_string_lossy());
         assert!(
-            matches!(check(&Places::default(), path, A), Ok(false)) && !directory.path().join("all").exists(),
+            matches!(check(&StorageResolver::default(), path, A), Ok(false)) && !directory.path().join("all").exists(),
             "looking makes nothing"
         );
-        claim(&Places::default(), path, A).unwrap();
-        claim(&Places::default(), path, A).unwrap();
-        assert!(matches!(check(&Places::default(), path, A), Ok(true)));
-        for refused in [check(&Places::default(), path, B).map(drop), claim(&Places::default(), path, B)] {
+        claim(&StorageResolver::default(), path, A).unwrap();
+        claim(&StorageResolver::default(), path, A).unwrap();
+        assert!(matches!(check(&StorageResolver::default(), path, A), Ok(true)));
+        for refused in
+            [check(&StorageResolver::default(), path, B).map(drop), claim(&StorageResolver::default(), path, B)]
+        {
             let text = refused.unwrap_err().to_string();
             assert!(text.contains(&format!("belong to cluster {A}, and this is cluster {B}")), "{text}");
         }
         let names: Vec<_> = std::fs::read_dir(&job).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(names, [format!("cluster-{A}").as_str()]);
-        assert!(is_mark(names[0].to_str().unwrap()) && !is_mark("cluster-a"));
+        assert!(marker_owner(names[0].to_str().unwrap()) == Some(A) && marker_owner("cluster-a").is_none());
     }
 
     /// What another cluster has marked at the same moment is nobody's.
@@ -139,7 +145,7 @@ mod tests {
             std::fs::write(directory.path().join(format!("cluster-{cluster}")), "").unwrap();
         }
         for cluster in [A, B] {
-            let refused = claim(&Places::default(), directory.path().to_str().unwrap(), cluster);
+            let refused = claim(&StorageResolver::default(), &directory.path().to_str().unwrap().into(), cluster);
             assert!(matches!(refused, Err(CannotClaim::Other { this, .. }) if this == cluster));
         }
     }
@@ -147,15 +153,15 @@ mod tests {
     #[test]
     fn a_directory_that_was_taken_over_is_no_longer_the_first_ones() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().to_str().unwrap();
-        claim(&Places::default(), path, A).unwrap();
-        take_over(&Places::default(), path, A, B).unwrap();
-        assert!(matches!(check(&Places::default(), path, B), Ok(true)));
-        assert!(matches!(claim(&Places::default(), path, A), Err(CannotClaim::Other { owner: B, .. })));
+        let path = &Location::new(directory.path().to_string_lossy());
+        claim(&StorageResolver::default(), path, A).unwrap();
+        take_over(&StorageResolver::default(), path, A, B).unwrap();
+        assert!(matches!(check(&StorageResolver::default(), path, B), Ok(true)));
+        assert!(matches!(claim(&StorageResolver::default(), path, A), Err(CannotClaim::Other { owner: B, .. })));
     }
 
     #[test]
     fn a_directory_that_cannot_be_made_is_an_error_of_the_storage() {
-        assert!(matches!(claim(&Places::default(), "/proc/nowhere", A), Err(CannotClaim::Storage(_))));
+        assert!(matches!(claim(&StorageResolver::default(), &"/proc/nowhere".into(), A), Err(CannotClaim::Storage(_))));
     }
 }

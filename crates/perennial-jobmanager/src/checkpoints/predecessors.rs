@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use perennial_base::boxed;
 use perennial_meta::Predecessor;
 use perennial_rpc::transport::{Fallback, open_tcp};
-use perennial_state::Places;
-use perennial_types::ClusterId;
+use perennial_storage::StorageResolver;
+use perennial_types::{ClusterId, Location};
 use tokio::task::JoinSet;
 
 use super::sign;
@@ -103,7 +103,7 @@ pub(crate) struct Observer {
     since: Instant,
     has_seen_it_alive: bool,
     /// For each job directory, what the predecessor had left there at the first look, and when that was.
-    traces: BTreeMap<String, (Option<Trace>, Instant)>,
+    traces: BTreeMap<Location, (Option<Trace>, Instant)>,
 }
 
 impl Observer {
@@ -119,9 +119,9 @@ impl Observer {
     /// Asks the predecessor's members, and reads the external directories of its jobs, each given with the job's checkpoint interval.
     pub(crate) async fn look(
         &mut self,
-        places: &Places,
+        resolver: &StorageResolver,
         known: &Predecessor,
-        directories: &BTreeMap<String, Duration>,
+        directories: &BTreeMap<Location, Duration>,
     ) -> io::Result<Verdict> {
         let answers = ask(known).await;
         if answers.contains(&Answer::Lives) {
@@ -131,8 +131,8 @@ impl Observer {
         let mut verdicts = Vec::new();
         let mut has_sign = false;
         for (directory, interval) in directories {
-            let (places, owner, at) = (places.clone(), known.cluster, directory.clone());
-            let reading = perennial_base::spawn_blocking(move || trace(&places, owner, &at));
+            let (resolver, owner, at) = (resolver.clone(), known.cluster, directory.clone());
+            let reading = perennial_base::spawn_blocking(move || trace(&resolver, owner, &at));
             let trace = reading.await.map_err(io::Error::other)??;
             let (before, since) =
                 self.traces.entry(directory.clone()).or_insert_with(|| (trace.clone(), Instant::now()));
@@ -161,12 +161,11 @@ pub(crate) async fn answers(known: &Predecessor) -> bool {
 }
 
 /// What a cluster has left in the storage of a job, if anything. Blocks.
-fn trace(places: &Places, owner: ClusterId, directory: &str) -> io::Result<Option<Trace>> {
-    let all = directory.rsplit_once('/').map_or(directory, |(all, _)| all);
-    match places.open(all)?.get(&sign::name(owner), None) {
+fn trace(resolver: &StorageResolver, owner: ClusterId, directory: &Location) -> io::Result<Option<Trace>> {
+    match resolver.open(&directory.parent())?.get(&sign::name(owner), None) {
         Ok(bytes) => Ok(Some(Trace::Sign(bytes))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let mut names = places.open(directory)?.list("")?;
+            let mut names = resolver.open(directory)?.list("")?;
             names.sort();
             Ok(names.contains(&sign::name(owner)).then_some(Trace::Names(names)))
         }

@@ -1,17 +1,18 @@
 //! Finds the keyed states of a checkpoint from a few of its files.
 
-use perennial_state::{MetadataError, Places, StateHeader, check_files};
-use perennial_types::{CheckpointMetadata, VertexSnapshot};
+use perennial_state::{StateHeader, check_files};
+use perennial_storage::{MetadataError, StorageResolver};
+use perennial_types::{CheckpointMetadata, Location, VertexSnapshot};
 
 /// Like [`check_files`], but reads only the newest file of one subtask of each vertex. Blocks.
 pub(crate) fn sample_files(
-    places: &Places,
-    location: &str,
+    resolver: &StorageResolver,
+    location: &Location,
     metadata: &CheckpointMetadata,
 ) -> Result<Vec<StateHeader>, MetadataError> {
     let mut sampled = metadata.clone();
     sampled.vertices = sampled.vertices.into_iter().filter_map(sample).collect();
-    check_files(places, location, &sampled)
+    check_files(resolver, location, &sampled)
 }
 
 /// `None` for a vertex without keyed state.

@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use perennial_base::unix_ms;
-use perennial_state::{Places, Storage};
-use perennial_types::{CLUSTER_MARK, ClusterId, Home, error_chain, local_path};
+use perennial_storage::{Storage, StorageResolver};
+use perennial_types::{CLUSTER_MARK, ClusterId, Location, error_chain};
 use tokio::task::JoinHandle;
 use tracing::debug;
 
@@ -24,8 +24,8 @@ pub(super) const PERIOD: Duration = Duration::from_secs(2);
 /// How often it is written in an object store, where each write costs money and a versioned bucket keeps all of them.
 const OBJECT_STORE_PERIOD: Duration = Duration::from_secs(60);
 
-fn period_in(directory: &str) -> Duration {
-    if local_path(directory).is_ok() { PERIOD } else { OBJECT_STORE_PERIOD }
+fn period_in(directory: &Location) -> Duration {
+    if directory.local_path().is_some() { PERIOD } else { OBJECT_STORE_PERIOD }
 }
 
 fn content(period: Duration) -> Vec<u8> {
@@ -40,23 +40,23 @@ pub(super) fn period_of(content: &[u8]) -> Duration {
 
 /// The directories in which jobs of this leader keep checkpoints.
 #[derive(Debug, Default)]
-pub(crate) struct InUse(Mutex<BTreeMap<String, usize>>);
+pub(crate) struct InUse(Mutex<BTreeMap<Location, usize>>);
 
 /// That a job keeps its checkpoints below a directory, as long as this is there.
 #[derive(Debug)]
 pub(crate) struct Use {
     all: Arc<InUse>,
-    directory: String,
+    directory: Location,
 }
 
 impl InUse {
     /// A job keeps checkpoints below this directory of all jobs.
-    pub(crate) fn by_job(self: &Arc<Self>, directory: &str) -> Use {
-        self.change(|all| *all.entry(directory.to_owned()).or_default() += 1);
-        Use { all: Arc::clone(self), directory: directory.to_owned() }
+    pub(crate) fn by_job(self: &Arc<Self>, directory: &Location) -> Use {
+        self.change(|all| *all.entry(directory.clone()).or_default() += 1);
+        Use { all: Arc::clone(self), directory: directory.clone() }
     }
 
-    fn change<T>(&self, with: impl FnOnce(&mut BTreeMap<String, usize>) -> T) -> T {
+    fn change<T>(&self, with: impl FnOnce(&mut BTreeMap<Location, usize>) -> T) -> T {
         with(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -80,22 +80,21 @@ pub(super) fn name(cluster: ClusterId) -> String {
 }
 
 /// Leaves the sign in every directory in use, and takes it away from those that no job uses any more. Ends with the leadership.
-pub(crate) async fn leave(places: Places, in_use: Arc<InUse>, cluster: ClusterId) {
+pub(crate) async fn leave(resolver: StorageResolver, in_use: Arc<InUse>, cluster: ClusterId) {
     // Each has a task of its own: a storage that hangs does not make another one look deserted.
-    let mut heartbeats: BTreeMap<String, Heartbeat> = BTreeMap::new();
+    let mut heartbeats: BTreeMap<Location, Heartbeat> = BTreeMap::new();
     loop {
-        let used =
-            in_use.change(|all| all.keys().filter(|used| Home::of(used) == Home::Storage).cloned().collect::<Vec<_>>());
+        let used = in_use.change(|all| all.keys().filter(|used| !used.is_cluster()).cloned().collect::<Vec<_>>());
         for (directory, _) in heartbeats.extract_if(.., |known, heartbeat| !used.contains(known) && heartbeat.is_idle())
         {
-            spawn_update(&places, directory, move |storage| storage.delete_all(&name(cluster)));
+            spawn_update(&resolver, directory, move |storage| storage.delete_all(&name(cluster)));
         }
         for directory in used {
             let period = period_in(&directory);
             let heartbeat = heartbeats.entry(directory.clone()).or_default();
             if heartbeat.is_due(period).await {
                 let put = move |storage: &dyn Storage| storage.put(&name(cluster), &mut [content(period)].into_iter());
-                heartbeat.writing = Some(spawn_update(&places, directory, put));
+                heartbeat.writing = Some(spawn_update(&resolver, directory, put));
             }
         }
         tokio::time::sleep(PERIOD).await;
@@ -125,16 +124,16 @@ impl Heartbeat {
 
 /// Resolves to the time of this call if the update succeeds.
 fn spawn_update(
-    places: &Places,
-    directory: String,
+    resolver: &StorageResolver,
+    directory: Location,
     update: impl FnOnce(&dyn Storage) -> io::Result<()> + Send + 'static,
 ) -> JoinHandle<Option<Instant>> {
-    let places = places.clone();
+    let resolver = resolver.clone();
     let began = Instant::now();
     perennial_base::spawn_blocking(move || {
-        let updated = places.open(&directory).and_then(|storage| update(&*storage));
+        let updated = resolver.open(&directory).and_then(|storage| update(&*storage));
         updated
-            .inspect_err(|error| debug!(directory, error = error_chain(error), "the heartbeat file cannot be updated"))
+            .inspect_err(|error| debug!(%directory, error = error_chain(error), "the heartbeat file cannot be updated"))
             .ok()?;
         Some(began)
     })
@@ -146,8 +145,8 @@ mod tests {
 
     #[test]
     fn the_file_states_its_period_unless_a_release_wrote_it() {
-        assert_eq!(period_of(&content(period_in("s3://bucket/a"))), OBJECT_STORE_PERIOD);
-        assert_eq!(period_of(&content(period_in("file:///a"))), PERIOD);
+        assert_eq!(period_of(&content(period_in(&"s3://bucket/a".into()))), OBJECT_STORE_PERIOD);
+        assert_eq!(period_of(&content(period_in(&"file:///a".into()))), PERIOD);
         assert_eq!(period_of(b"1798509853000\n"), PERIOD);
     }
 
@@ -157,7 +156,11 @@ mod tests {
         for (directory, written, is_due) in
             [("/a", recently, true), ("s3://b/a", recently, false), ("s3://b/a", None, true)]
         {
-            assert_eq!(Heartbeat { writing: None, written }.is_due(period_in(directory)).await, is_due, "{directory}");
+            assert_eq!(
+                Heartbeat { writing: None, written }.is_due(period_in(&directory.into())).await,
+                is_due,
+                "{directory}"
+            );
         }
     }
 }

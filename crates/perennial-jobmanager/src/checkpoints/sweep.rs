@@ -1,13 +1,13 @@
 //! Deletes what no checkpoint needs any more.
 //!
-//! What is discarded is deleted by name. The rest is found by looking ([`Kept`]), and with it what was written by an executor or a leader that
+//! What is discarded is deleted by name. The rest is found by looking ([`RetainedFiles`]), and with it what was written by an executor or a leader that
 //! has died since.
 //!
 //! A checkpoint of another job that was claimed lies elsewhere. It takes the shared files with it that no checkpoint beside it names.
 
 use perennial_meta::{DiscardedCheckpoint, StateReader};
-use perennial_state::{Kept, Places, shared_names};
-use perennial_types::{CheckpointId, ClusterId, Home, JobId, error_chain};
+use perennial_storage::{RetainedFiles, StorageResolver, delete_checkpoint, shared_names};
+use perennial_types::{CheckpointId, ClusterId, JobId, Location, error_chain};
 use tracing::warn;
 
 use super::owner::{self, CannotClaim};
@@ -19,8 +19,8 @@ pub(crate) struct JobDirectory {
     pub(crate) job: JobId,
     pub(crate) cluster: ClusterId,
     /// The directory of this job alone; empty when none was chosen.
-    pub(crate) path: String,
-    pub(crate) places: Places,
+    pub(crate) path: Location,
+    pub(crate) resolver: StorageResolver,
 }
 
 /// How many retained checkpoints a sweep reads on average.
@@ -61,14 +61,14 @@ pub(crate) fn sweep(
     orphans: Orphans,
 ) -> Result<Vec<CheckpointId>, CannotClaim> {
     // Also when somebody has removed the directory meanwhile, and its tasks have made it again.
-    let claimed = match owner::claim(&at.places, &at.path, at.cluster) {
+    let claimed = match owner::claim(&at.resolver, &at.path, at.cluster) {
         Err(taken) if taken.is_taken() => return Err(taken),
         claimed => claimed.map(|()| true),
     };
     let gone = delete(discarded(state, at, true), at, &claimed);
-    if orphans == Orphans::Delete && claimed.is_ok() && Home::of(&at.path) == Home::Storage {
-        match kept(&at.places, state, at.job) {
-            Ok(kept) => at.delete_orphans(&kept),
+    if orphans == Orphans::Delete && claimed.is_ok() && !at.path.is_cluster() {
+        match retained(&at.resolver, state, at.job) {
+            Ok(retained) => at.delete_orphans(&retained),
             Err(error) => warn!(%error, "cannot read the list of retained checkpoints"),
         }
     }
@@ -87,7 +87,7 @@ fn discarded(state: &StateReader, at: &JobDirectory, are_here: bool) -> Vec<Disc
         warn!(%error, "cannot read the list of discarded checkpoints, whose files are to be deleted");
         Vec::new()
     });
-    discarded.retain(|discarded| at.contains(&discarded.location) == are_here);
+    discarded.retain(|discarded| at.path.contains(&discarded.location) == are_here);
     discarded
 }
 
@@ -98,16 +98,16 @@ pub(crate) fn clean_up(state: &StateReader, at: &JobDirectory) {
     if state.is_as_restored(at.job) != Ok(false) {
         return;
     }
-    let is_own = if at.path.is_empty() { Ok(false) } else { owner::check(&at.places, &at.path, at.cluster) };
+    let is_own = if at.path.is_empty() { Ok(false) } else { owner::check(&at.resolver, &at.path, at.cluster) };
     if is_own.as_ref().is_err_and(CannotClaim::is_taken) {
         // What is known here of its checkpoints, also of those elsewhere, is the other cluster's.
         return;
     }
-    match (state.discarded(at.job), kept(&at.places, state, at.job)) {
-        (Ok(discarded), Ok(kept)) => {
+    match (state.discarded(at.job), retained(&at.resolver, state, at.job)) {
+        (Ok(discarded), Ok(retained)) => {
             delete(discarded, at, &is_own);
             if matches!(is_own, Ok(true)) {
-                at.delete_orphans(&Kept { newest: CheckpointId(u64::MAX), ..kept });
+                at.delete_orphans(&RetainedFiles { newest: CheckpointId(u64::MAX), ..retained });
             }
         }
         (Err(error), _) => warn!(%error, "cannot read the discarded checkpoints of an ended job"),
@@ -125,15 +125,15 @@ fn delete(
         let location = &discarded.location;
         let deleted = match is_own {
             // Each member deletes what its log does not name.
-            _ if Home::of(location) == Home::Cluster => Ok(()),
-            _ if !at.contains(location) => perennial_state::delete_checkpoint(&at.places, location),
-            Ok(true) => at.places.open(location).and_then(|storage| storage.delete_all("")),
+            _ if location.is_cluster() => Ok(()),
+            _ if !at.path.contains(location) => delete_checkpoint(&at.resolver, location),
+            Ok(true) => at.resolver.open(location).and_then(|storage| storage.delete_all("")),
             // Nothing was written there.
             Ok(false) | Err(CannotClaim::Other { .. } | CannotClaim::Predecessor { .. }) => Ok(()),
             Err(CannotClaim::Storage(_) | CannotClaim::Unreadable { .. }) => return false,
         };
         if let Err(error) = &deleted {
-            warn!(location, error = error_chain(error), "cannot delete a discarded checkpoint");
+            warn!(%location, error = error_chain(error), "cannot delete a discarded checkpoint");
         }
         deleted.is_ok()
     };
@@ -141,46 +141,41 @@ fn delete(
 }
 
 /// What the log says is to be kept of a job's checkpoints. Reads metadata.
-fn kept(places: &Places, state: &StateReader, job: JobId) -> Result<Kept, CannotRecover> {
-    let mut kept = Kept::default();
+fn retained(resolver: &StorageResolver, state: &StateReader, job: JobId) -> Result<RetainedFiles, CannotRecover> {
+    let mut retained = RetainedFiles::default();
     let in_flight = state.checkpoint_head(job)?.map(|head| head.in_flight).unwrap_or_default();
-    kept.checkpoints.extend(in_flight.iter().map(|reserved| reserved.id));
-    kept.checkpoints.extend(state.checkpoint_ids(job));
+    retained.checkpoints.extend(in_flight.iter().map(|reserved| reserved.id));
+    retained.checkpoints.extend(state.checkpoint_ids(job));
     for completed in state.recovery_points(job)? {
         // It may have been completed since the numbers were read.
-        kept.checkpoints.insert(completed.id);
+        retained.checkpoints.insert(completed.id);
         // A savepoint stands alone.
         if !completed.kind.is_savepoint() {
-            kept.newest = kept.newest.max(completed.id);
-            kept.shared.extend(shared_names(&stored(places, completed)?.metadata));
+            retained.newest = retained.newest.max(completed.id);
+            retained.shared.extend(shared_names(&stored(resolver, completed)?.metadata));
         }
     }
-    Ok(kept)
+    Ok(retained)
 }
 
 impl JobDirectory {
-    /// Whether a checkpoint lies in it.
-    pub(crate) fn contains(&self, location: &str) -> bool {
-        location.strip_prefix(self.path.as_str()).is_some_and(|below| !self.path.is_empty() && below.starts_with('/'))
-    }
-
     /// Deletes the directory if it is this cluster's and has no checkpoint. Its job must have ended. Blocks.
     pub(crate) fn delete_if_unused(&self) {
-        let names = self.places.open(&self.path).and_then(|storage| storage.list(""));
+        let names = self.resolver.open(&self.path).and_then(|storage| storage.list(""));
         let is_unused = names.is_ok_and(|names| !names.iter().any(|name| name.starts_with("chk-")));
-        if is_unused && matches!(owner::check(&self.places, &self.path, self.cluster), Ok(true)) {
-            self.delete_orphans(&Kept { newest: CheckpointId(u64::MAX), ..Kept::default() });
+        if is_unused && matches!(owner::check(&self.resolver, &self.path, self.cluster), Ok(true)) {
+            self.delete_orphans(&RetainedFiles { newest: CheckpointId(u64::MAX), ..RetainedFiles::default() });
         }
     }
 
     /// Deletes what is not kept here; with it the directory, if nothing is. What is in the way is left for the next time.
-    fn delete_orphans(&self, kept: &Kept) {
-        if Home::of(&self.path) == Home::Cluster {
+    fn delete_orphans(&self, retained: &RetainedFiles) {
+        if self.path.is_cluster() {
             return;
         }
-        let deleted = self.places.open(&self.path).and_then(|storage| kept.delete_orphans(&*storage));
+        let deleted = self.resolver.open(&self.path).and_then(|storage| retained.delete_orphans(&*storage));
         if let Err(error) = deleted {
-            warn!(directory = self.path, error = error_chain(&error), "cannot delete unused checkpoint files");
+            warn!(directory = %self.path, error = error_chain(&error), "cannot delete unused checkpoint files");
         }
     }
 }

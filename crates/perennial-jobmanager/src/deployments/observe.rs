@@ -88,7 +88,7 @@ pub(super) fn job(state: &StateReader, deployment: &Deployment) -> Result<Option
         is_stopped: checkpoint.as_ref().is_some_and(|last| last.kind == SnapshotKind::Suspend { drain: false }),
         has_final_commit: record.status == JobStatus::Canceled && final_checkpoint::committed(state, id)?.is_some(),
         parallelism: record.graph.parallelism(),
-        checkpoint: checkpoint.map(|checkpoint| checkpoint.location),
+        checkpoint: checkpoint.map(|checkpoint| checkpoint.location.into()),
         failure: failure.map(|text| text.chars().take(FAILURE_CHARS_MAX).collect()),
         restarts: record.restarts,
     }))

@@ -11,7 +11,7 @@ use perennial_meta::{Command, DesiredState, ReadError};
 use perennial_rpc::dispatcher::{
     CancelJobError, DeploymentError, RequestSnapshotError, RescaleJobError, SubmitJobError, TakeSnapshot, Unavailable,
 };
-use perennial_state::MetadataError;
+use perennial_storage::MetadataError;
 use perennial_types::deployment::RolloutPhase;
 use perennial_types::deployment::record::Deployment;
 use perennial_types::{JobId, Parallelism, RequestId};

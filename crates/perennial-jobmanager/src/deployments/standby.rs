@@ -130,7 +130,7 @@ fn start_executor(state: &StateReader, settings: &Settings, version: &Version) -
     let mut config = settings.effective_config(&request, &spec.graph);
     default_to_incremental(&mut config);
     let directory = checkpointing(&config, &settings.checkpoint_dir).directory;
-    config.insert(options::CHECKPOINTING_DIR.key.to_owned(), directory);
+    config.insert(options::CHECKPOINTING_DIR.key.to_owned(), directory.into());
     Ok(state
         .job_artifact(spec.artifact)?
         .map(|artifact| wire::start_executor(&artifact, &request, &spec.graph, &config)))

@@ -16,10 +16,10 @@ use perennial_base::{Sha256, spawn_blocking, unix_ms};
 use perennial_coordination::deployment;
 use perennial_meta::ReadError;
 use perennial_rpc::dispatcher::{CancelJobError, DeploymentError};
-use perennial_state::{MetadataError, Storage, read_metadata};
+use perennial_storage::{MetadataError, Storage, read_metadata};
 use perennial_types::deployment::record::{Deployment, RestorePoint, Version};
 use perennial_types::deployment::{DeploymentAction, DeploymentSpec, DeploymentState, RevisionOutcome, UpgradeMode};
-use perennial_types::{ClusterId, FileDigest, JobId, RequestId, error_chain};
+use perennial_types::{ClusterId, FileDigest, JobId, Location, RequestId, error_chain};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -52,18 +52,18 @@ struct Record {
     /// The job that is about to be submitted.
     job: JobId,
     /// That job's `execution.checkpointing.dir`, if it is external.
-    directory: Option<String>,
+    directory: Option<Location>,
     /// The deployment's state until that job has a checkpoint.
-    restore: Option<String>,
+    restore: Option<Location>,
     /// SHA-256 of its artifact, arguments and options, which may be secret.
     program: FileDigest,
 }
 
 /// The state that a deployment has reached after the backup.
 pub(crate) struct Successor {
-    pub(crate) location: String,
+    pub(crate) location: Location,
     /// The external directory of the job that has reached it.
-    directory: Option<String>,
+    directory: Option<Location>,
     /// That job's program. `None` for the job in the backup, which a user has ended and which must not restart.
     program: Option<FileDigest>,
 }
@@ -106,7 +106,7 @@ impl Deployments {
             revision: next.history.last().map_or(0, |revision| revision.number),
             job,
             directory: self.settings.external_directory(&version.spec.plan, &version.spec.graph),
-            restore: next.restore.as_ref().map(|restore| restore.location.clone()),
+            restore: next.restore.as_ref().map(|restore| Location::new(&restore.location)),
             program: program(&version.spec),
         };
         self.update_records(before, move |storage, name| {
@@ -137,16 +137,16 @@ impl Deployments {
         deployment: &Deployment,
         update: impl Fn(&dyn Storage, &str) -> io::Result<()> + Send + 'static,
     ) {
-        let (places, directories) = (self.settings.places.clone(), self.external_directories(deployment));
+        let (resolver, directories) = (self.settings.resolver.clone(), self.external_directories(deployment));
         if directories.is_empty() {
             return;
         }
         let name = file_name(self.leadership.cluster, &deployment.name);
         let updating = spawn_blocking(move || {
             for directory in directories {
-                if let Err(error) = places.open(&directory).and_then(|storage| update(&*storage, &name)) {
+                if let Err(error) = resolver.open(&directory).and_then(|storage| update(&*storage, &name)) {
                     warn!(
-                        directory,
+                        %directory,
                         name,
                         error = error_chain(&error),
                         "cannot update the deployment's record in the checkpoint directory, so existing backups \
@@ -164,7 +164,7 @@ impl Deployments {
         }
     }
 
-    fn external_directories(&self, deployment: &Deployment) -> BTreeSet<String> {
+    fn external_directories(&self, deployment: &Deployment) -> BTreeSet<Location> {
         let versions = deployment.current.iter().chain(deployment.rollout.as_ref().map(|rollout| &rollout.target));
         versions
             .filter_map(|version| self.settings.external_directory(&version.spec.plan, &version.spec.graph))
@@ -178,15 +178,15 @@ impl Deployments {
 
     /// The newest checkpoint of an inherited job that has ended before it resumed, if the log lacks that checkpoint. Blocks.
     fn find_unlogged(&self, deployment: &Deployment) -> Result<Option<Successor>, FollowError> {
-        let (state, places) = (self.meta.state(), &self.settings.places);
+        let (state, resolver) = (self.meta.state(), &self.settings.resolver);
         let Some(record) = deployment.job.map(|job| state.job(job)).transpose()?.flatten() else { return Ok(None) };
         if !record.status.is_globally_terminal() || !state.is_as_restored(record.job)? {
             return Ok(None);
         }
         let Some(all) = self.settings.external_directory(&record.plan, &record.graph) else { return Ok(None) };
-        let directory = checkpoints::directory(&all, record.job);
-        let Some(location) = checkpoints::newest_complete(places, record.job, &directory)? else { return Ok(None) };
-        let found = read_metadata(places, &location)?.metadata.checkpoint;
+        let directory = all.join(record.job);
+        let Some(location) = checkpoints::newest_complete(resolver, record.job, &directory)? else { return Ok(None) };
+        let found = read_metadata(resolver, &location)?.metadata.checkpoint;
         let mut logged = state.checkpoints(record.job)?.into_iter().filter(|known| known.kind.is_recovery_point());
         let is_newer = logged.all(|known| known.id < found);
         Ok(is_newer.then_some(Successor { location, directory: Some(directory), program: None }))
@@ -194,7 +194,7 @@ impl Deployments {
 
     /// The state of the job with which a predecessor has replaced the one in the backup. Blocks.
     fn find_replacement(&self, deployment: &Deployment) -> Result<Option<Successor>, FollowError> {
-        let (state, places) = (self.meta.state(), &self.settings.places);
+        let (state, resolver) = (self.meta.state(), &self.settings.resolver);
         if deployment.job.is_some_and(|job| state.is_as_restored(job) == Ok(false)) {
             return Ok(None);
         }
@@ -207,16 +207,18 @@ impl Deployments {
         if state.job_head(record.job)?.is_some() {
             return Ok(None);
         }
-        let directory = record.directory.as_ref().map(|all| checkpoints::directory(all, record.job));
+        let directory = record.directory.as_ref().map(|all| all.join(record.job));
         let own = directory
             .as_ref()
-            .map(|directory| checkpoints::newest_complete(places, record.job, directory))
+            .map(|directory| checkpoints::newest_complete(resolver, record.job, directory))
             .transpose()?;
         let Some(location) = own.flatten().or(record.restore.clone()) else { return Ok(None) };
-        if deployment.job.is_none() && deployment.restore.as_ref().is_some_and(|known| known.location == location) {
+        if deployment.job.is_none()
+            && deployment.restore.as_ref().is_some_and(|known| known.location == location.as_str())
+        {
             return Ok(None);
         }
-        match read_metadata(places, &location) {
+        match read_metadata(resolver, &location) {
             Ok(_) => Ok(Some(Successor { location, directory, program: Some(record.program) })),
             Err(MetadataError::Missing { .. }) => Ok(None),
             Err(error) => Err(error.into()),
@@ -224,11 +226,11 @@ impl Deployments {
     }
 
     /// The directories of the jobs that the predecessors have submitted last for the inherited deployments. Blocks.
-    pub(crate) fn successor_directories(&self) -> Result<Vec<String>, FollowError> {
+    pub(crate) fn successor_directories(&self) -> Result<Vec<Location>, FollowError> {
         let mut directories = Vec::new();
         for deployment in self.meta.state().deployments()? {
             if let Some(Record { directory: Some(all), job, .. }) = self.newest_record(&deployment)? {
-                directories.push(checkpoints::directory(&all, job));
+                directories.push(all.join(job));
             }
         }
         Ok(directories)
@@ -242,7 +244,7 @@ impl Deployments {
         let mut newest = BTreeMap::<String, Record>::new();
         while let Some(directory) = unread.pop() {
             for name in predecessors.iter().map(|known| file_name(known.cluster, &deployment.name)) {
-                let bytes = self.settings.places.open(&directory).and_then(|storage| storage.get(&name, None));
+                let bytes = self.settings.resolver.open(&directory).and_then(|storage| storage.get(&name, None));
                 match bytes.and_then(|bytes| Ok(serde_json::from_slice::<Record>(&bytes)?)) {
                     Ok(record) => {
                         unread.extend(record.directory.clone().filter(|next| seen.insert(next.clone())));
@@ -326,12 +328,12 @@ impl Deployments {
     }
 
     /// Replaces the predecessor's marker in the successor's directory, so that the job stops if that cluster returns. Blocks.
-    fn claim_successor(&self, directory: &str) -> Result<(), CannotClaim> {
-        let places = &self.settings.places;
+    fn claim_successor(&self, directory: &Location) -> Result<(), CannotClaim> {
+        let resolver = &self.settings.resolver;
         let predecessors = self.meta.state().predecessors().map_err(io::Error::other)?;
-        match checkpoints::check(places, directory, self.leadership.cluster) {
+        match checkpoints::check(resolver, directory, self.leadership.cluster) {
             Err(CannotClaim::Other { owner, .. }) if predecessors.iter().any(|known| known.cluster == owner) => {
-                checkpoints::take_over(places, directory, owner, self.leadership.cluster)
+                checkpoints::take_over(resolver, directory, owner, self.leadership.cluster)
             }
             checked => checked.map(drop),
         }
@@ -348,7 +350,7 @@ impl Deployments {
         known.job = None;
         let obstacle = match successor {
             Ok(Successor { location, program, .. }) => {
-                known.restore = Some(RestorePoint { location: location.clone(), job: None });
+                known.restore = Some(RestorePoint { location: location.to_string(), job: None });
                 known.has_run = true;
                 match program {
                     Some(_) => format!(

@@ -56,7 +56,7 @@ impl Dispatcher {
             }
             Query::Explain(query::Explain(job)) => Answer::Explain(self.explain(job).await?),
             Query::Metadata(query::Metadata(location)) => {
-                Answer::Metadata(self.metadata(location).await?.map(perennial_blobs::hide_packs))
+                Answer::Metadata(self.metadata(location.into()).await?.map(perennial_blobs::hide_packs))
             }
             Query::Activity(query::Activity) => Answer::Activity(self.activity()),
             Query::Tasks(query::Tasks(taskmanager)) => Answer::Tasks(self.tasks(&taskmanager)),
@@ -224,7 +224,7 @@ impl Dispatcher {
             savepoint: checkpoint.kind.is_savepoint(),
             at_ms: checkpoint.at_ms,
             bytes: checkpoint.bytes,
-            location: checkpoint.location,
+            location: checkpoint.location.into(),
         });
         Ok(Some(kept.collect()))
     }

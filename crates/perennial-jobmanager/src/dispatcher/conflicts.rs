@@ -7,7 +7,7 @@ use perennial_coordination::conflicts::{
 };
 use perennial_meta::{CompletedCheckpoint, JobHead, ReadError, StateReader};
 use perennial_types::config::options::{PIPELINE_ALLOW_DUPLICATE, STATE_RECOVERY_ACCEPT_INEXACT_OUTPUT};
-use perennial_types::{CheckpointMetadata, JobGraph, JobId, JobStatus, SnapshotKind};
+use perennial_types::{CheckpointMetadata, JobGraph, JobId, JobStatus, Location, SnapshotKind};
 
 use super::Dispatcher;
 use crate::checkpoints::{self, final_checkpoint};
@@ -63,7 +63,7 @@ impl Dispatcher {
             }
             let starts = later_starts_at_group_offsets(&state, head)?;
             if !starts.is_empty()
-                && let Ok(stored) = checkpoints::stored(&self.settings.places, last.checkpoint.clone())
+                && let Ok(stored) = checkpoints::stored(&self.settings.resolver, last.checkpoint.clone())
             {
                 let skips = |graph: &JobGraph| last.conflict(graph, &stored.location, &stored.metadata).is_some();
                 jobs.extend(starts.iter().find(|(_, graph)| skips(graph)).map(|(job, _)| *job));
@@ -83,7 +83,7 @@ impl Dispatcher {
             return Ok(None);
         }
         // A checkpoint that cannot be read offers no way to continue.
-        let Ok(stored) = checkpoints::stored(&self.settings.places, last.checkpoint.clone()) else { return Ok(None) };
+        let Ok(stored) = checkpoints::stored(&self.settings.resolver, last.checkpoint.clone()) else { return Ok(None) };
         let conflict = |graph: &JobGraph| last.conflict(graph, &stored.location, &stored.metadata);
         let Some(found) = conflict(graph) else { return Ok(None) };
         let is_skipped = later_starts_at_group_offsets(&state, ended)?.iter().any(|(_, it)| conflict(it).is_some());
@@ -115,8 +115,8 @@ impl LastSnapshot {
     }
 
     /// What `graph` would skip if it started without state.
-    fn conflict(&self, graph: &JobGraph, location: &str, metadata: &CheckpointMetadata) -> Option<Conflict> {
-        let (job, location) = (self.job, location.to_owned());
+    fn conflict(&self, graph: &JobGraph, location: &Location, metadata: &CheckpointMetadata) -> Option<Conflict> {
+        let (job, location) = (self.job, location.to_string());
         if self.has_output && skips_output(graph, metadata) {
             return Some(Conflict::SkippedOutput { job, location });
         }

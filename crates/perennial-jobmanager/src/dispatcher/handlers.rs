@@ -109,7 +109,7 @@ pub(super) async fn handle(
         }
         AnyRequest::LastContact(request::LastContact(epoch)) => AnyResponse::LastContact(local.contacts.last(epoch)),
         AnyRequest::CheckSavepoint(request::CheckSavepoint(location)) => {
-            dispatcher()?.check_savepoint(location).await.map(AnyResponse::CheckSavepoint)?
+            dispatcher()?.check_savepoint(location.into()).await.map(AnyResponse::CheckSavepoint)?
         }
         AnyRequest::PlannerVersion(request::PlannerVersion(restore)) => {
             AnyResponse::PlannerVersion(deployments()?.older_plan(restore).await?)

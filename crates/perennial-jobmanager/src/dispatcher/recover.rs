@@ -13,11 +13,10 @@ use perennial_coordination::restart_strategy::RestartStrategy;
 use perennial_coordination::slot::Ledger;
 use perennial_coordination::validate;
 use perennial_meta::{Command, DesiredState, JobArtifact, JobRecord, MetaStore, PlacedExecution, ReadError};
-use perennial_state::Places;
+use perennial_storage::StorageResolver;
 use perennial_types::config::options;
 use perennial_types::{
-    AllocationId, ExceptionEntry, ExceptionKind, Home, JobException, JobExceptions, JobId, JobStatus, Rescale,
-    local_path,
+    AllocationId, ExceptionEntry, ExceptionKind, JobException, JobExceptions, JobId, JobStatus, Location, Rescale,
 };
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, error, info_span, warn};
@@ -42,7 +41,7 @@ pub(crate) struct Found {
     executions: Vec<PlacedExecution>,
     artifact: Option<JobArtifact>,
     /// Its checkpoints, with the directory they are below, or why they are not known.
-    checkpoints: Result<(CheckpointRecord, Option<String>), CannotRecover>,
+    checkpoints: Result<(CheckpointRecord, Option<Location>), CannotRecover>,
     exceptions: JobExceptions,
     /// The newest wish for another parallelism, with the attempt number of the parallelism now.
     rescale: Option<(Rescale, u32)>,
@@ -55,13 +54,13 @@ pub(crate) struct Found {
 
 /// Reads every job that has not ended, which slots they hold, and which they have lost.
 pub(crate) fn read(
-    places: &Places,
+    resolver: &StorageResolver,
     meta: &MetaStore,
 ) -> Result<(Vec<Found>, Ledger, BTreeSet<AllocationId>), ReadError> {
     let state = meta.state();
     let (mut jobs, mut promises) = (Vec::new(), Vec::new());
     for head in state.job_heads()?.into_iter().filter(|head| !head.status.is_globally_terminal()) {
-        let Some(found) = find(places, meta, head.job)? else { continue };
+        let Some(found) = find(resolver, meta, head.job)? else { continue };
         promises.extend(found.executions.iter().map(|placed| (head.job, assignment(placed), placed.finished)));
         jobs.push(found);
     }
@@ -82,11 +81,11 @@ pub(crate) fn awaited(jobs: &[Found]) -> Awaited {
     awaited
 }
 
-fn find(places: &Places, meta: &MetaStore, job: JobId) -> Result<Option<Found>, ReadError> {
+fn find(resolver: &StorageResolver, meta: &MetaStore, job: JobId) -> Result<Option<Found>, ReadError> {
     let state = meta.state();
     let Some(record) = state.job(job)? else { return Ok(None) };
     let artifact = state.job_artifact(record.artifact)?;
-    let checkpoints = match checkpoints::recovered(places, &state, job) {
+    let checkpoints = match checkpoints::recovered(resolver, &state, job) {
         Err(CannotRecover::Read(error)) => return Err(error),
         checkpoints => checkpoints,
     };
@@ -123,7 +122,7 @@ impl Dispatcher {
             (_, None, _) => Some(format!("the job cannot be recovered: its executable (artifact {}) is not recorded \
                 in the metadata store", record.artifact)),
             (.., Err(error)) => Some(format!("the job cannot be recovered: {error}")),
-            (.., Ok((checkpoints, recorded))) if is_inherited && checkpoints.completed.is_none() && needs_backed_up_checkpoint(&config, recorded.as_deref()) => Some(
+            (.., Ok((checkpoints, recorded))) if is_inherited && checkpoints.completed.is_none() && needs_backed_up_checkpoint(&config, recorded.as_ref()) => Some(
                 "the job had no checkpoint yet when the restored backup was taken, and starting over could duplicate its \
                  output; check the output, then submit the job again".to_owned()),
             _ => None,
@@ -175,10 +174,10 @@ impl Dispatcher {
                 checkpointing.directory = recorded;
                 None
             }
-            recorded => recorded.filter(|recorded| recorded != checkpointing.directory.trim_end_matches('/')),
+            recorded => recorded.filter(|recorded| *recorded != checkpointing.directory.trimmed()),
         };
         // Executors write below it and have a directory of their own by default.
-        config.insert(options::CHECKPOINTING_DIR.key.to_owned(), checkpointing.directory.clone());
+        config.insert(options::CHECKPOINTING_DIR.key.to_owned(), checkpointing.directory.to_string());
         let seed = u64::from_le_bytes(*job_id.as_bytes().first_chunk().unwrap_or(&[0; 8]));
         let policy = restart_policy(&config, checkpointing.when.interval.is_some());
         let strategy = RestartStrategy::new(policy, exceptions.memory, seed)
@@ -203,7 +202,7 @@ impl Dispatcher {
             artifact,
             submitted_ms: record.submitted_ms,
             checkpointing,
-            places: self.settings.places.clone(),
+            resolver: self.settings.resolver.clone(),
             blobs: self.settings.blobs.clone(),
             moves_from,
             has_directory: is_named,
@@ -271,10 +270,7 @@ impl Dispatcher {
     /// Repeats the cleanup of a job's checkpoints in an object store, which may complete an upload after its sender has ended.
     async fn clean_up_late_uploads(self: &Arc<Self>, job: JobId) {
         let head = self.meta.state().checkpoint_head(job).ok().flatten().unwrap_or_default();
-        if head.directory.is_empty()
-            || Home::of(&head.directory) == Home::Cluster
-            || local_path(&head.directory).is_ok()
-        {
+        if head.directory.bucket_and_key().is_none() {
             return;
         }
         tokio::time::sleep(LATE_UPLOADS).await;
@@ -297,10 +293,10 @@ impl Dispatcher {
         if state.job_head(job)?.is_some_and(|head| head.status.is_globally_terminal())
             && let Some(head) = state.checkpoint_head(job)?
         {
-            let places = self.settings.places.clone();
+            let resolver = self.settings.resolver.clone();
             checkpoints::clean_up(
                 &state,
-                &JobDirectory { job, cluster: self.leadership.cluster, path: head.directory, places },
+                &JobDirectory { job, cluster: self.leadership.cluster, path: head.directory, resolver },
             );
         }
         Ok(())
@@ -309,7 +305,7 @@ impl Dispatcher {
     /// Makes sure that a job of the log has its JobMaster and that the JobMaster knows what the user wants.
     pub(crate) async fn catch_up(self: &Arc<Self>, job: JobId) -> Result<(), ReadError> {
         if self.masters.get(job).is_none() {
-            match find(&self.settings.places, &self.meta, job)? {
+            match find(&self.settings.resolver, &self.meta, job)? {
                 // It was submitted to this leader, and has no place yet.
                 Some(found) if !found.record.status.is_globally_terminal() => {
                     self.take_over(

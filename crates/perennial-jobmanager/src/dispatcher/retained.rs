@@ -8,9 +8,9 @@ use perennial_base::spawn_blocking;
 use perennial_meta::ReadError;
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::dispatcher::query::{RetainedSnapshot, RetainedSnapshots, SnapshotOwner};
-use perennial_state::{METADATA_FILE, MetadataError, Places, read_metadata};
+use perennial_storage::{METADATA_FILE, MetadataError, StorageResolver, read_metadata};
 use perennial_types::config::options;
-use perennial_types::{ClusterId, Home, JobId, error_chain};
+use perennial_types::{ClusterId, JobId, Location, error_chain};
 use tokio::time::timeout;
 
 use super::Dispatcher;
@@ -20,7 +20,7 @@ use crate::deployments::deployment_states;
 use crate::error::{unreadable, unwritten};
 
 /// Snapshots by their normalized location.
-type Snapshots = BTreeMap<String, RetainedSnapshot>;
+type Snapshots = BTreeMap<Location, RetainedSnapshot>;
 
 pub(crate) async fn retained_snapshots(dispatcher: &Dispatcher) -> Result<RetainedSnapshots, Unavailable> {
     dispatcher.meta.read_barrier().await.map_err(unwritten)?;
@@ -53,7 +53,7 @@ fn logged_snapshots(dispatcher: &Dispatcher) -> Result<(Snapshots, Scan), ReadEr
     let state = meta.state();
     let deployments = state.deployments()?;
     let mut scan = Scan {
-        places: settings.places.clone(),
+        resolver: settings.resolver.clone(),
         clusters: state.predecessors()?.iter().map(|known| known.cluster).chain([leadership.cluster]).collect(),
         directories: BTreeSet::new(),
         running: BTreeSet::new(),
@@ -81,10 +81,11 @@ fn logged_snapshots(dispatcher: &Dispatcher) -> Result<(Snapshots, Scan), ReadEr
             if Some(completed.id) == restored && completed.kind.is_savepoint() {
                 continue;
             }
-            let mut snapshot = RetainedSnapshot::new(completed.location, job, completed.at_ms, completed.bytes);
+            let mut snapshot =
+                RetainedSnapshot::new(completed.location.to_string(), job, completed.at_ms, completed.bytes);
             snapshot.is_savepoint = completed.kind.is_savepoint();
             snapshot.job_name = Some(record.graph.name.clone());
-            if Some(completed.id) == newest && !continued.contains_key(&snapshot.location) {
+            if Some(completed.id) == newest && !continued.contains_key(&completed.location) {
                 snapshot.uncommitted_sinks = pending.iter().map(|sink| sink.uid.clone()).collect();
             }
             if !snapshot.is_savepoint {
@@ -98,11 +99,11 @@ fn logged_snapshots(dispatcher: &Dispatcher) -> Result<(Snapshots, Scan), ReadEr
 
 /// A search of external storage.
 struct Scan {
-    places: Places,
+    resolver: StorageResolver,
     /// This cluster and its predecessors. Other clusters may share a directory.
     clusters: Vec<ClusterId>,
     /// Directories of checkpoints and of savepoints.
-    directories: BTreeSet<String>,
+    directories: BTreeSet<Location>,
     /// The log is complete for these jobs.
     running: BTreeSet<JobId>,
     /// Jobs from a backup that have not resumed. The original cluster may have replaced their checkpoints.
@@ -113,17 +114,17 @@ impl Scan {
     fn add_directories(&mut self, config: &BTreeMap<String, String>) {
         let named =
             [options::CHECKPOINTING_DIR.key, options::SAVEPOINT_DIR.key].into_iter().filter_map(|key| config.get(key));
-        let external = named.filter(|directory| Home::of(directory) == Home::Storage);
-        self.directories.extend(external.map(|directory| directory.trim_end_matches('/').to_owned()));
+        let directories = named.map(|text| Location::new(text).trimmed());
+        self.directories.extend(directories.filter(|directory| !directory.is_cluster()));
     }
 
     /// Removes the logged snapshots whose files were deleted, and adds those that the log lacks. Also returns the errors. Blocks.
     fn run(self, mut snapshots: Snapshots) -> (Snapshots, Vec<String>) {
-        snapshots.retain(|_, snapshot| {
+        snapshots.retain(|location, snapshot| {
             let is_listed = |names: Vec<String>| names.iter().any(|name| name == METADATA_FILE);
             (snapshot.owner == SnapshotOwner::Job && self.running.contains(&snapshot.job))
-                || Home::of(&snapshot.location) == Home::Cluster
-                || self.list(&snapshot.location).map_or(true, is_listed)
+                || location.is_cluster()
+                || self.list(location).map_or(true, is_listed)
         });
         let mut problems = Vec::new();
         for directory in &self.directories {
@@ -131,13 +132,13 @@ impl Scan {
                 problems.push(format!("cannot list {directory}: {}", error_chain(error)));
             });
             for location in locations.unwrap_or_default() {
-                if snapshots.contains_key(&savepoint_at(&location)) {
+                if snapshots.contains_key(&savepoint_at(location.as_str())) {
                     continue;
                 }
-                match read_metadata(&self.places, &location).map(|found| found.metadata) {
+                match read_metadata(&self.resolver, &location).map(|found| found.metadata) {
                     Ok(metadata) => {
                         let bytes = metadata.vertices.iter().flat_map(|it| &it.subtasks).map(|it| it.bytes).sum();
-                        let mut snapshot = RetainedSnapshot::new(location, metadata.job, metadata.at_ms, bytes);
+                        let mut snapshot = RetainedSnapshot::new(location.into(), metadata.job, metadata.at_ms, bytes);
                         snapshot.is_savepoint = metadata.kind.is_savepoint();
                         if !snapshot.is_savepoint && self.awaiting_takeover.contains(&metadata.job) {
                             snapshot.owner = SnapshotOwner::Job;
@@ -153,23 +154,23 @@ impl Scan {
         (snapshots, problems)
     }
 
-    fn locations_in(&self, directory: &str) -> std::io::Result<Vec<String>> {
+    fn locations_in(&self, directory: &Location) -> std::io::Result<Vec<Location>> {
         let mut locations = Vec::new();
         for name in self.list(directory)? {
-            let path = format!("{directory}/{name}");
+            let path = directory.join(&name);
             if name.starts_with("savepoint-") {
                 locations.push(path);
             } else if name.parse().is_ok_and(|job| !self.running.contains(&job)) && self.is_own(&path)? {
                 let checkpoints = self.list(&path)?.into_iter().filter(|name| name.starts_with("chk-"));
-                locations.extend(checkpoints.map(|name| format!("{path}/{name}")));
+                locations.extend(checkpoints.map(|name| path.join(name)));
             }
         }
         Ok(locations)
     }
 
-    fn is_own(&self, job_directory: &str) -> std::io::Result<bool> {
+    fn is_own(&self, job_directory: &Location) -> std::io::Result<bool> {
         for cluster in &self.clusters {
-            match checkpoints::check(&self.places, job_directory, *cluster) {
+            match checkpoints::check(&self.resolver, job_directory, *cluster) {
                 Ok(true) => return Ok(true),
                 Err(CannotClaim::Storage(error)) => return Err(error),
                 _ => {}
@@ -178,7 +179,7 @@ impl Scan {
         Ok(false)
     }
 
-    fn list(&self, directory: &str) -> std::io::Result<Vec<String>> {
-        self.places.open(directory)?.list("")
+    fn list(&self, directory: &Location) -> std::io::Result<Vec<String>> {
+        self.resolver.open(directory)?.list("")
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_meta::{Command, JobHead, Outcome, StateReader};
+use perennial_types::JobId;
 use perennial_types::deployment::record::Deployment;
-use perennial_types::{Home, JobId};
 use tracing::{debug, warn};
 
 use super::Dispatcher;
@@ -102,7 +102,7 @@ fn keeps_checkpoints(state: &StateReader, job: JobId) -> bool {
         warn!(%error, "cannot read the checkpoints of an ended job");
         Vec::new()
     });
-    completed.iter().any(|completed| Home::job_at(&completed.location) == Some(job))
+    completed.iter().any(|completed| completed.location.cluster_job() == Some(job))
 }
 
 /// The oldest ended jobs over `kept`, and all that ended long ago.

@@ -13,10 +13,12 @@ use perennial_rpc::dispatcher::{
     Unavailable,
 };
 use perennial_rpc::dispatcher::{ErrorCode, RequestError};
-use perennial_state::{METADATA_FILE, MetadataError, Places, delete_checkpoint, read_metadata};
+use perennial_storage::{
+    METADATA_FILE, MetadataError, StorageResolver, checkpoint_directory, delete_checkpoint, read_metadata,
+};
 use perennial_types::sql_result::SINK_UID;
 use perennial_types::{
-    CheckpointMetadata, Home, JobGraph, JobId, JobStatus, RequestId, SnapshotKind, SnapshotRequest, VertexId,
+    CheckpointMetadata, JobGraph, JobId, JobStatus, Location, RequestId, SnapshotKind, SnapshotRequest, VertexId,
     WaitCause, local_path,
 };
 
@@ -118,19 +120,22 @@ impl Dispatcher {
         }
         let configured = || master.about.checkpointing.savepoint_directory.clone();
         let is_kept = !master.about.has_directory;
-        let in_cluster = || is_kept.then(|| Home::CLUSTER.to_owned());
-        let directory =
-            wanted.or_else(configured).or_else(in_cluster).ok_or(RequestSnapshotError::NoDirectory { job })?;
-        if Home::of(&directory) == Home::Cluster {
+        let in_cluster = || is_kept.then(Location::cluster);
+        let directory = wanted
+            .or_else(configured)
+            .map(Location::new)
+            .or_else(in_cluster)
+            .ok_or(RequestSnapshotError::NoDirectory { job })?;
+        if directory.is_cluster() {
             let reason =
                 "savepoints are stored in the cluster only if the job's checkpoints are; specify a target directory"
                     .to_owned();
-            let of_job = checkpoints::directory(Home::CLUSTER, job);
+            let of_job = Location::cluster().join(job);
             let named = is_kept.then(|| savepoint_below(&of_job, job));
             return named.ok_or(RequestSnapshotError::InvalidDirectory { reason });
         }
-        let (places, probed) = (self.settings.places.clone(), directory.clone());
-        let probing = perennial_base::spawn_blocking(move || probe(&places, &probed));
+        let (resolver, probed) = (self.settings.resolver.clone(), directory.clone());
+        let probing = perennial_base::spawn_blocking(move || probe(&resolver, &probed));
         let invalid = |reason: String| RequestSnapshotError::InvalidDirectory { reason };
         let probed = probing.await.map_err(|panic| invalid(panic.to_string()))?;
         probed.map_err(|error| invalid(error.to_string()))?;
@@ -154,17 +159,17 @@ impl Dispatcher {
             });
         }
         let location = savepoint_at(&path);
-        if let Some(reason) = self.deployment_need(&location).await? {
+        if let Some(reason) = self.deployment_need(location.as_str()).await? {
             return Err(DisposeSavepointError::Refused { reason });
         }
         let state = self.meta.state();
         for head in
             state.job_heads().map_err(unreadable)?.into_iter().filter(|head| !head.status.is_globally_terminal())
         {
-            let (record, _) = recovered(&self.settings.places, &state, head.job)
+            let (record, _) = recovered(&self.settings.resolver, &state, head.job)
                 .map_err(|error| Unavailable::Store { reason: error.to_string() })?;
             if let Some(newest) = record.completed
-                && is_same_snapshot(&newest.location, &location).await?
+                && is_same_snapshot(newest.location.as_str(), location.as_str()).await?
             {
                 let reason = format!(
                     "job {} needs {location} to recover from a failure; wait until it has completed a checkpoint",
@@ -173,7 +178,7 @@ impl Dispatcher {
                 return Err(DisposeSavepointError::Refused { reason });
             }
         }
-        if Home::of(&location) == Home::Cluster {
+        if location.is_cluster() {
             return self.dispose_kept(location).await;
         }
         let refused = |reason: String| DisposeSavepointError::Refused { reason };
@@ -188,12 +193,12 @@ impl Dispatcher {
     }
 
     /// Forgets a deleted snapshot that had the uncommitted output of an ended job, so that no new job is refused for that output.
-    async fn forget_uncommitted(&self, location: &str) -> Result<(), Unavailable> {
+    async fn forget_uncommitted(&self, location: &Location) -> Result<(), Unavailable> {
         let state = self.meta.state();
         let ended = state.job_heads().map_err(unreadable)?.into_iter().filter(|it| it.status.is_globally_terminal());
         for job in ended.map(|head| head.job) {
             let newest = final_checkpoint::newest_snapshot(&state, job).map_err(unreadable)?;
-            if let Some(newest) = newest.filter(|newest| savepoint_at(&newest.location) == location)
+            if let Some(newest) = newest.filter(|newest| savepoint_at(newest.location.as_str()) == *location)
                 && !final_checkpoint::pending_sinks(&state, job).map_err(unreadable)?.is_empty()
             {
                 self.leadership.write(Command::DisposeCheckpoint { job, checkpoint: newest.id }).await?;
@@ -203,7 +208,7 @@ impl Dispatcher {
     }
 
     /// Takes a deleted savepoint from the lists of the jobs.
-    async fn forget_savepoint(&self, location: &str) -> Result<(), Unavailable> {
+    async fn forget_savepoint(&self, location: &Location) -> Result<(), Unavailable> {
         let state = self.meta.state();
         for JobHead { job, status, .. } in state.job_heads().map_err(unreadable)? {
             let mut listed = state.checkpoints(job).map_err(unreadable)?;
@@ -212,7 +217,7 @@ impl Dispatcher {
                 listed.pop();
             }
             if let Some(deleted) =
-                listed.iter().find(|it| it.kind.is_savepoint() && savepoint_at(&it.location) == location)
+                listed.iter().find(|it| it.kind.is_savepoint() && savepoint_at(it.location.as_str()) == *location)
             {
                 self.leadership.write(Command::DisposeCheckpoint { job, checkpoint: deleted.id }).await?;
             }
@@ -221,12 +226,12 @@ impl Dispatcher {
     }
 
     /// Whether a snapshot is known to be missing from external storage.
-    pub(super) async fn is_deleted(&self, location: &str) -> bool {
-        if Home::of(location) == Home::Cluster {
+    pub(super) async fn is_deleted(&self, location: &Location) -> bool {
+        if location.is_cluster() {
             return false;
         }
-        let (places, location) = (self.settings.places.clone(), location.to_owned());
-        let listing = perennial_base::spawn_blocking(move || places.open(&location)?.list(""));
+        let (resolver, location) = (self.settings.resolver.clone(), location.clone());
+        let listing = perennial_base::spawn_blocking(move || resolver.open(&location)?.list(""));
         let listed = tokio::time::timeout(LISTING_TIMEOUT, listing).await;
         matches!(listed, Ok(Ok(Ok(names))) if names.iter().all(|name| name != METADATA_FILE))
     }
@@ -253,19 +258,19 @@ impl Dispatcher {
     }
 
     /// Deletes a savepoint in external storage, or a checkpoint that a job of this cluster has retained there. Blocks.
-    fn delete_external(&self, location: &str) -> Result<(), DisposeSavepointError> {
+    fn delete_external(&self, location: &Location) -> Result<(), DisposeSavepointError> {
         let refused = |reason: String| DisposeSavepointError::Refused { reason };
-        let places = &self.settings.places;
-        let deleted = match read_metadata(places, location) {
-            Ok(found) if found.metadata.kind.is_savepoint() => delete_savepoint(places, location),
+        let resolver = &self.settings.resolver;
+        let deleted = match read_metadata(resolver, location) {
+            Ok(found) if found.metadata.kind.is_savepoint() => delete_savepoint(resolver, location),
             Ok(found) if self.has_retained(found.metadata.job, location)? => {
                 // By job and number, because one directory has many spellings.
                 let suffix = format!("/{}/chk-{}", found.metadata.job, found.metadata.checkpoint);
                 let needed = self.needed_locations(None).map_err(unreadable)?;
-                if needed.iter().any(|needed| savepoint_at(needed).ends_with(&suffix)) {
+                if needed.iter().any(|needed| savepoint_at(needed).as_str().ends_with(&suffix)) {
                     return Err(refused(format!("a deployment or a job needs {location} to resume")));
                 }
-                delete_checkpoint(places, location)
+                delete_checkpoint(resolver, location)
                     .inspect(|()| self.delete_empty_directory(found.metadata.job, location))
             }
             Ok(_) => {
@@ -278,24 +283,23 @@ impl Dispatcher {
                 return Err(DisposeSavepointError::Missing { reason: error.to_string() });
             }
             // It cannot be restored, but can still be deleted.
-            Err(MetadataError::Damaged { .. }) => delete_savepoint(places, location),
+            Err(MetadataError::Damaged { .. }) => delete_savepoint(resolver, location),
             Err(error) => return Err(refused(error.to_string())),
         };
         deleted.map_err(|error| refused(format!("the savepoint at {location} was not deleted: {error}")))
     }
 
     /// Deletes the directory of an ended job, with this cluster's marker, if the deleted checkpoint was the last in it. Blocks.
-    fn delete_empty_directory(&self, job: JobId, deleted: &str) {
-        let Some((path, _)) = deleted.rsplit_once('/') else { return };
-        let places = self.settings.places.clone();
-        checkpoints::JobDirectory { job, cluster: self.leadership.cluster, path: path.to_owned(), places }
+    fn delete_empty_directory(&self, job: JobId, deleted: &Location) {
+        let resolver = self.settings.resolver.clone();
+        checkpoints::JobDirectory { job, cluster: self.leadership.cluster, path: deleted.parent(), resolver }
             .delete_if_unused();
     }
 
     /// Checks that this member can read the checkpoint or savepoint at a location.
-    pub(crate) async fn check_savepoint(&self, location: String) -> Result<(), RequestError> {
-        let places = self.settings.places.clone();
-        let read = perennial_base::spawn_blocking(move || read_metadata(&places, location.trim_end_matches('/')));
+    pub(crate) async fn check_savepoint(&self, location: Location) -> Result<(), RequestError> {
+        let resolver = self.settings.resolver.clone();
+        let read = perennial_base::spawn_blocking(move || read_metadata(&resolver, &location.trimmed()));
         match read.await.map_err(|panic| RequestError::refused(ErrorCode::Other, panic))? {
             Ok(_) => Ok(()),
             Err(error @ MetadataError::Missing { .. }) => Err(RequestError::refused(ErrorCode::NotFound, error)),
@@ -304,11 +308,11 @@ impl Dispatcher {
     }
 
     /// Whether a checkpoint's job has ended, and its directory is this cluster's or that of a cluster whose jobs it has taken over. Blocks.
-    fn has_retained(&self, job: JobId, location: &str) -> Result<bool, Unavailable> {
+    fn has_retained(&self, job: JobId, location: &Location) -> Result<bool, Unavailable> {
         let state = self.meta.state();
         let has_ended = state.job_head(job).map_err(unreadable)?.is_none_or(|head| head.status.is_globally_terminal());
-        let directory = location.rsplit_once('/').map_or(location, |(directory, _)| directory);
-        let is_own = match checkpoints::check(&self.settings.places, directory, self.leadership.cluster) {
+
+        let is_own = match checkpoints::check(&self.settings.resolver, &location.parent(), self.leadership.cluster) {
             Err(CannotClaim::Other { owner, .. }) if self.takeover.obstacle().is_none() => {
                 state.predecessors().map_err(unreadable)?.iter().any(|known| known.cluster == owner)
             }
@@ -326,17 +330,17 @@ impl Dispatcher {
             let Some(from) = state.checkpoint_head(head.job)?.and_then(|head| head.restored) else { continue };
             if !state.checkpoints(head.job)?.iter().any(|own| own.id > from.checkpoint && own.kind.is_recovery_point())
             {
-                needed.push(from.location);
+                needed.push(from.location.into());
             }
         }
         Ok(needed)
     }
 
     /// Forgets a savepoint that the cluster keeps, or what a job that has ended has left there.
-    async fn dispose_kept(self: &Arc<Self>, location: String) -> Result<(), DisposeSavepointError> {
+    async fn dispose_kept(self: &Arc<Self>, location: Location) -> Result<(), DisposeSavepointError> {
         let state = self.meta.state();
         let missing = || DisposeSavepointError::Missing { reason: format!("there is no savepoint at {location}") };
-        let job = Home::job_at(&location).ok_or_else(missing)?;
+        let job = location.cluster_job().ok_or_else(missing)?;
         let mut known = state.checkpoints(job).map_err(unreadable)?.into_iter();
         let found = known.find(|known| known.location == location).ok_or_else(missing)?;
         let has_ended = state.job_head(job).map_err(unreadable)?.is_none_or(|head| head.status.is_globally_terminal());
@@ -352,14 +356,14 @@ impl Dispatcher {
     }
 
     /// What a checkpoint or savepoint consists of that the cluster keeps.
-    pub(super) async fn metadata(&self, location: String) -> Result<Option<CheckpointMetadata>, Unavailable> {
+    pub(super) async fn metadata(&self, location: Location) -> Result<Option<CheckpointMetadata>, Unavailable> {
         self.meta.read_barrier().await.map_err(unwritten)?;
-        if Home::of(&location) == Home::Storage {
+        if !location.is_cluster() {
             return Ok(None);
         }
         let failed = |reason: String| Unavailable::Store { reason };
-        let places = self.settings.places.clone();
-        let reading = perennial_base::spawn_blocking(move || read_metadata(&places, &location));
+        let resolver = self.settings.resolver.clone();
+        let reading = perennial_base::spawn_blocking(move || read_metadata(&resolver, &location));
         match reading.await.map_err(|panic| failed(panic.to_string()))? {
             Ok(found) => Ok(Some(found.metadata)),
             Err(MetadataError::Missing { .. }) => Ok(None),
@@ -398,27 +402,25 @@ fn is_in_batch_mode(graph: &JobGraph) -> bool {
         .any(|operator| operator.definition().is_some_and(|definition| definition.parts.contains_key("batch mode")))
 }
 
-fn savepoint_below(directory: &str, job: JobId) -> String {
-    let (directory, job) = (directory.trim_end_matches('/'), job.to_string());
-    format!("{directory}/savepoint-{}", job.get(..6).unwrap_or(&job))
+fn savepoint_below(directory: &Location, job: JobId) -> String {
+    directory.join(format_args!("savepoint-{:.6}", job.to_string())).into()
 }
 
 /// Whether files can be written there: better to know before a job is drained for it. Blocks.
-fn probe(places: &Places, directory: &str) -> std::io::Result<()> {
-    let (storage, name) = (places.open(directory)?, format!(".probe-{}", RequestId::random()));
+fn probe(resolver: &StorageResolver, directory: &Location) -> std::io::Result<()> {
+    let (storage, name) = (resolver.open(directory)?, format!(".probe-{}", RequestId::random()));
     storage.put(&name, &mut std::iter::once(Vec::new()))?;
     storage.delete_all(&name)
 }
 
 /// A savepoint's directory, by whatever name: that of its metadata, as a path or as a URI.
-pub(crate) fn savepoint_at(path: &str) -> String {
-    let path = local_path(path).unwrap_or(path).trim_end_matches('/');
-    path.strip_suffix(&format!("/{METADATA_FILE}")).unwrap_or(path).to_owned()
+pub(crate) fn savepoint_at(path: &str) -> Location {
+    checkpoint_directory(&Location::new(local_path(path).unwrap_or(path)).trimmed())
 }
 
 /// Whether two locations name one snapshot, also through a symbolic link or a second mount.
 async fn is_same_snapshot(first: &str, second: &str) -> Result<bool, Unavailable> {
-    let (first, second) = (savepoint_at(first), savepoint_at(second));
+    let [first, second] = [first, second].map(|text| savepoint_at(text).to_string());
     if first == second || !first.starts_with('/') || !second.starts_with('/') {
         return Ok(first == second);
     }
@@ -431,8 +433,8 @@ async fn is_same_snapshot(first: &str, second: &str) -> Result<bool, Unavailable
 }
 
 /// Deletes a savepoint, its metadata first: what is half gone is none any more. Blocks.
-fn delete_savepoint(places: &Places, location: &str) -> std::io::Result<()> {
-    let storage = places.open(location)?;
+fn delete_savepoint(resolver: &StorageResolver, location: &Location) -> std::io::Result<()> {
+    let storage = resolver.open(location)?;
     storage.delete_all(METADATA_FILE).and_then(|()| storage.delete_all(""))
 }
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use perennial_blobs::BlobHandle;
 use perennial_meta::JobArtifact;
-use perennial_state::Places;
-use perennial_types::{CheckpointId, ClusterId, JobId, JobOrigin, PlanRequest};
+use perennial_storage::StorageResolver;
+use perennial_types::{CheckpointId, ClusterId, JobId, JobOrigin, Location, PlanRequest};
 
-use crate::checkpoints::{self, InUse};
+use crate::checkpoints::InUse;
 use crate::settings::Checkpointing;
 use crate::takeover::Takeover;
 
@@ -26,11 +26,11 @@ pub(crate) struct About {
     /// How its checkpoints are taken and kept.
     pub(crate) checkpointing: Checkpointing,
     /// Where checkpoints and savepoints may lie.
-    pub(crate) places: Places,
+    pub(crate) resolver: StorageResolver,
     /// The files of those that the cluster keeps.
     pub(crate) blobs: BlobHandle,
     /// Directory of all jobs' checkpoints in which the newest one of this job lies, if they go to another one now.
-    pub(crate) moves_from: Option<String>,
+    pub(crate) moves_from: Option<Location>,
     /// Whether somebody has named the directory; else the cluster keeps the checkpoints itself.
     pub(crate) has_directory: bool,
     /// Checkpoints of it that are shown after their end.
@@ -45,7 +45,7 @@ pub(crate) struct About {
 
 impl About {
     /// Directory of a checkpoint below that of all jobs; a savepoint has one of its own.
-    pub(super) fn location(&self, all: &str, checkpoint: CheckpointId, own: Option<String>) -> String {
-        own.unwrap_or_else(|| checkpoints::location(all, self.job, checkpoint))
+    pub(super) fn location(&self, all: &Location, checkpoint: CheckpointId, own: Option<String>) -> Location {
+        own.map_or_else(|| all.join(self.job).checkpoint(checkpoint), Location::new)
     }
 }

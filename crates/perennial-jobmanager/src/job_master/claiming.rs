@@ -4,7 +4,7 @@ use std::io;
 
 use perennial_coordination::checkpoint::CheckpointRecord;
 use perennial_meta::MetaStore;
-use perennial_types::{CheckpointId, Home};
+use perennial_types::CheckpointId;
 use tracing::warn;
 
 use super::record;
@@ -38,16 +38,16 @@ impl Claiming {
         let (logged, first) = (head.counter, head.restored.map_or(CheckpointId(0), |restored| restored.checkpoint));
         // An earlier attempt may have replaced the mark and then failed. A correction raises the counter.
         let is_uncorrected = state.is_as_restored(job).map_err(io::Error::other)?;
-        let is_last = !self.moves || Home::of(&self.at.path) == Home::Cluster;
+        let is_last = !self.moves || self.at.path.is_cluster();
         let is_inherited = is_inherited || (is_uncorrected && is_last);
         let (path, told) = (self.at.path.clone(), self.told);
         let (submitted_ms, retained) = (self.submitted_ms, self.retained);
         let look = Look { job, path, submitted_ms, retained, first, logged, told, is_inherited };
-        let places = self.at.places.clone();
-        let Some(correction) = blocking(move || look.correction(&places)).await?? else { return Ok(None) };
+        let resolver = self.at.resolver.clone();
+        let Some(correction) = blocking(move || look.correction(&resolver)).await?? else { return Ok(None) };
         // Refused when the job has ended meanwhile.
         record(&self.meta, job, correction).await.map_err(io::Error::other)?;
-        let (record, _) = checkpoints::recovered(&self.at.places, &state, job).map_err(io::Error::other)?;
+        let (record, _) = checkpoints::recovered(&self.at.resolver, &state, job).map_err(io::Error::other)?;
         let newest = record.completed.as_ref().map(|newest| newest.checkpoint().0);
         warn!(
             job_id = %job,
@@ -59,8 +59,8 @@ impl Claiming {
 
     /// Marks the directory as this cluster's, if need be in place of one that is gone: then it is inherited.
     async fn mark(&self) -> Result<bool, CannotClaim> {
-        let (places, path, this) = (self.at.places.clone(), self.at.path.clone(), self.at.cluster);
-        let (directory, owner) = match blocking(move || checkpoints::claim(&places, &path, this)).await? {
+        let (resolver, path, this) = (self.at.resolver.clone(), self.at.path.clone(), self.at.cluster);
+        let (directory, owner) = match blocking(move || checkpoints::claim(&resolver, &path, this)).await? {
             Err(CannotClaim::Other { directory, owner, .. }) => (directory, owner),
             claimed => return claimed.map(|()| false),
         };
@@ -70,8 +70,8 @@ impl Claiming {
         if let Some(obstacle) = self.takeover.obstacle() {
             return Err(CannotClaim::Predecessor { obstacle });
         }
-        let places = self.at.places.clone();
-        blocking(move || checkpoints::take_over(&places, &directory, owner, this)).await??;
+        let resolver = self.at.resolver.clone();
+        blocking(move || checkpoints::take_over(&resolver, &directory, owner, this)).await??;
         Ok(true)
     }
 }

@@ -6,7 +6,7 @@ use perennial_coordination::conflicts::skips_state;
 use perennial_coordination::execution_graph::Placement;
 use perennial_coordination::job::{Intent, IntentKind};
 use perennial_meta::{Command, ExecutionRecord, ReadError};
-use perennial_types::{CheckpointId, Incarnation, JobStatus};
+use perennial_types::{CheckpointId, Incarnation, JobStatus, Location};
 use tracing::warn;
 
 use super::log_writer::Entries;
@@ -55,7 +55,7 @@ impl JobMaster {
     }
 
     /// The snapshot that a job was stopped with, when it is about to be recorded that all its tasks have finished.
-    fn stopped_with(&self, intent: &Intent) -> Option<String> {
+    fn stopped_with(&self, intent: &Intent) -> Option<Location> {
         let has_finished = matches!(intent, Intent::End { .. }) && self.job.has_finished();
         let newest = self.job.checkpoints().completed().filter(|newest| has_finished && newest.kind.ends_job());
         newest.map(|newest| newest.location.clone())
@@ -128,7 +128,7 @@ impl JobMaster {
                 job,
                 checkpoint,
                 kind: final_checkpoint::stored_kind(kind, location.as_deref()),
-                directory: location.unwrap_or_else(|| checkpoints::directory(&self.claim.directory, job)),
+                directory: location.map_or_else(|| self.claim.directory.join(job), Location::new),
                 request,
                 deleted: std::mem::take(&mut self.deleted),
                 at_ms,

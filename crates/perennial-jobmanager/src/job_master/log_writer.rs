@@ -6,8 +6,8 @@ use std::time::Duration;
 use perennial_base::{Backoff, boxed, next_output};
 use perennial_coordination::job::{Event, Intent, IntentKind};
 use perennial_meta::{Command, MetaStore, Outcome, WriteError};
-use perennial_state::Places;
-use perennial_types::JobId;
+use perennial_storage::StorageResolver;
+use perennial_types::{JobId, Location};
 use tokio::task::JoinSet;
 use tracing::warn;
 
@@ -20,7 +20,7 @@ const RECORD_RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration:
 pub(super) struct Entries {
     pub(super) kind: IntentKind,
     /// The savepoint that has stopped the job. It is marked as committed before the job's end is written.
-    pub(super) stop_savepoint: Option<String>,
+    pub(super) stop_savepoint: Option<Location>,
     /// Written before `last`.
     pub(super) first: Vec<Command>,
     pub(super) last: Command,
@@ -32,7 +32,7 @@ pub(super) struct Entries {
 pub(super) struct LogWriter {
     meta: MetaStore,
     job: JobId,
-    places: Places,
+    resolver: StorageResolver,
     /// Intents behind the one that is being written, oldest first.
     queue: VecDeque<Intent>,
     /// At most one write. It returns its result, and its revision of the exception history.
@@ -42,8 +42,8 @@ pub(super) struct LogWriter {
 }
 
 impl LogWriter {
-    pub(super) fn new(meta: MetaStore, job: JobId, places: Places) -> Self {
-        Self { meta, job, places, queue: VecDeque::new(), writing: JoinSet::new(), index: 0, exceptions_revision: 0 }
+    pub(super) fn new(meta: MetaStore, job: JobId, resolver: StorageResolver) -> Self {
+        Self { meta, job, resolver, queue: VecDeque::new(), writing: JoinSet::new(), index: 0, exceptions_revision: 0 }
     }
 
     /// The index of the last entry that was written.
@@ -76,10 +76,10 @@ impl LogWriter {
 
     pub(super) fn write(&mut self, entries: Entries) {
         let Entries { kind, stop_savepoint, first, last, exceptions_revision } = entries;
-        let (meta, job, places) = (self.meta.clone(), self.job, self.places.clone());
+        let (meta, job, resolver) = (self.meta.clone(), self.job, self.resolver.clone());
         self.writing.spawn(boxed(async move {
             if let Some(savepoint) = stop_savepoint {
-                storage::note_committed(places, savepoint).await;
+                storage::note_committed(resolver, savepoint).await;
             }
             let recorded = async {
                 for command in first {

@@ -73,7 +73,7 @@ impl Statistics {
             progress: CheckpointProgress::Completed,
             trigger_ms: *started_ms,
             end_ms: Some(metadata.at_ms),
-            location: Some(location.clone()),
+            location: Some(location.to_string()),
             discarded: false,
             failure: None,
             failure_cause: None,
@@ -153,7 +153,7 @@ impl Statistics {
             checkpoint: from.checkpoint(),
             at_ms: now_ms,
             savepoint: from.metadata.kind.is_savepoint(),
-            location: from.location.clone(),
+            location: from.location.to_string(),
         });
         self.stale = true;
     }
@@ -164,7 +164,7 @@ impl Statistics {
             Some(stored) => {
                 stats.progress = CheckpointProgress::Completed;
                 stats.savepoint = stored.metadata.kind.is_savepoint();
-                stats.location = Some(stored.location.clone());
+                stats.location = Some(stored.location.to_string());
                 if stored.kind == SnapshotKind::Savepoint {
                     // No task has said anything: it is a copy.
                     stats.vertices = shares(&stored.metadata);
@@ -305,7 +305,7 @@ mod tests {
             counts: Default::default(),
             output: None,
         };
-        let location = format!("file:///c/chk-{number}");
+        let location = format!("file:///c/chk-{number}").into();
         let (id, kind) = (CheckpointId(number), SnapshotKind::Checkpoint);
         Arc::new(StoredCheckpoint { id, metadata, kind, started_ms: 100, encoded: Arc::new([]), crc: 0, location })
     }

@@ -8,9 +8,9 @@ use perennial_base::boxed;
 use perennial_coordination::checkpoint::{CheckpointRecord, Snapshot, StoredCheckpoint};
 use perennial_coordination::job::{Command as JobCommand, Directory, Event};
 use perennial_meta::{Command, MetaStore};
-use perennial_state::{Places, note_output};
+use perennial_storage::{StorageResolver, record_output};
 use perennial_types::{
-    CheckpointId, CheckpointMetadata, Home, JobId, PreparedOutput, SnapshotKind, TaskManagerId, WaitCause,
+    CheckpointId, CheckpointMetadata, JobId, Location, PreparedOutput, SnapshotKind, TaskManagerId, WaitCause,
 };
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, JoinSet};
@@ -30,9 +30,9 @@ const NOTE_DEADLINE: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(super) struct Claim {
     /// That of all jobs, which it is below.
-    pub(super) directory: String,
+    pub(super) directory: Location,
     /// The one that checkpoints go to as soon as it is known what lies in the first.
-    next: Option<String>,
+    next: Option<Location>,
     /// The job's directory that they have left, until there is one in the new one.
     left: Option<JobDirectory>,
     /// There when it is known to be this cluster's: nobody is told to write there before.
@@ -98,8 +98,8 @@ impl JobMaster {
         JobDirectory {
             job: self.about.job,
             cluster: self.about.cluster,
-            path: checkpoints::directory(&self.claim.directory, self.about.job),
-            places: self.about.places.clone(),
+            path: self.claim.directory.join(self.about.job),
+            resolver: self.about.resolver.clone(),
         }
     }
 
@@ -150,14 +150,14 @@ impl JobMaster {
         let is_free = self.claim.is_settled()
             && self.awaited_takeover.is_none()
             && self.job.checkpoints().pending().next().is_none();
-        if Home::of(&self.claim.directory) == Home::Cluster || !is_free || self.about.has_directory {
+        if self.claim.directory.is_cluster() || !is_free || self.about.has_directory {
             return None;
         }
         let has_begun = self.job.checkpoints().counter() > CheckpointId(0);
         self.claim.left = has_begun.then(|| self.job_directory());
         // A job that starts from another one's checkpoint continues its numbers, but has no files in the directory.
         let may_have_files = has_begun && (self.about.is_found || self.claim.held.is_some());
-        (self.claim.directory, self.claim.held) = (Home::CLUSTER.to_owned(), None);
+        (self.claim.directory, self.claim.held) = (Location::cluster(), None);
         may_have_files.then(|| {
             info!("the cluster keeps the next checkpoint itself");
             Event::Directory(Directory::Moved)
@@ -218,7 +218,7 @@ impl JobMaster {
             return Vec::new();
         }
         let directory = self.job_directory().path;
-        warn!(directory, why, "cannot access the job's checkpoint directory");
+        warn!(%directory, why, "cannot access the job's checkpoint directory");
         if self.meta.state().is_as_restored(self.about.job) != Ok(false) {
             self.claim.due = Some(Instant::now() + LOOK_AGAIN);
             return Vec::new();
@@ -233,7 +233,7 @@ impl JobMaster {
         let Some(next) = self.claim.next.take() else { return vec![Event::Directory(Directory::Ours(corrected))] };
         self.claim.left = Some(self.job_directory());
         let from = std::mem::replace(&mut self.claim.directory, next);
-        info!(from, to = self.claim.directory, "the next checkpoint goes to another directory");
+        info!(%from, to = %self.claim.directory, "the next checkpoint goes to another directory");
         // Whatever waits for the old storage does not keep the new one waiting.
         (self.claim.held, self.claim.claiming) = (None, JoinSet::new());
         let moved = Event::Directory(Directory::Moved);
@@ -293,12 +293,12 @@ impl JobMaster {
         &mut self,
         metadata: CheckpointMetadata,
         kind: SnapshotKind,
-        location: String,
+        location: Location,
         started_ms: u64,
     ) {
-        let (checkpoint, places) = (metadata.checkpoint, self.about.places.clone());
+        let (checkpoint, resolver) = (metadata.checkpoint, self.about.resolver.clone());
         let blobs = self.about.blobs.clone();
-        let previous = self.job.checkpoints().completed().filter(|it| Home::of(&it.location) == Home::Cluster).cloned();
+        let previous = self.job.checkpoints().completed().filter(|it| it.location.is_cluster()).cloned();
         let writing = perennial_base::spawn(async move {
             let files = perennial_blobs::stored_files(&metadata);
             let inherited: HashSet<_> =
@@ -306,7 +306,7 @@ impl JobMaster {
             perennial_rpc::blob::persist(|_| true, || blobs.secure(&files, &inherited))
                 .await
                 .map_err(std::io::Error::other)?;
-            let store = move || checkpoints::store(&places, location, metadata, kind, started_ms);
+            let store = move || checkpoints::store(&resolver, location, metadata, kind, started_ms);
             perennial_base::spawn_blocking(store).await.map_err(std::io::Error::other)?
         });
         self.tell_when_written(checkpoint, writing);
@@ -314,10 +314,10 @@ impl JobMaster {
 
     /// Makes a savepoint of a checkpoint.
     pub(super) fn copy_checkpoint(&mut self, savepoint: Snapshot, of: Arc<StoredCheckpoint>) {
-        let (checkpoint, state, places) = (savepoint.checkpoint, self.meta.state(), self.about.places.clone());
+        let (checkpoint, state, resolver) = (savepoint.checkpoint, self.meta.state(), self.about.resolver.clone());
         let location = self.about.location(&self.claim.directory, checkpoint, savepoint.location);
         let copying =
-            perennial_base::spawn_blocking(move || checkpoints::copy(&places, &state, &of, checkpoint, location));
+            perennial_base::spawn_blocking(move || checkpoints::copy(&resolver, &state, &of, checkpoint, location));
         self.tell_when_written(checkpoint, copying);
     }
 
@@ -351,7 +351,7 @@ impl JobMaster {
         if self.cleaning_elsewhere.is_empty() {
             let (meta, state, at) = (self.meta.clone(), self.meta.state(), self.job_directory());
             let newest = self.job.checkpoints().completed();
-            let left = self.claim.left.take_if(|_| newest.is_some_and(|newest| at.contains(&newest.location)));
+            let left = self.claim.left.take_if(|_| newest.is_some_and(|newest| at.path.contains(&newest.location)));
             self.cleaning_elsewhere.spawn_blocking(move || {
                 dispose_claimed(&meta, at.job);
                 let gone = checkpoints::sweep_elsewhere(&state, &at);
@@ -385,7 +385,7 @@ impl JobMaster {
         }
         if let Some(retained) = retained.filter(|newest| !newest.kind.is_savepoint()) {
             let (checkpoint, location) = (retained.id.0, retained.location);
-            info!(checkpoint, location, "checkpoint retained: `perennial run --fromSavepoint` starts a job from it");
+            info!(checkpoint, %location, "checkpoint retained: `perennial run --fromSavepoint` starts a job from it");
         }
     }
 }
@@ -393,23 +393,23 @@ impl JobMaster {
 /// Has the log forget what the job has claimed of another one, and does not need any more, if the cluster keeps it. Blocks.
 fn dispose_claimed(meta: &MetaStore, job: JobId) {
     for claimed in meta.state().discarded(job).unwrap_or_default() {
-        let Some(of) = Home::job_at(&claimed.location).filter(|of| *of != job) else { continue };
+        let Some(of) = claimed.location.cluster_job().filter(|of| *of != job) else { continue };
         let dispose = Command::DisposeCheckpoint { job: of, checkpoint: claimed.id };
         if let Err(error) = Handle::current().block_on(meta.write(dispose)) {
-            warn!(location = claimed.location, %error, "cannot update the list of retained checkpoints; it still \
+            warn!(location = %claimed.location, %error, "cannot update the list of retained checkpoints; it still \
                  shows this checkpoint, which another job has claimed");
         }
     }
 }
 
 /// Notes in the savepoint of a stopped job that sinks have committed all its output: whoever starts from it needs nothing of the old output then.
-pub(super) async fn note_committed(places: Places, savepoint: String) {
-    if Home::of(&savepoint) == Home::Cluster {
+pub(super) async fn note_committed(resolver: StorageResolver, savepoint: Location) {
+    if savepoint.is_cluster() {
         // The log says it by the end of the job.
         return;
     }
     let location = savepoint.clone();
-    let noting = perennial_base::spawn_blocking(move || note_output(&places, &location, PreparedOutput::Committed));
+    let noting = perennial_base::spawn_blocking(move || record_output(&resolver, &location, PreparedOutput::Committed));
     let problem = match tokio::time::timeout(NOTE_DEADLINE, noting).await {
         Ok(Ok(Ok(()))) => return,
         Ok(Ok(Err(error))) => perennial_types::error_chain(&error),
@@ -417,7 +417,7 @@ pub(super) async fn note_committed(places: Places, savepoint: String) {
         Err(_) => "the checkpoint storage does not respond".to_owned(),
     };
     warn!(
-        savepoint,
+        %savepoint,
         problem,
         "cannot record in the savepoint that the sinks have committed their output; restoring this savepoint will \
          work only while that output is at its original location"

@@ -13,14 +13,14 @@ use perennial_rpc::taskmanager::{
     VertexShape,
 };
 use perennial_types::config::{CheckpointingMode, for_executable};
-use perennial_types::{JobGraph, PlanRequest, SnapshotKind};
+use perennial_types::{JobGraph, Location, PlanRequest, SnapshotKind};
 
 use super::About;
 
 /// A decision with what it needs besides; or why nobody can be told. `checkpoints` is the directory of those of all jobs.
 pub(super) fn action(
     about: &About,
-    checkpoints: &str,
+    checkpoints: &Location,
     graph: &JobGraph,
     assigner: &mut StateAssigner,
     command: Command,
@@ -45,7 +45,7 @@ pub(super) fn action(
             checkpoint,
             kind,
             exactly_once: is_aligned(kind, about.checkpointing.mode),
-            directory: about.location(checkpoints, checkpoint, location),
+            directory: about.location(checkpoints, checkpoint, location).into(),
             at_ms: unix_ms(),
             // The other kinds become savepoints, which would pin the garbage in their packs indefinitely.
             pack_files: kind == SnapshotKind::Checkpoint,

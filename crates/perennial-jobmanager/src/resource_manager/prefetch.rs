@@ -8,7 +8,7 @@ use std::time::Duration;
 use perennial_coordination::slot::{Balancing, Bin, replacements, sharing};
 use perennial_rpc::taskmanager::StoredRun;
 use perennial_state::Run;
-use perennial_types::{Home, TaskManagerId, VertexId};
+use perennial_types::{TaskManagerId, VertexId};
 use tokio::sync::watch;
 
 use super::ResourceManagerHandle;
@@ -42,10 +42,7 @@ pub(super) async fn run(
         let mut views: Vec<_> = masters.all().iter().map(|master| Arc::clone(&master.view.borrow())).collect();
         views.sort_by_key(|view| (view.summary.start_ms, view.summary.job));
         let mut plan = Plan::new();
-        if views
-            .iter()
-            .any(|view| view.newest_checkpoint.as_ref().is_some_and(|it| Home::of(&it.location) == Home::Cluster))
-        {
+        if views.iter().any(|view| view.newest_checkpoint.as_ref().is_some_and(|it| it.location.is_cluster())) {
             let taskmanagers = resources.describe().await.unwrap_or_default().into_iter();
             let bins =
                 taskmanagers.map(|it| (it.id, Bin { total: it.slots, used: it.slots.saturating_sub(it.free_slots) }));
@@ -73,7 +70,7 @@ fn slots_of(view: &JobView) -> JobSlots {
 
 /// The large runs of a subtask, if the newest checkpoint is in the cluster's store.
 fn runs_of(view: &JobView, vertex: VertexId, subtask: u32) -> Option<Vec<StoredRun>> {
-    let metadata = &view.newest_checkpoint.as_ref().filter(|it| Home::of(&it.location) == Home::Cluster)?.metadata;
+    let metadata = &view.newest_checkpoint.as_ref().filter(|it| it.location.is_cluster())?.metadata;
     let snapshot = metadata.vertices.iter().find(|it| it.vertex == vertex)?.subtasks.get(subtask as usize)?;
     let files = snapshot.operators.iter().flat_map(|operator| &operator.keyed);
     let runs = files.filter(|file| file.bytes >= RUN_BYTES_MIN && file.packed.is_none() && file.is_run());

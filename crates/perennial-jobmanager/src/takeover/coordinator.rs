@@ -10,7 +10,7 @@ use perennial_meta::{Command, JobRecord, MetaStore, Predecessor, ReadError};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_rpc::group::GroupError;
 use perennial_types::deployment::record::Deployment;
-use perennial_types::{ClaimMode, ClusterId, Home, JobId, RestoreSettings, error_chain, format_duration};
+use perennial_types::{ClaimMode, ClusterId, JobId, Location, RestoreSettings, error_chain, format_duration};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -150,7 +150,9 @@ impl TakeoverCoordinator {
             let verdict = match known.was_met || observer.has_seen_it_alive() {
                 // It may be down for an upgrade. Only a user knows that it will not come back.
                 true => Verdict::Lives,
-                false => timeout(STORAGE_TIMEOUT, observer.look(&self.settings.places, &known, &directories)).await??,
+                false => {
+                    timeout(STORAGE_TIMEOUT, observer.look(&self.settings.resolver, &known, &directories)).await??
+                }
             };
             match verdict {
                 Verdict::Gone => {}
@@ -206,22 +208,19 @@ impl TakeoverCoordinator {
     }
 
     /// The external checkpoint directories that a job has used or is configured for, in this order.
-    fn directories_of(&self, record: &JobRecord) -> Result<Vec<String>, ReadError> {
+    fn directories_of(&self, record: &JobRecord) -> Result<Vec<Location>, ReadError> {
         let checkpoints = self.meta.state().checkpoints(record.job)?;
         let newest = checkpoints.iter().rfind(|checkpoint| !checkpoint.kind.is_savepoint());
-        let used = newest.and_then(|newest| Some(newest.location.rsplit_once('/')?.0.to_owned()));
-        let used = used.filter(|used| Home::of(used) == Home::Storage && used.ends_with(&record.job.to_string()));
-        let named = self
-            .settings
-            .external_directory(&record.plan, &record.graph)
-            .map(|all| checkpoints::directory(&all, record.job));
-        let mut directories: Vec<String> = used.into_iter().chain(named).collect();
+        let used = newest.map(|newest| newest.location.parent());
+        let used = used.filter(|used| !used.is_cluster() && used.name().ends_with(&record.job.to_string()));
+        let named = self.settings.external_directory(&record.plan, &record.graph).map(|all| all.join(record.job));
+        let mut directories: Vec<Location> = used.into_iter().chain(named).collect();
         directories.dedup();
         Ok(directories)
     }
 
     /// The directories in which a predecessor may leave a trace, each with the checkpoint interval of its job.
-    fn inherited_directories(&self) -> Result<BTreeMap<String, Duration>, ReadError> {
+    fn inherited_directories(&self) -> Result<BTreeMap<Location, Duration>, ReadError> {
         let mut directories = BTreeMap::new();
         for record in self.inherited_jobs()? {
             let interval = self.settings.checkpointing(&record.plan, &record.graph).when.interval;
@@ -257,7 +256,7 @@ impl TakeoverCoordinator {
 
     /// Finds the checkpoint that a job would resume from, and checks its files against the job. Blocks.
     fn check_resumption(&self, mut record: JobRecord) -> Finding {
-        let (places, state) = (&self.settings.places, self.meta.state());
+        let (resolver, state) = (&self.settings.resolver, self.meta.state());
         let deployments = state.deployments().map_err(|error| error.to_string())?;
         if let Some(deployment) = deployments.iter().find(|deployment| deployment.job == Some(record.job))
             && let Some(successor) = self.deployments.find_successor(deployment).map_err(|error| error.to_string())?
@@ -267,25 +266,25 @@ impl TakeoverCoordinator {
                 successor.location
             )));
         }
-        let (logged, _) = checkpoints::recovered(places, &state, record.job).map_err(|error| error.to_string())?;
+        let (logged, _) = checkpoints::recovered(resolver, &state, record.job).map_err(|error| error.to_string())?;
         let mut location = logged.completed.map(|newest| newest.location.clone());
         for directory in self.directories_of(&record).map_err(|error| error.to_string())? {
             let newest =
-                checkpoints::newest_complete(places, record.job, &directory).map_err(|error| error.to_string())?;
+                checkpoints::newest_complete(resolver, record.job, &directory).map_err(|error| error.to_string())?;
             location = newest.or(location);
         }
-        let Some(path) = location else { return Ok(None) };
+        let Some(path) = location.map(String::from) else { return Ok(None) };
         // The job's own checkpoint may have been restored with state for which it has no operator.
         let restore = RestoreSettings { path, allow_non_restored: true, claim: ClaimMode::NoClaim };
-        let restored = checkpoints::open_restored(places, &restore, &mut record.graph, Check::StateOnly)
+        let restored = checkpoints::open_restored(resolver, &restore, &mut record.graph, Check::StateOnly)
             .map_err(|error| error_chain(&error))?;
         // An external directory has the original's newest checkpoint. The backup has only one from its own time.
         if let Some(interval) = self.settings.checkpointing(&record.plan, &record.graph).when.interval
-            && Home::of(&restored.location) == Home::Cluster
+            && restored.location.is_cluster()
         {
             let age = Duration::from_millis(unix_ms().saturating_sub(restored.at_ms));
             check_retained(&record.graph.replication_slots(), interval, age).map_err(|error| error.to_string())?;
         }
-        Ok(Some(restored.location))
+        Ok(Some(restored.location.into()))
     }
 }

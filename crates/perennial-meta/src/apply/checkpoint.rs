@@ -57,7 +57,7 @@ pub(super) fn complete(view: &impl View, job: JobId, completed: CompletedCheckpo
     changes.extend(subsumed.iter().map(|reserved| discard_reserved(job, reserved)));
     // Requests are served one after the other. One whose checkpoint is subsumed has what it wanted.
     if let Some(request) = taken.iter().chain(&subsumed).find_map(|reserved| reserved.request) {
-        let outcome = SnapshotOutcome::Completed { checkpoint: id, location: completed.location.clone() };
+        let outcome = SnapshotOutcome::Completed { checkpoint: id, location: completed.location.to_string() };
         changes.extend(snapshot_request::settle(view, job, request, outcome)?);
     }
     let mut kept = view.checkpoints_without_savepoints(job)?;

@@ -54,7 +54,7 @@ mod tests {
             kind: SnapshotKind::Savepoint,
             started_ms: 5,
             at_ms: 300,
-            location: "l".to_owned(),
+            location: "l".into(),
             bytes: 7,
             metadata_crc: 8,
             inline: Some(vec![9, 255]),

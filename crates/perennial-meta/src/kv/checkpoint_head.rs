@@ -37,20 +37,20 @@ mod tests {
                 ReservedCheckpoint {
                     id: CheckpointId(299),
                     kind: SnapshotKind::Checkpoint,
-                    directory: "d".to_owned(),
+                    directory: "d".into(),
                     request: None,
                     at_ms: 5,
                 },
                 ReservedCheckpoint {
                     id: CheckpointId(300),
                     kind: SnapshotKind::Suspend { drain: true },
-                    directory: "s".to_owned(),
+                    directory: "s".into(),
                     request: Some(RequestId::from_bytes([2; 16])),
                     at_ms: 6,
                 },
             ],
-            directory: "d".to_owned(),
-            restored: Some(RestoredFrom { checkpoint: CheckpointId(298), location: "r".to_owned() }),
+            directory: "d".into(),
+            restored: Some(RestoredFrom { checkpoint: CheckpointId(298), location: "r".into() }),
         };
         check_golden::<CheckpointHeads>(
             &JobId::from_bytes([1; 16]),

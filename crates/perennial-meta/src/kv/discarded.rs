@@ -31,7 +31,7 @@ mod tests {
     fn layout_is_frozen() {
         check_golden::<Discarded>(
             &(JobId::from_bytes([1; 16]), CheckpointId(258)),
-            &DiscardedCheckpoint { id: CheckpointId(258), location: "l".to_owned() },
+            &DiscardedCheckpoint { id: CheckpointId(258), location: "l".into() },
             "1b010101010101010101010101010101010000000000000102",
             "018202016c",
         );

@@ -69,7 +69,7 @@ mod tests {
     const JOB: JobId = JobId::from_bytes([1; 16]);
 
     fn completed(job: JobId, id: u64, kind: SnapshotKind) -> Change {
-        let (id, location) = (CheckpointId(id), String::new());
+        let (id, location) = (CheckpointId(id), Default::default());
         let completed = CompletedCheckpoint {
             id,
             kind,

@@ -245,16 +245,16 @@ pub(crate) fn notify() -> impl Strategy<Value = NotifyCheckpoint> {
 }
 
 fn restore() -> impl Strategy<Value = TaskRestore> {
-    let operator = (operator(), vec((address(), state_file()), FEW), list(), list(), option::of(bytes())).prop_map(
-        |(operator, keyed, list, union_list, broadcast)| OperatorRestore {
-            operator,
-            taken: broadcast.is_some().then(|| OperatorInfo::new("uid", "name")),
-            keyed,
-            list,
-            union_list: union_list.into(),
-            broadcast: broadcast.map(Into::into),
-        },
-    );
+    let operator =
+        (operator(), vec((address().prop_map_into(), state_file()), FEW), list(), list(), option::of(bytes()))
+            .prop_map(|(operator, keyed, list, union_list, broadcast)| OperatorRestore {
+                operator,
+                taken: broadcast.is_some().then(|| OperatorInfo::new("uid", "name")),
+                keyed,
+                list,
+                union_list: union_list.into(),
+                broadcast: broadcast.map(Into::into),
+            });
     let origin = (job(), option::of(address())).prop_map(|(job, newer)| JobOrigin {
         job: Some(job),
         output: if newer.is_some() { PreparedOutput::Doubtful } else { PreparedOutput::Committed },

@@ -85,7 +85,7 @@ impl TaskExecutor {
         };
         let restore = task.restore.clone().map(Arc::new);
         let builder = TaskBuilder::new(context, outputs, self.settings, meters, restore, room);
-        let builder = builder.with_places(self.about.places.clone()).with_memory(self.about.memory.of(task.slot));
+        let builder = builder.with_resolver(self.about.resolver.clone()).with_memory(self.about.memory.of(task.slot));
         let builder = builder.with_watermark_groups(&self.watermark_groups, input.gate().is_some());
         let builder = builder.with_leases(self.leases.clone());
         let builder = match &self.clock {

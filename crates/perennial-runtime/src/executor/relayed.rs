@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use perennial_rpc::executor::relay::{RANGE_BYTES_MAX, Upload, ask, ask_batch};
-use perennial_state::{ClusterFiles, Uploader};
+use perennial_storage::{BlobUploader, ClusterFiles};
 use perennial_types::FileDigest;
 
 /// For so long a range is asked for again: the TaskManager may restart, and JobManagers may be away.
@@ -51,7 +51,7 @@ impl Retries {
 }
 
 /// Uploads runs through the TaskManager. The store keeps each until a checkpoint names it, for which it allows two intervals.
-pub(super) fn uploader(socket: PathBuf, checkpoint_interval: Duration, retries: Retries) -> Uploader {
+pub(super) fn uploader(socket: PathBuf, checkpoint_interval: Duration, retries: Retries) -> BlobUploader {
     let lease = checkpoint_interval.saturating_mul(2).saturating_add(PATIENCE);
     Arc::new(move |path: &Path, bytes, crc, is_cancelled: &AtomicBool| {
         let upload = Upload { path: path.to_owned(), bytes, crc, lease };
@@ -104,14 +104,6 @@ impl ClusterFiles for Relayed {
 
     fn get_batch(&self, digest: FileDigest, ranges: &mut dyn Iterator<Item = Range<u64>>) -> Vec<Vec<u8>> {
         ask_batch(&self.socket, digest, ranges, answer_timeout(RANGE_BYTES_MAX)).unwrap_or_default()
-    }
-
-    fn metadata(&self, _location: &str) -> io::Result<Vec<u8>> {
-        Err(only_ranges())
-    }
-
-    fn put(&self, _bytes: Vec<u8>) -> io::Result<FileDigest> {
-        Err(only_ranges())
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use perennial_exchange::{Barrier, Guarantee, Network};
 use perennial_rpc::executor::{ExecutorAction, FromExecutor};
 use perennial_rpc::taskmanager::{CheckpointReport, CommandError, NotifyCheckpoint, TriggerCheckpoint};
-use perennial_state::Places;
+use perennial_storage::StorageResolver;
 use perennial_types::{ClusterId, ExecutionAttemptId, ExecutionState, JobId, SlotIndex, error_chain};
 
 use super::checkpoints::Checkpoints;
@@ -39,7 +39,7 @@ pub(crate) struct About {
     /// Effective options of the job, under Flink's keys.
     pub(crate) config: Arc<BTreeMap<String, String>>,
     /// Where the files lie that tasks start from.
-    pub(crate) places: Places,
+    pub(crate) resolver: StorageResolver,
     pub(crate) memory: StateMemory,
 }
 

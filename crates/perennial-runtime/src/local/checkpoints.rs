@@ -7,14 +7,15 @@ use std::sync::Arc;
 use perennial_coordination::checkpoint::{
     self, CheckpointRecord, Coordinator, Snapshot, StoredCheckpoint, Taken, adapt, check_output,
 };
-use perennial_state::{
-    EncodedMetadata, Kept, MetadataError, Places, StateHeader, check_files, copy_as_savepoint, note_output,
-    read_metadata, shared_names,
+use perennial_state::{StateHeader, check_files};
+use perennial_storage::{
+    EncodedMetadata, MetadataError, RetainedFiles, StorageResolver, copy_as_savepoint, delete_checkpoint,
+    read_metadata, record_output, shared_names, write_metadata,
 };
 use perennial_types::config::{CheckpointingMode, ExternalizedCheckpointRetention, options};
 use perennial_types::{
     CLUSTER_MARK, CheckpointId, CheckpointMetadata, ClaimMode, ClusterId, Configuration, JobGraph, JobId, JobOrigin,
-    JobStatus, PreparedOutput, SnapshotKind, error_chain, local_path,
+    JobStatus, Location, PreparedOutput, SnapshotKind, error_chain,
 };
 
 use super::temporary::TemporaryDirectory;
@@ -33,9 +34,9 @@ pub enum CannotRestore {
 /// The checkpoints of one job.
 pub(super) struct Checkpoints {
     job: JobId,
-    places: Places,
+    resolver: StorageResolver,
     /// Directory of this job's own. When the job names none, it is a temporary one.
-    directory: Option<String>,
+    directory: Option<Location>,
     temporary: Option<TemporaryDirectory>,
     /// Whether the directory is there for the tasks to write.
     is_marked: bool,
@@ -50,12 +51,12 @@ pub(super) struct Checkpoints {
 }
 
 impl Checkpoints {
-    pub(super) fn new(job: JobId, config: &Configuration, places: Places) -> Self {
+    pub(super) fn new(job: JobId, config: &Configuration, resolver: StorageResolver) -> Self {
         let directory = config.get(&options::CHECKPOINTING_DIR);
         Self {
             job,
-            places,
-            directory: directory.map(|all| format!("{}/{job}", absolute(&all).trim_end_matches('/'))),
+            resolver,
+            directory: directory.map(|all| absolute(all).join(job)),
             temporary: None,
             is_marked: false,
             mode: config.get(&options::CHECKPOINTING_MODE),
@@ -73,9 +74,9 @@ impl Checkpoints {
         graph: &mut JobGraph,
     ) -> Result<CheckpointRecord, CannotRestore> {
         let Some(path) = config.get(&options::STATE_RECOVERY_PATH) else { return Ok(CheckpointRecord::default()) };
-        let location = absolute(&path).trim_end_matches('/').to_owned();
-        let EncodedMetadata { metadata, encoded, crc } = read_metadata(&self.places, &location)?;
-        let states = check_files(&self.places, &location, &metadata)?;
+        let location = absolute(path).trimmed();
+        let EncodedMetadata { metadata, encoded, crc } = read_metadata(&self.resolver, &location)?;
+        let states = check_files(&self.resolver, &location, &metadata)?;
         let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();
         let taken = Taken { metadata: &metadata, keyed: &keyed };
         adapt(&taken, graph, config.get(&options::STATE_RECOVERY_IGNORE_UNCLAIMED))?;
@@ -102,10 +103,10 @@ impl Checkpoints {
     }
 
     /// Directory of a checkpoint; a savepoint has one of its own.
-    pub(super) fn location(&mut self, checkpoint: CheckpointId, own: Option<String>) -> Result<String, String> {
+    pub(super) fn location(&mut self, checkpoint: CheckpointId, own: Option<String>) -> Result<Location, String> {
         match own {
-            Some(own) => Ok(own),
-            None => Ok(format!("{}/chk-{checkpoint}", self.marked().map_err(|error| error_chain(&error))?)),
+            Some(own) => Ok(own.into()),
+            None => Ok(self.marked().map_err(|error| error_chain(&error))?.checkpoint(checkpoint)),
         }
     }
 
@@ -124,18 +125,18 @@ impl Checkpoints {
     }
 
     /// The directory of the job's checkpoints, with the mark that tasks look for before they write.
-    fn marked(&mut self) -> io::Result<&str> {
+    fn marked(&mut self) -> io::Result<&Location> {
         let directory = match &mut self.directory {
             Some(directory) => directory,
             none => {
                 let temporary = self.temporary.insert(TemporaryDirectory::new()?);
-                none.insert(temporary.path().display().to_string())
+                none.insert(Location::new(temporary.path().to_string_lossy()))
             }
         };
         if !self.is_marked {
             let text = b"the checkpoints beside this file belong to a job that ran in one process\n".to_vec();
             let mark = format!("{CLUSTER_MARK}{}", ClusterId::from_bytes(*self.job.as_bytes()));
-            self.places.open(directory)?.put(&mark, &mut [text].into_iter())?;
+            self.resolver.open(directory)?.put(&mark, &mut [text].into_iter())?;
             self.is_marked = true;
         }
         Ok(directory)
@@ -153,8 +154,7 @@ impl Checkpoints {
         let location = self.location(checkpoint, location)?;
         let (counts, output) = Default::default();
         let metadata = CheckpointMetadata { job: self.job, checkpoint, kind, at_ms, vertices, counts, output };
-        let written =
-            perennial_state::write_metadata(&self.places, &location, metadata).map_err(|error| error_chain(&error))?;
+        let written = write_metadata(&self.resolver, &location, metadata).map_err(|error| error_chain(&error))?;
         let EncodedMetadata { metadata, encoded, crc } = written;
         let (id, encoded) = (checkpoint, encoded.into());
         Ok(Arc::new(StoredCheckpoint { id, metadata, kind, started_ms, encoded, crc, location }))
@@ -164,7 +164,7 @@ impl Checkpoints {
     pub(super) fn copy(&mut self, savepoint: Snapshot, of: &StoredCheckpoint) -> Result<Arc<StoredCheckpoint>, String> {
         let Snapshot { checkpoint: id, kind, location, .. } = savepoint;
         let location = self.location(id, location)?;
-        let copied = copy_as_savepoint(&self.places, &of.location, &of.metadata, &location, &|| true);
+        let copied = copy_as_savepoint(&self.resolver, &of.location, &of.metadata, &location, &|| true);
         let EncodedMetadata { metadata, encoded, crc } = copied.map_err(|error| error_chain(&error))?;
         let (started_ms, encoded) = (of.started_ms, encoded.into());
         Ok(Arc::new(StoredCheckpoint { id, metadata, kind, started_ms, encoded, crc, location }))
@@ -180,12 +180,12 @@ impl Checkpoints {
     }
 
     /// A savepoint will never be complete: its files are nobody's.
-    pub(super) fn aborted(&self, location: &str) {
-        complain(location, perennial_state::delete_checkpoint(&self.places, location));
+    pub(super) fn aborted(&self, location: &Location) {
+        complain(location, delete_checkpoint(&self.resolver, location));
     }
 
     /// The job has ended like this. Returns the newest checkpoint, if it stays.
-    pub(super) fn end(mut self, status: JobStatus) -> Option<String> {
+    pub(super) fn end(mut self, status: JobStatus) -> Option<Location> {
         let stays = self.temporary.is_none() && self.externalized.keeps(status);
         self.keep(if stays { self.retained as usize } else { 0 }, CheckpointId(u64::MAX));
         self.kept.back().map(|newest| newest.location.clone())
@@ -193,25 +193,25 @@ impl Checkpoints {
 
     /// Deletes all but so many checkpoints, and what is left of others up to `newest`.
     fn keep(&mut self, count: usize, newest: CheckpointId) {
-        let directory = self.directory.as_deref().filter(|_| self.is_marked);
+        let directory = self.directory.as_ref().filter(|_| self.is_marked);
         while self.kept.len() > count {
             let Some(old) = self.kept.pop_front() else { break };
-            if !directory.is_some_and(|directory| old.location.starts_with(directory)) {
+            if !directory.is_some_and(|directory| directory.contains(&old.location)) {
                 // It was claimed.
-                complain(&old.location, perennial_state::delete_checkpoint(&self.places, &old.location));
+                complain(&old.location, delete_checkpoint(&self.resolver, &old.location));
             }
         }
         let Some(directory) = directory else { return };
         let checkpoints = self.kept.iter().map(|kept| kept.checkpoint()).collect();
         let shared = self.kept.iter().flat_map(|kept| shared_names(&kept.metadata)).collect();
-        let kept = Kept { checkpoints, shared, newest };
-        complain(directory, self.places.open(directory).and_then(|storage| kept.delete_orphans(&*storage)));
+        let retained = RetainedFiles { checkpoints, shared, newest };
+        complain(directory, self.resolver.open(directory).and_then(|storage| retained.delete_orphans(&*storage)));
     }
 
     /// Notes in the savepoint of a job that was stopped, and has finished, that all its output is committed.
     pub(super) fn note_stop(&self, coordinator: &Coordinator) {
         if let Some(stopped) = coordinator.completed().filter(|newest| newest.kind.ends_job())
-            && let Err(error) = note_output(&self.places, &stopped.location, PreparedOutput::Committed)
+            && let Err(error) = record_output(&self.resolver, &stopped.location, PreparedOutput::Committed)
         {
             let (location, error) = (&stopped.location, error_chain(&error));
             eprintln!(
@@ -222,14 +222,14 @@ impl Checkpoints {
     }
 }
 
-/// A place that means the same wherever the process is: a path is made absolute, a URI stays.
-pub(super) fn absolute(location: &str) -> String {
-    let path = local_path(location).ok().and_then(|path| std::path::absolute(path).ok());
-    path.map_or_else(|| location.to_owned(), |path| path.display().to_string())
+/// Makes a path absolute. If that fails, its storage refuses it.
+pub(super) fn absolute(location: String) -> Location {
+    let location = Location::new(location);
+    location.absolute().unwrap_or(location)
 }
 
 /// Files that nobody needs and that cannot be deleted are no reason to stop a job.
-fn complain(location: &str, deleted: io::Result<()>) {
+fn complain(location: &Location, deleted: io::Result<()>) {
     if let Err(error) = deleted {
         eprintln!("{location} is no longer needed, but could not be deleted: {}", error_chain(&error));
     }

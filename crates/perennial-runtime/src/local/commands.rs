@@ -51,7 +51,7 @@ pub(super) fn action(
                 checkpoint,
                 kind,
                 exactly_once: kind != SnapshotKind::Checkpoint || checkpoints.mode == CheckpointingMode::ExactlyOnce,
-                directory: checkpoints.location(checkpoint, location)?,
+                directory: checkpoints.location(checkpoint, location)?.into(),
                 at_ms,
                 pack_files: false,
             })

@@ -81,7 +81,7 @@ impl JobMaster {
             Intent::AbortCheckpoint { checkpoint, reason, fails, .. } => {
                 eprintln!("job `{}`: checkpoint {checkpoint} was aborted: {reason}", self.job.graph().name);
                 if let Some(location) = self.requests.aborted(*checkpoint, reason, *fails) {
-                    self.checkpoints.aborted(&location);
+                    self.checkpoints.aborted(&location.into());
                 }
             }
             _ => {}

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use perennial_coordination::checkpoint;
 use perennial_coordination::job::{self, Job, Patience, Record, Timer};
 use perennial_coordination::restart_strategy::{Policy, RestartStrategy};
-use perennial_state::Places;
+use perennial_storage::StorageResolver;
 use perennial_types::{Configuration, ExecutionState, JobId, JobStatus, RestartMemory, SlotIndex, TaskManagerId};
 
 use super::checkpoints::Checkpoints;
@@ -101,16 +101,17 @@ impl JobMaster {
     ) -> Result<(Self, Receiver<Event>), LocalError> {
         let LocalRun { config: options, restarts, remembered, events, heard } = run;
         let config = configuration(&options).map_err(LocalError::Config)?;
-        let places = Places::new(&config);
+        let resolver = StorageResolver::new(&config);
         let id = remembered.map_or_else(JobId::random, |remembered| remembered.job);
         let settings = TaskSettings::new(&config);
-        let mut checkpoints = Checkpoints::new(id, &config, places.clone());
+        let mut checkpoints = Checkpoints::new(id, &config, resolver.clone());
         let core = core_of(job, &config, restarts.policy(&config), &mut checkpoints)?;
         let slots = job.graph.vertices.iter().map(|vertex| vertex.parallelism).max().unwrap_or(1);
         let memory = StateMemory::local(&config, slots);
         let (taskmanager, config) = (HERE.to_owned(), Arc::new(options));
-        let about = About { memory, id, cluster: None, job: job.clone(), taskmanager, config, places: places.clone() };
-        let uploads = Uploads::new(events.clone(), places);
+        let about =
+            About { memory, id, cluster: None, job: job.clone(), taskmanager, config, resolver: resolver.clone() };
+        let uploads = Uploads::new(events.clone(), resolver);
         let master = Self {
             job: core,
             tasks: TaskExecutor::new(about, settings, None, uploads, start_slot(settings, events)),

@@ -50,7 +50,7 @@ impl Requests {
             *begun == id || (*begun < id && own.is_none() && !stored.kind.is_savepoint())
         };
         for (_, (request, _)) in self.begun.extract_if(.., is_answered) {
-            let snapshot = Snapshot { id, location: stored.location.clone() };
+            let snapshot = Snapshot { id, location: stored.location.to_string() };
             self.complete.extend(self.snapshots.remove(&request).map(|answer| (answer, snapshot)));
         }
     }
@@ -95,7 +95,7 @@ impl JobMaster {
     fn take_snapshot(&mut self, kind: SnapshotKind, directory: Option<String>, answer: Answer<Snapshot>) {
         let request = RequestId::random();
         let number = request.as_bytes().first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-        let below = |directory: String| format!("{}/savepoint-{:06x}", absolute(&directory), number >> 40);
+        let below = |directory: String| format!("{}/savepoint-{:06x}", absolute(directory), number >> 40);
         let directory = directory.map(below);
         self.requests.snapshots.insert(request, answer);
         let wanted = SnapshotRequest { request, kind, directory, salt: number };

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use perennial_state::{
-    Block, KeyedStore, Pages, Run, RunHeader, StateFileError, StateFileReader, StateHeader, StateHome, concurrently,
-    read_runs,
+    Block, KeyedStore, Pages, Run, RunHeader, StateFileError, StateFileReader, StateHeader, StateHome, read_runs,
 };
+use perennial_storage::concurrently;
 use perennial_types::layout::{Conversion, type_name};
 use perennial_types::{Key, KeyGroupRange, Record};
 
@@ -284,11 +284,11 @@ impl StateContext {
         if first > last {
             return Ok(None);
         }
-        let Some((address, file)) = state.runs.get(name) else {
+        let Some((location, file)) = state.runs.get(name) else {
             let problem = "the checkpoint does not have this state file".to_owned();
             return Err(StateFileError::Damaged { path: name.clone(), offset: 0, problem });
         };
-        let run = Run::restore(&state.places, file, address, &self.home.directory, KeyGroupRange { first, last });
+        let run = Run::restore(&state.resolver, file, location, &self.home.directory, KeyGroupRange { first, last });
         run.map(Some).map_err(hint_if_missing)
     }
 

@@ -8,10 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use perennial_state::{ClusterFiles, Places, StateHome};
+use perennial_state::StateHome;
+use perennial_storage::{ClusterFiles, StorageResolver};
 use perennial_types::{
-    CheckpointId, Declined, ExecutionAttemptId, FileDigest, JobId, MaxParallelism, OperatorId, OperatorRestore,
-    SnapshotKind, TaskSnapshot, VertexId,
+    CheckpointId, Declined, ExecutionAttemptId, FileDigest, JobId, Location, MaxParallelism, OperatorId,
+    OperatorRestore, SnapshotKind, TaskSnapshot, VertexId,
 };
 
 use super::PATIENCE;
@@ -68,10 +69,6 @@ impl Output<Event> for Results {
 struct Gated(Vec<File>, Arc<AtomicBool>);
 
 impl ClusterFiles for Gated {
-    fn metadata(&self, _: &str) -> io::Result<Vec<u8>> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
     fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
         let (range, end) = (range.unwrap(), Instant::now() + PATIENCE);
         while range.start == 0 && range.end >= 256 << 10 && !self.1.load(Ordering::Relaxed) {
@@ -83,10 +80,6 @@ impl ClusterFiles for Gated {
         let mut bytes = vec![0; (range.end - range.start) as usize];
         self.0[usize::from(digest.as_bytes()[0])].read_exact_at(&mut bytes, range.start).map(|()| bytes)
     }
-
-    fn put(&self, _: Vec<u8>) -> io::Result<FileDigest> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
 }
 
 fn checkpoint<T>(operator: &mut dyn Output<T>, location: &str) -> Result<TaskSnapshot, Declined> {
@@ -97,9 +90,9 @@ fn checkpoint<T>(operator: &mut dyn Output<T>, location: &str) -> Result<TaskSna
     let (job, max_parallelism) = (JobId::from_bytes([3; 16]), MaxParallelism::default_for(1));
     let of = SnapshotOf { job, attempt, parallelism: 1, max_parallelism };
     upload(
-        &Places::default(),
+        &StorageResolver::default(),
         Taken { of, writer, incremental: None, align: Duration::ZERO, sync: Duration::ZERO },
-        location,
+        &Location::new(location),
     )
 }
 
@@ -128,18 +121,19 @@ impl<T> Arriving<T> {
         let location = directory.path().to_str().unwrap();
         let state = checkpoint(&mut *first, location).unwrap().operators.remove(0);
 
-        let mut keyed: Vec<_> = state.keyed.into_iter().map(|file| (file.location(location), file)).collect();
+        let mut keyed: Vec<_> =
+            state.keyed.into_iter().map(|file| (file.location(&Location::new(location)), file)).collect();
         let mut cluster = Gated(Vec::new(), Arc::default());
         for (number, (address, _)) in keyed.iter_mut().filter(|(_, file)| file.is_run()).enumerate() {
-            cluster.0.push(File::open(&address).unwrap());
-            *address = format!("cluster:/{}", FileDigest::from_bytes([number as u8; 32]));
+            cluster.0.push(File::open(address.as_str()).unwrap());
+            *address = Location::cluster().join(FileDigest::from_bytes([number as u8; 32]));
         }
         assert!(keyed.iter().any(|(_, file)| file.is_run() && file.bytes >= 256 << 10), "a run stays behind the gate");
         let (operator, list, union_list) = (state.operator, state.list, state.union_list);
         let restore =
             OperatorRestore { operator, taken: None, keyed, list, union_list: union_list.into(), broadcast: None };
-        let (gate, places) = (Arc::clone(&cluster.1), Places::default().with_cluster(cluster));
-        let restored = Restored::From(OperatorState::open(&places, &restore, CheckpointId(1), home.groups).unwrap());
+        let (gate, resolver) = (Arc::clone(&cluster.1), StorageResolver::default().with_cluster(cluster));
+        let restored = Restored::From(OperatorState::open(&resolver, &restore, CheckpointId(1), home.groups).unwrap());
         let (clock, results) = (TaskClock::new(), Results::default());
         let operator = build(StateContext { restored, ..fresh() }, clock.clone(), results.clone());
         Self { operator, clock, results, gate }

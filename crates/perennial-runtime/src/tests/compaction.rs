@@ -9,11 +9,12 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use perennial_state::{ClusterFiles, Kept, KeyedStore, LocalDirectory, Places, SnapshotCount, StateHome};
+use perennial_state::{KeyedStore, SnapshotCount, StateHome};
+use perennial_storage::{ClusterFiles, LocalDirectory, RetainedFiles, StorageResolver};
 use perennial_test_seeds::seeds;
 use perennial_types::{
-    CheckpointId, DecodeError, ExecutionAttemptId, FileDigest, JobId, Key, KeyGroupRange, MaxParallelism, OperatorId,
-    OperatorRestore, Record, SnapshotKind, StateFile, VertexId, key_group,
+    CheckpointId, DecodeError, ExecutionAttemptId, FileDigest, JobId, Key, KeyGroupRange, Location, MaxParallelism,
+    OperatorId, OperatorRestore, Record, SnapshotKind, StateFile, VertexId, key_group,
 };
 use tempfile::TempDir;
 
@@ -70,14 +71,6 @@ impl ClusterFiles for Store {
         }
         Ok(self.files.lock().unwrap()[&digest][start as usize..end as usize].to_vec())
     }
-
-    fn metadata(&self, _location: &str) -> io::Result<Vec<u8>> {
-        unreachable!("a task reads no metadata")
-    }
-
-    fn put(&self, _bytes: Vec<u8>) -> io::Result<FileDigest> {
-        unreachable!("a task uploads through its uploader")
-    }
 }
 
 struct Subtask {
@@ -133,14 +126,16 @@ impl Job {
         job
     }
 
-    fn places(&self) -> Places {
+    fn resolver(&self) -> StorageResolver {
         if self.storage != Storage::Cluster {
-            return Places::default();
+            return StorageResolver::default();
         }
         let store = self.store.clone();
-        let places = Places::default().with_carried(Some(self.directory.path().to_owned()));
+        let resolver = StorageResolver::default();
         let uploader = move |path: &Path, _, _, is_cancelled: &AtomicBool| store.upload(path, is_cancelled);
-        places.with_cluster(self.store.clone()).with_uploader(Arc::new(uploader))
+        resolver
+            .with_cluster(self.store.clone())
+            .with_staging(self.directory.path().to_owned(), Some(Arc::new(uploader)))
     }
 
     fn checkpoint_directory(&self) -> String {
@@ -163,7 +158,8 @@ impl Job {
             let overlaps = |file: &&StateFile| {
                 file.key_groups.is_some_and(|own| own.first <= groups.last && groups.first <= own.last)
             };
-            let keyed = self.files.iter().filter(overlaps).map(|file| (file.location(&location), file.clone()));
+            let keyed =
+                self.files.iter().filter(overlaps).map(|file| (file.location(&Location::new(&location)), file.clone()));
             let restore = OperatorRestore {
                 operator: context.info.id,
                 taken: None,
@@ -172,7 +168,7 @@ impl Job {
                 union_list: Arc::default(),
                 broadcast: None,
             };
-            let state = OperatorState::open(&self.places(), &restore, CheckpointId(self.checkpoint), groups);
+            let state = OperatorState::open(&self.resolver(), &restore, CheckpointId(self.checkpoint), groups);
             context.restored = Restored::From(state.unwrap());
             let attempt =
                 ExecutionAttemptId { vertex: VertexId::from_bytes([1; 16]), subtask, attempt: self.checkpoint as u32 };
@@ -231,7 +227,7 @@ impl Job {
 
     fn snapshot(&mut self, kind: SnapshotKind, is_incremental: bool) -> u64 {
         self.checkpoint += 1;
-        let (places, mut bytes) = (self.places(), 0);
+        let (resolver, mut bytes) = (self.resolver(), 0);
         let directory = self.checkpoint_directory();
         self.files.clear();
         for Subtask { of, context, table, count } in &mut self.subtasks {
@@ -244,20 +240,20 @@ impl Job {
             }
             let incremental = is_incremental.then(|| count.clone());
             let taken = Taken { of: *of, writer, incremental, align: Duration::ZERO, sync: Duration::ZERO };
-            let mut snapshot = upload(&places, taken, &directory).unwrap();
+            let mut snapshot = upload(&resolver, taken, &Location::new(&directory)).unwrap();
             ChainEvent::Completed(CheckpointId(self.checkpoint)).keyed(context, "state", table).unwrap();
             bytes += snapshot.bytes;
             for mut file in snapshot.operators.remove(0).keyed {
-                let path = file.location(&directory);
+                let path = file.location(&Location::new(&directory));
                 if self.storage == Storage::Cluster && file.digest.is_none() {
-                    file.digest = Some(self.store.add(Path::new(&path)).unwrap());
+                    file.digest = Some(self.store.add(Path::new(path.as_str())).unwrap());
                 }
                 self.files.push(file);
             }
         }
         let (newest, shared) =
             (CheckpointId(self.checkpoint), self.files.iter().map(|file| file.name.clone()).collect());
-        let kept = Kept { checkpoints: [newest].into(), shared, newest };
+        let kept = RetainedFiles { checkpoints: [newest].into(), shared, newest };
         kept.delete_orphans(&LocalDirectory::new(self.directory.path())).unwrap();
         bytes
     }
@@ -529,7 +525,7 @@ fn keys_that_may_be_equal_with_different_encodings_are_never_searched_in_runs() 
         ChainEvent::Snapshot(&mut writer).keyed(&context, "state", &mut table).unwrap();
         assert!(!table.sweep(Instant::now() + PATIENCE));
         let taken = Taken { of, writer, incremental: Some(count.clone()), align: Duration::ZERO, sync: Duration::ZERO };
-        let snapshot = upload(&Places::default(), taken, &directory).unwrap();
+        let snapshot = upload(&StorageResolver::default(), taken, &Location::new(&directory)).unwrap();
         if checkpoint % 2 == 0 {
             assert!(snapshot.bytes < 2000, "checkpoints between restores are incremental");
             context = super::incremental::restoring(&snapshot.operators[0].keyed, &directory, 0, 1, UNLIMITED);

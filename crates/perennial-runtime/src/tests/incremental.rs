@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use perennial_state::{KeyedStore, SnapshotCount, StateHome};
 use perennial_test_seeds::seeded;
 use perennial_types::{
-    CheckpointId, Declined, ExecutionAttemptId, JobId, KeyGroupRange, MaxParallelism, OperatorId, OperatorRestore,
-    SnapshotKind, StateFile, VertexId,
+    CheckpointId, Declined, ExecutionAttemptId, JobId, KeyGroupRange, Location, MaxParallelism, OperatorId,
+    OperatorRestore, SnapshotKind, StateFile, VertexId,
 };
 use proptest::prelude::*;
 
@@ -89,7 +89,7 @@ pub(super) fn restoring(
     budget: u64,
 ) -> StateContext {
     let of = context(subtask, parallelism, budget);
-    let keyed = files.iter().map(|file| (file.location(directory), file.clone())).collect();
+    let keyed = files.iter().map(|file| (file.location(&Location::new(directory)), file.clone())).collect();
     let (list, union_list) = (Vec::new(), Vec::new());
     let restore = OperatorRestore {
         operator: of.info.id,
@@ -182,7 +182,7 @@ proptest! {
                 subtask.sweep();
                 // That of the first subtask is lost.
                 if is_written || subtask.of.attempt.subtask > 0 {
-                    let snapshot = upload(&Default::default(), taken, chk).unwrap();
+                    let snapshot = upload(&Default::default(), taken, &Location::new(chk)).unwrap();
                     let keyed = snapshot.operators[0].keyed.clone();
                     prop_assert!(keyed.iter().filter(|file| !file.is_run()).count() == 1 || !kind.is_savepoint());
                     files.extend(keyed);
@@ -213,12 +213,12 @@ fn runs_are_stored_once() {
         subtask.write(7, checkpoint);
         let taken = subtask.take(checkpoint, SnapshotKind::Checkpoint);
         subtask.sweep();
-        upload(&Default::default(), taken, &chk).unwrap()
+        upload(&Default::default(), taken, &Location::new(&chk)).unwrap()
     };
     let [first, second] = [take(1), take(2)];
     assert!(first.bytes > 50_000 && second.bytes < first.bytes / 10, "{} and {} bytes", first.bytes, second.bytes);
     let run = second.operators[0].keyed.iter().find(|file| file.is_run()).unwrap();
-    std::fs::remove_file(run.location(&chk)).unwrap();
+    std::fs::remove_file(run.location(&Location::new(&chk)).as_str()).unwrap();
     assert_eq!(restored(&take(3).operators[0].keyed, &chk, 1).len(), 4_000);
 }
 
@@ -237,9 +237,10 @@ fn after_a_file_was_removed_or_damaged_the_next_checkpoint_is_whole() {
             subtask.write(7, checkpoint);
             let taken = subtask.take(checkpoint, kind);
             subtask.sweep();
-            upload(&Default::default(), taken, &chk).map(|mut snapshot| snapshot.operators.remove(0).keyed)
+            upload(&Default::default(), taken, &Location::new(&chk))
+                .map(|mut snapshot| snapshot.operators.remove(0).keyed)
         };
-        let path = checkpoint(1, SnapshotKind::Checkpoint).unwrap()[0].location(&chk);
+        let path = checkpoint(1, SnapshotKind::Checkpoint).unwrap()[0].location(&Location::new(&chk)).to_string();
         if damages { std::fs::write(path, "damaged") } else { std::fs::remove_file(path) }.unwrap();
         if removes_local {
             std::fs::remove_dir_all(local).unwrap();
@@ -269,7 +270,7 @@ fn bytes_follow_the_change() {
             checkpoint += 1;
             let taken = subtask.take(checkpoint, SnapshotKind::Checkpoint);
             subtask.sweep();
-            let snapshot = upload(&Default::default(), taken, chk.to_str().unwrap()).unwrap();
+            let snapshot = upload(&Default::default(), taken, &Location::new(chk.to_str().unwrap())).unwrap();
             let files = &snapshot.operators[0].keyed;
             written += snapshot.bytes - files.last().unwrap().bytes;
             assert!(files.iter().all(|file| file.shared) && begun.elapsed() < super::PATIENCE);

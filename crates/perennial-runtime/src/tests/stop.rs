@@ -1,5 +1,7 @@
 //! Jobs that are stopped with a savepoint.
 
+use perennial_types::Location;
+
 use super::*;
 
 fn stop(checkpoint: u64, drain: bool) -> Barrier {
@@ -9,8 +11,9 @@ fn stop(checkpoint: u64, drain: bool) -> Barrier {
 /// Records that the sources have read, by their positions in a snapshot.
 fn read(taken: Vec<Taken>, directory: &str) -> u64 {
     let sources = taken.into_iter().filter(|one| one.of.attempt.vertex == SOURCES);
-    let positions =
-        sources.flat_map(|one| upload(&Default::default(), one, directory).unwrap().operators).flat_map(|one| one.list);
+    let positions = sources
+        .flat_map(|one| upload(&Default::default(), one, &Location::new(directory)).unwrap().operators)
+        .flat_map(|one| one.list);
     positions.map(|position| u64::decode(&mut position.as_slice()).unwrap()).sum()
 }
 
@@ -47,7 +50,7 @@ fn a_drained_task_is_at_its_end_before_the_savepoint() {
     for checkpoint in [1, 2] {
         // Given up, it is taken again of what has ended.
         for one in running.take(stop(checkpoint, true)) {
-            let snapshot = upload(&Default::default(), one, directory).unwrap();
+            let snapshot = upload(&Default::default(), one, &Location::new(directory)).unwrap();
             assert!(snapshot.finished && snapshot.operators.is_empty(), "{snapshot:?}");
         }
         running.post(TaskCommand::Aborted(CheckpointId(checkpoint)));

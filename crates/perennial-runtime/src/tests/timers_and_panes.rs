@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use perennial_state::{KeyedStore, SnapshotCount};
 use perennial_test_seeds::seeds;
 use perennial_types::{
-    CheckpointId, ExecutionAttemptId, JobId, Key, SnapshotKind, StateFile, VertexId, key_group, murmur,
+    CheckpointId, ExecutionAttemptId, JobId, Key, Location, SnapshotKind, StateFile, VertexId, key_group, murmur,
 };
 use tempfile::TempDir;
 
@@ -71,7 +71,7 @@ impl<S> Job<S> {
             let of = SnapshotOf { job: JobId::from_bytes([2; 16]), attempt, parallelism, max_parallelism };
             let taken =
                 Taken { of, writer, incremental: Some(count.clone()), align: Duration::ZERO, sync: Duration::ZERO };
-            let mut snapshot = upload(&Default::default(), taken, &location).unwrap();
+            let mut snapshot = upload(&Default::default(), taken, &Location::new(&location)).unwrap();
             self.files.append(&mut snapshot.operators[0].keyed);
             bytes += snapshot.bytes;
         }
@@ -118,7 +118,7 @@ fn a_queue_whose_file_is_missing_is_rebuilt_from_the_state() {
     (0..3000).for_each(|key| assert!(job.timers(key).register(&key, Timer::event_time(key as i64))));
     job.checkpoint();
     let [_store, queue, _state] = &job.files[..] else { panic!("{:?}", job.files) };
-    std::fs::remove_file(queue.location(&job.location())).unwrap();
+    std::fs::remove_file(queue.location(&job.location().into()).as_str()).unwrap();
     job.restart(2, u64::MAX);
     assert!(job.fire(i64::MAX).into_iter().eq((0..3000).map(|key| (key as i64, key))));
 }

@@ -135,7 +135,7 @@ fn source(scan: &Scan<'_>) -> Result<TableSource, SqlError> {
     let (format, columns) = format(scan.table)?;
     let mut offered =
         vec![("file.path", DataType::String, Metadata::Path), ("file.name", DataType::String, Metadata::Name)];
-    if !matches!(path.split_once("://"), Some(("s3" | "s3a", _))) {
+    if perennial_types::bucket_and_key(path).is_none() {
         offered.push(("file.size", DataType::BigInt, Metadata::Size));
         offered.push(("file.modification-time", DataType::TimestampLtz(3), Metadata::ModificationTime));
     }

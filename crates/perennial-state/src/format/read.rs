@@ -2,8 +2,8 @@
 
 use std::any::type_name;
 use std::ops::Range;
-use std::sync::Arc;
 
+use perennial_storage::FileReader;
 use perennial_types::layout::Conversion;
 use perennial_types::{DecodeError, Key, KeyGroup, KeyGroupRange, MaxParallelism, Record, key_group};
 
@@ -11,15 +11,13 @@ use super::{
     ANY_GROUP, BLOCK_FRAME_BYTES, END_MAGIC, FOOTER_BYTES, GROUPED_VERSION, HEAD_BYTES, MAGIC, PACKED_VERSION,
     ROW_BYTES, Row, STATE_FILE_VERSION, StateFileError, StateFileHeader, StateHeader, packing,
 };
-use crate::Storage;
 
 /// Blocks behind each other are read at once up to this size: a table has one for each key group at least, and a storage may be far away.
 const READ_BYTES: u64 = 4 << 20;
 
 /// A state file whose header and index were read and found whole. Blocks are read, and checked, when they are asked for.
 pub struct StateFileReader {
-    storage: Arc<dyn Storage>,
-    path: String,
+    reader: FileReader,
     version: u32,
     header: StateFileHeader,
     index: Vec<Row>,
@@ -38,9 +36,9 @@ pub struct Block {
 }
 
 impl StateFileReader {
-    /// Opens the file of this path and this size; the size is what its writer said, since a file that was cut off has lost its end.
-    pub fn open(storage: Arc<dyn Storage>, path: &str, bytes: u64) -> Result<Self, StateFileError> {
-        let file = Raw { storage: &*storage, path };
+    /// Opens a file of this size; the size is what its writer said, since a file that was cut off has lost its end.
+    pub fn open(reader: FileReader, bytes: u64) -> Result<Self, StateFileError> {
+        let file = Raw(&reader);
         if bytes < HEAD_BYTES + 4 + FOOTER_BYTES {
             return Err(file.damaged(0, format!("a file of {bytes} bytes is too short for a state file")));
         }
@@ -51,7 +49,7 @@ impl StateFileReader {
         }
         let version = u32::from_le_bytes(take(&mut rest));
         if !(GROUPED_VERSION..=STATE_FILE_VERSION).contains(&version) {
-            return Err(StateFileError::Version { path: path.to_owned(), version });
+            return Err(StateFileError::Version { path: reader.name().to_owned(), version });
         }
         let length = u32::from_le_bytes(take(&mut rest));
         let footer_at = bytes - FOOTER_BYTES;
@@ -74,8 +72,7 @@ impl StateFileReader {
         }
         let index = file.index(index_at..footer_at, index_crc)?;
         file.check(&header, &index, header_end, index_at)?;
-        let path = path.to_owned();
-        Ok(Self { storage, path, version, header, index, index_at })
+        Ok(Self { reader, version, header, index, index_at })
     }
 
     /// What the file says about itself.
@@ -126,7 +123,7 @@ impl StateFileReader {
     }
 
     fn raw(&self) -> Raw<'_> {
-        Raw { storage: &*self.storage, path: &self.path }
+        Raw(&self.reader)
     }
 
     /// Where a block is in the file.
@@ -181,7 +178,7 @@ impl StateFileReader {
         let own = self.header.key_groups;
         let has_others = group == ANY_GROUP && !(groups.first <= own.first && own.last <= groups.last);
         let only = has_others.then_some((groups, self.header.max_parallelism));
-        Ok(Block { path: self.path.clone(), offset: row.offset, group, entries, only, payload })
+        Ok(Block { path: self.reader.name().to_owned(), offset: row.offset, group, entries, only, payload })
     }
 }
 
@@ -260,18 +257,15 @@ impl Block {
 }
 
 /// A file of which nothing is known yet.
-struct Raw<'a> {
-    storage: &'a dyn Storage,
-    path: &'a str,
-}
+struct Raw<'a>(&'a FileReader);
 
 impl Raw<'_> {
     fn get(&self, range: Range<u64>) -> Result<Vec<u8>, StateFileError> {
-        self.storage.get(self.path, Some(range)).map_err(StateFileError::Read)
+        self.0.get(range).map_err(StateFileError::Read)
     }
 
     fn damaged(&self, offset: u64, problem: impl Into<String>) -> StateFileError {
-        StateFileError::Damaged { path: self.path.to_owned(), offset, problem: problem.into() }
+        StateFileError::Damaged { path: self.0.name().to_owned(), offset, problem: problem.into() }
     }
 
     fn header(&self, length: u32, end: u64) -> Result<StateFileHeader, StateFileError> {

@@ -7,12 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use perennial_storage::{FileReader, Storage};
 use perennial_test_seeds::seeded;
 use perennial_types::{JobId, Key, KeyGroupRange, MaxParallelism, OperatorId, Record, VertexId, key_group};
 use proptest::prelude::*;
 
 use super::*;
-use crate::{EntryBuffer, Frozen, KeyedStore, StateHome, Storage};
+use crate::{EntryBuffer, Frozen, KeyedStore, StateHome};
 
 /// Files in memory, and how often they were read.
 #[derive(Default)]
@@ -83,7 +84,7 @@ fn write(parts: impl Into<Vec<KeyedState>>, order: EntryOrder) -> Vec<u8> {
 fn open(bytes: &[u8]) -> Result<StateFileReader, StateFileError> {
     let storage = Memory::default();
     storage.put("f", &mut [bytes.to_vec()].into_iter()).unwrap();
-    StateFileReader::open(Arc::new(storage), "f", bytes.len() as u64)
+    StateFileReader::open(FileReader::new(Arc::new(storage), "f"), bytes.len() as u64)
 }
 
 fn read<K: Key + Ord, V: Record>(
@@ -196,7 +197,8 @@ fn blocks_behind_each_other_are_read_at_once() {
     let counts: Vec<(u64, u64)> = (0..10_000).map(|key| (key, key)).collect();
     let parts = vec![part(COUNTS, "counts", &counts)];
     let written = write_state_file(&*storage, "f", header(), parts, EntryOrder::ByKeyGroup).unwrap();
-    let file = StateFileReader::open(Arc::clone(&storage) as Arc<dyn Storage>, "f", written.bytes).unwrap();
+    let file =
+        StateFileReader::open(FileReader::new(Arc::clone(&storage) as Arc<dyn Storage>, "f"), written.bytes).unwrap();
     for groups in [ALL, KeyGroupRange { first: 5, last: 9 }] {
         let before = storage.1.load(Ordering::Relaxed);
         assert_eq!(read::<u64, u64>(&file, COUNTS_STATE, groups).unwrap().len() == 10_000, groups == ALL);
@@ -259,7 +261,10 @@ fn a_file_that_is_cut_off_is_refused_wherever_it_ends() {
         // The size is that of the whole file, as the checkpoint has it.
         let storage = Memory::default();
         storage.put("f", &mut [bytes[..length].to_vec()].into_iter()).unwrap();
-        assert!(StateFileReader::open(Arc::new(storage), "f", bytes.len() as u64).is_err(), "{length} bytes");
+        assert!(
+            StateFileReader::open(FileReader::new(Arc::new(storage), "f"), bytes.len() as u64).is_err(),
+            "{length} bytes"
+        );
     }
 }
 
@@ -295,7 +300,7 @@ fn a_large_key_group_has_several_blocks() {
     let storage = Arc::new(Memory::default());
     let parts = vec![part(COUNTS, "large", &entries)];
     let written = write_state_file(&*storage, "f", header, parts, EntryOrder::ByKeyGroup).unwrap();
-    let file = StateFileReader::open(storage, "f", written.bytes).unwrap();
+    let file = StateFileReader::open(FileReader::new(storage, "f"), written.bytes).unwrap();
     assert_eq!(file.blocks(&file.header().states[0], ALL).count(), 14);
     assert_eq!(read::<u8, Vec<u8>>(&file, (COUNTS, "large"), ALL).unwrap(), entries.into_iter().collect());
 }

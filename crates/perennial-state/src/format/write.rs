@@ -2,15 +2,16 @@
 
 use std::io;
 
+use perennial_storage::Storage;
 use perennial_types::layout::Layout;
 use perennial_types::{DecodeError, KeyGroup, OperatorId};
 
 use super::{
     ANY_GROUP, END_MAGIC, GROUPED_VERSION, MAGIC, PACKED_VERSION, Row, STATE_FILE_VERSION, StateFileHeader, StateHeader,
 };
+use crate::Frozen;
 use crate::entries::Entries;
 use crate::spool::{Held, SPOOLED_BYTES_MIN};
-use crate::{Frozen, Storage};
 
 /// Payload after which a block ends and the next of its key group begins.
 pub(super) const BLOCK_BYTES: usize = 1 << 20;

@@ -10,12 +10,13 @@ use std::thread::Thread;
 use std::time::Duration;
 use std::{fmt, io};
 
-use perennial_types::{FileDigest, Home, StateFile, error_chain, lock};
+use perennial_storage::{FileReader, LocalDirectory, Storage, StorageResolver, read_checked, verify_file};
+use perennial_types::{Location, StateFile, error_chain, lock};
 
 use crate::background::thread;
-use crate::copy::{check_file, read_checked};
+
+use crate::Run;
 use crate::spill_directory::SpillFile;
-use crate::{ClusterFiles, LocalDirectory, Places, Run, Storage};
 
 /// A smaller run has arrived before its task begins.
 const ASIDE_BYTES_MIN: u64 = 256 << 10;
@@ -27,7 +28,7 @@ const HEAD_START: Duration = Duration::from_secs(2);
 pub(super) struct Arrival {
     /// Whether the file only got a second name, and is being checked.
     pub(super) is_linked: bool,
-    in_cluster: Option<(Arc<dyn ClusterFiles>, FileDigest)>,
+
     progress: Arc<Progress>,
     /// Unparked, it ends the head start.
     thread: Option<Thread>,
@@ -38,18 +39,15 @@ struct Progress {
     outcome: OnceLock<Result<(), String>>,
     is_unwanted: AtomicBool,
     /// Oldest first. One of them belongs to the latest completed checkpoint.
-    sources: Mutex<VecDeque<Arc<Source>>>,
+    sources: Mutex<VecDeque<Arc<FileReader>>>,
 }
-
-/// A storage that has the file, and its name there.
-type Source = (Arc<dyn Storage>, String);
 
 impl Progress {
     /// Reads from the oldest source that still has the file.
     fn get(&self, range: Range<u64>) -> io::Result<Vec<u8>> {
         loop {
             let source = lock(&self.sources).front().cloned().ok_or(io::ErrorKind::NotFound)?;
-            let read = source.0.get(&source.1, Some(range.clone()));
+            let read = source.get(range.clone());
             let mut sources = lock(&self.sources);
             let kind = read.as_ref().err().map(io::Error::kind);
             let is_deleted = matches!(kind, Some(io::ErrorKind::NotFound | io::ErrorKind::StaleNetworkFileHandle));
@@ -62,16 +60,19 @@ impl Progress {
 }
 
 impl Arrival {
-    /// Brings the file at an address to `place`.
-    pub(super) fn begin(places: &Places, file: &StateFile, address: &str, place: &Arc<SpillFile>) -> io::Result<Self> {
-        let here = LocalDirectory::of_copies(place.directory.path());
+    /// Brings the file at `location` to `place`.
+    pub(super) fn begin(
+        resolver: &StorageResolver,
+        file: &StateFile,
+        location: &Location,
+        place: &Arc<SpillFile>,
+    ) -> io::Result<Self> {
+        let here = LocalDirectory::unsynced(place.directory.path());
         let file = StateFile { name: place.number.to_string(), ..file.clone() };
-        let (is_small, is_linked) = (file.bytes < ASIDE_BYTES_MIN, here.adopt(&file.name, address, file.bytes)?);
-        let digest = address.strip_prefix(Home::CLUSTER).and_then(|path| path.trim_start_matches('/').parse().ok());
-        let in_cluster = places.cluster().ok().cloned().zip(digest);
-        let mut arrival = Self { is_linked, in_cluster, progress: Arc::default(), thread: None };
-        arrival.add_source(places, &file, address)?;
-        let (address, progress, place) = (address.to_owned(), Arc::clone(&arrival.progress), Arc::clone(place));
+        let (is_small, is_linked) = (file.bytes < ASIDE_BYTES_MIN, here.link(&file.name, location, file.bytes)?);
+        let mut arrival = Self { is_linked, progress: Arc::default(), thread: None };
+        arrival.add_source(resolver, &file, location)?;
+        let (location, progress, place) = (location.clone(), Arc::clone(&arrival.progress), Arc::clone(place));
         let bring = move || {
             let go_on = || !progress.is_unwanted.load(Ordering::Relaxed);
             let is_large = file.bytes >= Run::DEFERRED_BYTES_MIN;
@@ -80,8 +81,8 @@ impl Arrival {
             }
             let turn = (!is_small).then(|| place.directory.turn(is_large));
             let brought = match is_linked {
-                true => check_file(&here, &file, &address, &go_on),
-                false => read_checked(&|range| progress.get(range), &file, &address, &go_on, |pieces| {
+                true => verify_file(&here, &file, &location, &go_on),
+                false => read_checked(&|range| progress.get(range), &file, &location, &go_on, |pieces| {
                     here.put(&file.name, pieces)
                 }),
             };
@@ -97,10 +98,15 @@ impl Arrival {
         arrival.is_under_way().map(|_| arrival)
     }
 
-    pub(super) fn add_source(&self, places: &Places, file: &StateFile, address: &str) -> io::Result<()> {
+    pub(super) fn add_source(
+        &self,
+        resolver: &StorageResolver,
+        file: &StateFile,
+        location: &Location,
+    ) -> io::Result<()> {
         if !self.is_linked {
-            let (storage, name) = places.open_file(file, address)?;
-            lock(&self.progress.sources).push_back(Arc::new((storage, name.to_owned())));
+            let reader = FileReader::open(resolver, file, location)?;
+            lock(&self.progress.sources).push_back(Arc::new(reader));
         }
         Ok(())
     }
@@ -128,7 +134,8 @@ impl Arrival {
     }
 
     pub(super) fn get_batch(&self, ranges: &mut dyn Iterator<Item = Range<u64>>) -> Vec<Vec<u8>> {
-        self.in_cluster.as_ref().map(|(cluster, digest)| cluster.get_batch(*digest, ranges)).unwrap_or_default()
+        let source = lock(&self.progress.sources).front().cloned();
+        source.map(|source| source.get_batch(ranges)).unwrap_or_default()
     }
 }
 

@@ -3,24 +3,24 @@
 use std::io;
 use std::sync::Arc;
 
+use perennial_storage::{FileReader, LocalDirectory, Storage, StorageResolver, copy_file, verify_file};
 use perennial_types::layout::{Conversion, decoded};
-use perennial_types::{CheckpointId, DecodeError, Home, Key, KeyGroupRange, Record, StateFile};
+use perennial_types::{CheckpointId, DecodeError, Key, KeyGroupRange, Location, Record, StateFile};
 
 use super::file::Tail;
 use super::upload::{LARGE_BYTES_MIN, StoredCopy};
 use super::{Arrival, Entry, Footer, Merged, Run, RunFile};
-use crate::copy::{check_file, copy_file};
-use crate::{LocalDirectory, Places, SpillDirectory, StateFileError, Storage};
+
+use crate::{SpillDirectory, StateFileError};
 
 impl Run {
     /// The file as a checkpoint names it. `owner` tells the attempt from all others of the job.
     pub(crate) fn as_file(&self, owner: &str, checkpoint: CheckpointId, shared: bool) -> StateFile {
-        let name = format!("{owner}{}{}-{checkpoint}.state", StateFile::RUN, self.number());
-        let Self { bytes, crc, groups, .. } = *self;
-        StateFile { name, shared, bytes, crc, key_groups: Some(groups), digest: None, inline: None, packed: None }
+        let name = StateFile::name_of(&format!("{owner}{}{}", StateFile::RUN, self.number()), checkpoint);
+        StateFile::new(name, shared, self.bytes, self.crc, Some(self.groups))
     }
 
-    /// Makes it a file of a checkpoint. The name is durable with the next file that is put beside it. Blocks.
+    /// Links or copies it into a storage, without a sync of the local file. Blocks.
     pub(crate) fn store(&self, file: &StateFile, to: &dyn Storage) -> io::Result<()> {
         self.store_while(file, to, &|| true)
     }
@@ -31,9 +31,9 @@ impl Run {
         to: &dyn Storage,
         is_wanted: &dyn Fn() -> bool,
     ) -> io::Result<()> {
-        if to.is_durable() { self.file.sync() } else { self.file.wait_until_usable() }?;
-        let address = std::path::absolute(&self.file.place.path)?;
-        copy_file(&Places::default(), file, &address.to_string_lossy(), to, is_wanted)
+        self.file.wait_until_usable()?;
+        let source = Location::new(std::path::absolute(&self.file.place.path)?.to_string_lossy());
+        copy_file(&StorageResolver::default(), file, &source, to, is_wanted)
     }
 
     /// Reads the local file. If that fails, or the checksum is wrong, the run is never used again. Blocks.
@@ -41,45 +41,45 @@ impl Run {
         self.file.wait_until_usable()?;
         let place = &self.file.place;
         let file = StateFile { name: place.number.to_string(), ..self.as_file("", CheckpointId(0), false) };
-        let here = LocalDirectory::of_copies(place.directory.path());
-        if let Err(error) = check_file(&here, &file, &place.path.to_string_lossy(), &|| true) {
+        let here = LocalDirectory::unsynced(place.directory.path());
+        if let Err(error) = verify_file(&here, &file, &Location::new(place.path.to_string_lossy()), &|| true) {
             _ = self.file.damage.set(place.cannot_read(error));
         }
         self.check_usable()
     }
 
-    /// Opens the run at an address, and brings it here. A large run is read where it is until it has arrived. Only the entries of these key
+    /// Opens the run at a location, and brings it here. A large run is read where it is until it has arrived. Only the entries of these key
     /// groups count. Blocks.
     pub fn restore(
-        places: &Places,
+        resolver: &StorageResolver,
         file: &StateFile,
-        address: &str,
+        location: &Location,
         directory: &Arc<SpillDirectory>,
         groups: KeyGroupRange,
     ) -> Result<Self, StateFileError> {
         let begin = || {
             let place = Arc::new(directory.new_file().map_err(StateFileError::Write)?);
-            let arrival = Arrival::begin(places, file, address, &place).map_err(StateFileError::Read)?;
+            let arrival = Arrival::begin(resolver, file, location, &place).map_err(StateFileError::Read)?;
             let tail = (!arrival.is_linked).then_some(Tail { range: 0..file.bytes, crc_before: 0, crc: file.crc });
             Ok(Arc::new(RunFile::new(place, Some(arrival)).with_tail(tail)))
         };
         let digest = file.digest.filter(|_| file.packed.is_none() && file.bytes >= LARGE_BYTES_MIN);
         let local = match digest {
-            Some(digest) if Home::of(address) == Home::Cluster => directory.download(digest, &begin),
+            Some(digest) if location.is_cluster() => directory.download(digest, &begin),
             _ => begin(),
         };
         let run = Self::open(local?, file, groups)?;
-        if Home::of(address) == Home::Cluster || places.is_carried(address) {
+        if location.is_cluster() || resolver.is_staged(location) {
             run.stored().digest = digest;
         } else if file.inline.is_none() {
-            run.stored().copy = Some(StoredCopy::new(address.to_owned(), 0));
+            run.stored().copy = Some(StoredCopy::new(location.clone(), 0));
         }
         Ok(run)
     }
 
     /// Makes sure that a run in a storage has its beginning and its end.
-    pub(crate) fn check(storage: &dyn Storage, path: &str, bytes: u64) -> Result<(), StateFileError> {
-        Footer::read(path, bytes, &|range| storage.get(path, Some(range))).map(drop)
+    pub(crate) fn check(reader: &FileReader, bytes: u64) -> Result<(), StateFileError> {
+        Footer::read(reader.name(), bytes, &|range| reader.get(range)).map(drop)
     }
 }
 

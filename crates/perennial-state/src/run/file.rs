@@ -7,12 +7,12 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, OnceLock};
 
-use perennial_types::StateFile;
+use perennial_storage::StorageResolver;
 use perennial_types::frozen_text::IS_DAMAGED;
+use perennial_types::{Location, StateFile};
 use rustix::fs::{Advice, OFlags, fadvise, fcntl_setfl};
 
 use super::Arrival;
-use crate::Places;
 use crate::spill_directory::SpillFile;
 
 /// Bytes that are read at a time to check a [`Tail`].
@@ -135,10 +135,15 @@ impl RunFile {
         }
     }
 
-    /// A newer checkpoint has the file at this address. The restored one may be deleted before the download ends.
-    pub(super) fn add_source(&self, places: &Places, file: &StateFile, address: &str) -> io::Result<()> {
+    /// A newer checkpoint has the file at this location. The restored one may be deleted before the download ends.
+    pub(super) fn add_source(
+        &self,
+        resolver: &StorageResolver,
+        file: &StateFile,
+        location: &Location,
+    ) -> io::Result<()> {
         let arrival = self.arrival.as_ref().filter(|_| self.is_under_way());
-        arrival.map_or(Ok(()), |arrival| arrival.add_source(places, file, address))
+        arrival.map_or(Ok(()), |arrival| arrival.add_source(resolver, file, location))
     }
 
     /// Has a download begin now, because somebody waits for it.

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use perennial_storage::concurrently;
 use perennial_types::KeyGroup;
 
 use super::{Rank, Run};
-use crate::background::concurrently;
 use crate::{StateFileError, StateMeter};
 
 /// A longer read has waited for a disk or a network.

@@ -7,10 +7,11 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use perennial_types::{CheckpointId, FileDigest};
+use perennial_storage::{ClusterFiles, LocalDirectory, StorageResolver};
+use perennial_types::{CheckpointId, FileDigest, Location};
 
 use super::*;
-use crate::{ClusterFiles, EntryBuffer, Frozen, LocalDirectory, Places, StateHome, StateMeter, TimeQueue};
+use crate::{EntryBuffer, Frozen, StateHome, StateMeter, TimeQueue};
 
 type Entries = BTreeMap<(Rank, Vec<u8>), Option<Vec<u8>>>;
 
@@ -161,10 +162,6 @@ fn files_and_their_directory_go_with_their_last_user() {
 struct Slow(Vec<u8>, Arc<OnceLock<bool>>, Arc<Mutex<HashSet<ThreadId>>>);
 
 impl ClusterFiles for Slow {
-    fn metadata(&self, _: &str) -> io::Result<Vec<u8>> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
     fn get(&self, _: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
         let bytes = range.map(|range| &self.0[range.start as usize..range.end as usize]).unwrap();
         self.2.lock().unwrap().insert(thread::current().id());
@@ -175,10 +172,6 @@ impl ClusterFiles for Slow {
             Ok(bytes.to_vec())
         }
     }
-
-    fn put(&self, _: Vec<u8>) -> io::Result<FileDigest> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
 }
 
 #[test]
@@ -186,11 +179,12 @@ fn keys_are_found_before_the_file_is_here_and_a_checkpoint_waits_for_it() {
     let (home, entries, next) = (StateHome::alone(0), sample(5000), tempfile::tempdir().unwrap());
     let written = write(&home, &entries);
     let (bytes, file) = (fs::read(&written.file.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
-    let address = format!("cluster:/{}", FileDigest::from_bytes([1; 32]));
+    let address = Location::cluster().join(FileDigest::from_bytes([1; 32]));
     for arrives in [false, true] {
         let (gate, readers) = (Arc::new(OnceLock::new()), Arc::default());
-        let places = Places::default().with_cluster(Slow(bytes.clone(), Arc::clone(&gate), Arc::clone(&readers)));
-        let run = Arc::new(Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap());
+        let resolver =
+            StorageResolver::default().with_cluster(Slow(bytes.clone(), Arc::clone(&gate), Arc::clone(&readers)));
+        let run = Arc::new(Run::restore(&resolver, &file, &address, &home.directory, home.groups).unwrap());
         let find_all = || find_all(&[Arc::clone(&run)], &entries, &home.meter);
         find_all().unwrap();
         assert!(readers.lock().unwrap().len() > 10, "remote blocks are read concurrently");
@@ -206,10 +200,6 @@ fn keys_are_found_before_the_file_is_here_and_a_checkpoint_waits_for_it() {
 struct Batching(Slow, Arc<[AtomicUsize; 2]>);
 
 impl ClusterFiles for Batching {
-    fn metadata(&self, location: &str) -> io::Result<Vec<u8>> {
-        self.0.metadata(location)
-    }
-
     fn get(&self, digest: FileDigest, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
         self.1[1].fetch_add(usize::from(range != Some(0..self.0.0.len() as u64)), Ordering::Relaxed);
         self.0.get(digest, range)
@@ -220,10 +210,6 @@ impl ClusterFiles for Batching {
             self.1[0].fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).map_or(0, |_| 100);
         ranges.take(count).map(|range| self.0.0[range.start as usize..range.end as usize].to_vec()).collect()
     }
-
-    fn put(&self, bytes: Vec<u8>) -> io::Result<FileDigest> {
-        self.0.put(bytes)
-    }
 }
 
 #[test]
@@ -233,9 +219,9 @@ fn remote_blocks_are_read_in_batches_and_singly_after_a_refusal() {
     let (bytes, file) = (fs::read(&written.file.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
     let (gate, counts) = (Arc::new(OnceLock::new()), Arc::<[AtomicUsize; 2]>::default());
     let cluster = Batching(Slow(bytes, Arc::clone(&gate), Arc::default()), Arc::clone(&counts));
-    let (places, address) =
-        (Places::default().with_cluster(cluster), format!("cluster:/{}", FileDigest::from_bytes([1; 32])));
-    let runs = [Arc::new(Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap())];
+    let (resolver, address) =
+        (StorageResolver::default().with_cluster(cluster), Location::cluster().join(FileDigest::from_bytes([1; 32])));
+    let runs = [Arc::new(Run::restore(&resolver, &file, &address, &home.directory, home.groups).unwrap())];
     let single_reads = |batches| {
         counts[0].store(batches, Ordering::Relaxed);
         counts[1].store(0, Ordering::Relaxed);
@@ -252,12 +238,12 @@ fn a_download_continues_from_a_newer_checkpoint_when_the_restored_one_is_deleted
     let (home, entries, newer) = (StateHome::alone(0), sample(5000), tempfile::tempdir().unwrap());
     let written = write(&home, &entries);
     let (bytes, file) = (fs::read(&written.file.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
-    let (gate, address) = (Arc::new(OnceLock::new()), format!("cluster:/{}", FileDigest::from_bytes([1; 32])));
-    let places = Places::default().with_cluster(Slow(bytes.clone(), Arc::clone(&gate), Arc::default()));
-    let run = Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap();
+    let (gate, address) = (Arc::new(OnceLock::new()), Location::cluster().join(FileDigest::from_bytes([1; 32])));
+    let resolver = StorageResolver::default().with_cluster(Slow(bytes.clone(), Arc::clone(&gate), Arc::default()));
+    let run = Run::restore(&resolver, &file, &address, &home.directory, home.groups).unwrap();
     fs::write(newer.path().join("completed"), bytes).unwrap();
     for name in ["aborted", "completed"] {
-        run.file.add_source(&places, &file, newer.path().join(name).to_str().unwrap()).unwrap();
+        run.file.add_source(&resolver, &file, &Location::new(newer.path().join(name).to_str().unwrap())).unwrap();
     }
     gate.set(false).unwrap();
     run.verify().unwrap();
@@ -269,7 +255,7 @@ fn a_restored_run_keeps_no_file_open_and_waits_for_no_large_download() {
     let written = write(&home, &sample(5000));
     let (file, address) = (written.as_file("a", CheckpointId(1), false), written.file.place.path.to_str().unwrap());
     let _large_download = home.directory.turn(true);
-    let run = Run::restore(&Places::default(), &file, address, &home.directory, home.groups).unwrap();
+    let run = Run::restore(&StorageResolver::default(), &file, &address.into(), &home.directory, home.groups).unwrap();
     run.file.wait_until_here().unwrap();
     let path = run.file.place.path.canonicalize().unwrap();
     let mut open = fs::read_dir("/proc/self/fd").unwrap().filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
@@ -282,9 +268,9 @@ fn the_snapshot_of_an_unsorted_store_names_its_queue_until_that_is_downloaded() 
     let entry = |key: u64| ((Rank(key), key.to_le_bytes().to_vec()), Some(key.to_le_bytes().to_vec()));
     let written = write(&home, &(0..20_000).map(entry).collect());
     let (bytes, file) = (fs::read(&written.file.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
-    let (gate, address) = (Arc::new(OnceLock::new()), format!("cluster:/{}", FileDigest::from_bytes([1; 32])));
-    let places = Places::default().with_cluster(Slow(bytes, Arc::clone(&gate), Arc::default()));
-    let run = Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap();
+    let (gate, address) = (Arc::new(OnceLock::new()), Location::cluster().join(FileDigest::from_bytes([1; 32])));
+    let resolver = StorageResolver::default().with_cluster(Slow(bytes, Arc::clone(&gate), Arc::default()));
+    let run = Run::restore(&resolver, &file, &address, &home.directory, home.groups).unwrap();
     let local = Arc::clone(&run.file);
     let mut queue = TimeQueue::<u64>::open("timers", &home, vec![(run, 0)]).unwrap();
     let mut named_queues = || {
@@ -306,9 +292,9 @@ fn a_damaged_run_of_this_disk_gets_into_no_checkpoint() {
     bytes[1000] ^= 1;
     fs::write(&written.file.place.path, bytes).unwrap();
     let run = Run::restore(
-        &Places::default(),
+        &StorageResolver::default(),
         &file,
-        written.file.place.path.to_str().unwrap(),
+        &written.file.place.path.to_str().unwrap().into(),
         &home.directory,
         home.groups,
     );
@@ -323,9 +309,9 @@ fn a_copy_with_a_damaged_index_is_a_read_error() {
     let written = write(&home, &sample(5000));
     let (mut bytes, file) = (fs::read(&written.file.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
     bytes[file.bytes as usize - 100] ^= 1;
-    let places = Places::default().with_cluster(Slow(bytes, Arc::new(OnceLock::from(true)), Arc::default()));
-    let address = format!("cluster:/{}", FileDigest::from_bytes([1; 32]));
-    let error = Run::restore(&places, &file, &address, &home.directory, home.groups).unwrap_err();
+    let resolver = StorageResolver::default().with_cluster(Slow(bytes, Arc::new(OnceLock::from(true)), Arc::default()));
+    let address = Location::cluster().join(FileDigest::from_bytes([1; 32]));
+    let error = Run::restore(&resolver, &file, &address, &home.directory, home.groups).unwrap_err();
     assert!(matches!(error, StateFileError::Read(_)), "{error:?}");
 }
 
@@ -340,7 +326,8 @@ fn a_run_of_a_newer_version_is_not_called_damaged() {
     file.crc = crc32fast::hash(&bytes);
     fs::write(path, bytes).unwrap();
     let error =
-        Run::restore(&Places::default(), &file, path.to_str().unwrap(), &home.directory, home.groups).unwrap_err();
+        Run::restore(&StorageResolver::default(), &file, &path.to_str().unwrap().into(), &home.directory, home.groups)
+            .unwrap_err();
     assert!(matches!(error, StateFileError::Newer { version: 2, .. }), "{error:?}");
 }
 

@@ -1,25 +1,32 @@
 //! Puts the runs of a snapshot into its storage, as far as they are not there yet.
 //!
 //! No incremental checkpoint waits for a large compaction result: that is uploaded in the background, and checkpoints name its
-//! inputs meanwhile.
+//! inputs meanwhile. All that depends on the kind of storage is behind [`RunUploader`].
+
+mod cluster;
+mod external;
+mod large_files;
 
 use std::collections::HashSet;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use perennial_types::{CheckpointId, Declined, FileDigest, StateFile, error_chain};
+use perennial_storage::{Storage, StorageResolver};
+use perennial_types::{
+    CheckpointId, Declined, FileDigest, Location, SHARED_DIRECTORY, SnapshotKind, StateFile, error_chain, lock,
+};
 
 use super::{FrozenRuns, Run, RunAt};
-use crate::background::{Background, Patience, concurrently, drop_aside};
-use crate::{Places, RunHeader, Storage};
+use crate::RunHeader;
+use crate::background::{Background, Patience, drop_aside};
+use cluster::ClusterUploader;
+use external::ExternalUploader;
+use large_files::SerialLargeFiles;
 
 /// A smaller run is uploaded with the checkpoint that first names it; in the cluster's store, as part of a pack.
 pub(super) const LARGE_BYTES_MIN: u64 = 256 << 10;
-
-/// In sequence, a checkpoint would wait for a slow storage once for each run.
-const CONCURRENT_WRITES: usize = 16;
 
 /// With more inputs, uploads do not keep up with compactions, and a checkpoint waits for them.
 const INPUTS_MAX: usize = 64;
@@ -28,14 +35,37 @@ const INPUTS_MAX: usize = 64;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 const DOWNLOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// External storage has no scrub. A run there is written again after this time, plus a second for each MiB.
-const REWRITE_AFTER: Duration = Duration::from_secs(3600);
+/// How runs get into one kind of storage.
+trait RunUploader: Sync {
+    /// Whether a savepoint may name shared files.
+    fn shares_savepoint_files(&self) -> bool;
 
-/// The rate that a background upload to external storage is expected to exceed, in bytes per millisecond.
-const UPLOAD_RATE_MIN: u64 = 4 << 10;
+    /// Whether a full snapshot may name the file that an earlier snapshot has written for this run.
+    fn reuses_in_full_snapshot(&self, run: &Run) -> bool;
 
-/// Bounds the memory for the buffers of background uploads.
-static BACKGROUND_WRITE: Mutex<()> = Mutex::new(());
+    /// Whether a stored copy is so old that it should be written again.
+    fn is_stale(&self, run: &Run, copy: &StoredCopy) -> bool;
+
+    /// The digest by which a shared file may name a run that is stored already.
+    fn digest(&self, run: &Run) -> Option<FileDigest>;
+
+    /// Starts a background upload, if the storage allows that. `interval` is the time since the last checkpoint.
+    fn start(&self, upload: &RunUpload<'_>, run: Run, interval: Duration) -> io::Result<Option<BackgroundUpload>>;
+
+    /// Stores the runs that the snapshot waits for. Blocks.
+    fn store(&self, upload: &RunUpload<'_>, download_deadline: Instant) -> Result<(), Declined>;
+}
+
+type BackgroundUpload = Background<io::Result<Uploaded>>;
+
+enum Uploaded {
+    Blob(FileDigest),
+    /// The file is garbage unless a checkpoint up to `deadline` names it.
+    File {
+        location: Location,
+        deadline: CheckpointId,
+    },
+}
 
 /// What checkpoints have of a run.
 #[derive(Default)]
@@ -46,12 +76,12 @@ pub(super) struct Stored {
     pub(super) copy: Option<StoredCopy>,
     /// The runs that a compaction has replaced by this one, until it is stored.
     inputs: Vec<RunAt>,
-    upload: Option<Background<io::Result<Uploaded>>>,
+    upload: Option<BackgroundUpload>,
 }
 
 #[derive(Clone)]
 pub(super) struct StoredCopy {
-    address: String,
+    location: Location,
     written_at: Instant,
     named_at: Instant,
     /// The last incremental snapshot that has named the file, as [`SnapshotCount`] counts. 0 if none of this attempt has.
@@ -59,27 +89,14 @@ pub(super) struct StoredCopy {
 }
 
 impl StoredCopy {
-    pub(super) fn new(address: String, named_by: u64) -> Self {
-        Self { address, written_at: Instant::now(), named_at: Instant::now(), named_by }
+    pub(super) fn new(location: Location, named_by: u64) -> Self {
+        Self { location, written_at: Instant::now(), named_at: Instant::now(), named_by }
     }
-
-    fn is_stale(&self, run: &Run) -> bool {
-        self.written_at.elapsed() > REWRITE_AFTER + Duration::from_secs(run.bytes >> 20)
-    }
-}
-
-enum Uploaded {
-    InCluster(FileDigest),
-    /// The file is garbage unless a checkpoint up to `deadline` names it.
-    External {
-        address: String,
-        deadline: CheckpointId,
-    },
 }
 
 impl Run {
     pub(super) fn stored(&self) -> MutexGuard<'_, Stored> {
-        self.stored.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.stored)
     }
 
     /// Records the inputs of the compaction that wrote this run, if an incremental checkpoint would upload much less by naming those.
@@ -104,18 +121,16 @@ impl Run {
 #[derive(Debug, Clone, Default)]
 pub struct SnapshotCount(Arc<AtomicU64>);
 
-/// Where a snapshot is written.
+/// The snapshot that an upload belongs to.
 pub struct Destination<'a> {
     /// The storages of this process.
-    pub places: &'a Places,
-    /// The directory of the snapshot's files.
-    pub directory: &'a str,
-    /// The storage at that directory.
-    pub storage: &'a dyn Storage,
-    /// Set if the directory is that of the files which incremental checkpoints share.
-    pub shared: Option<&'a SnapshotCount>,
-    /// Whether the snapshot is a savepoint, or was requested as a full checkpoint.
-    pub is_full: bool,
+    pub resolver: &'a StorageResolver,
+    /// The directory of the checkpoint or savepoint.
+    pub directory: &'a Location,
+    /// Set if the job's checkpoints are incremental.
+    pub incremental: Option<&'a SnapshotCount>,
+    /// The kind of the snapshot.
+    pub kind: SnapshotKind,
     /// Distinguishes the files of this attempt from all others of the job.
     pub owner: &'a str,
     /// The number of the snapshot.
@@ -124,9 +139,13 @@ pub struct Destination<'a> {
 
 /// Collects the runs of one snapshot. The snapshots of a subtask have to be uploaded in order.
 pub struct RunUpload<'a> {
-    to: &'a Destination<'a>,
-    /// Whether the directory is the staging area of the cluster's store.
-    is_in_cluster: bool,
+    to: Destination<'a>,
+    uploader: Box<dyn RunUploader>,
+    /// The directory of the files: that of the snapshot, or the shared one.
+    directory: Location,
+    storage: SerialLargeFiles,
+    /// Set if the files are shared.
+    shared: Option<&'a SnapshotCount>,
     /// The names in a shared directory, once they are needed. Somebody may have deleted a file.
     existing: Option<HashSet<String>>,
     /// The count of the previous snapshot.
@@ -138,10 +157,33 @@ pub struct RunUpload<'a> {
 
 impl<'a> RunUpload<'a> {
     /// An upload without runs.
-    pub fn new(to: &'a Destination<'a>) -> Self {
-        let previous = to.shared.map_or(0, |count| count.0.load(Ordering::Relaxed));
+    pub fn new(to: Destination<'a>) -> io::Result<Self> {
+        let uploader: Box<dyn RunUploader> = match to.resolver.is_staged(to.directory) {
+            true => Box::new(ClusterUploader { blobs: to.resolver.blob_uploader() }),
+            false => Box::new(ExternalUploader),
+        };
+        let shared = to.incremental.filter(|_| !to.kind.is_savepoint() || uploader.shares_savepoint_files());
+        let directory =
+            if shared.is_some() { to.directory.parent().join(SHARED_DIRECTORY) } else { to.directory.trimmed() };
+        let storage = SerialLargeFiles(to.resolver.open(&directory)?);
+        let previous = shared.map_or(0, |count| count.0.load(Ordering::Relaxed));
         let (existing, reused, missing, files) = Default::default();
-        Self { to, is_in_cluster: !to.storage.is_durable(), existing, previous, reused, missing, files }
+        Ok(Self { to, uploader, directory, storage, shared, existing, previous, reused, missing, files })
+    }
+
+    /// The storage for all files of the snapshot.
+    pub fn storage(&self) -> &dyn Storage {
+        &self.storage
+    }
+
+    /// Whether the files of the snapshot are in the shared directory.
+    pub fn is_shared(&self) -> bool {
+        self.shared.is_some()
+    }
+
+    /// Whether the snapshot is a savepoint, or was requested as a full checkpoint.
+    pub fn is_full(&self) -> bool {
+        self.to.kind != SnapshotKind::Checkpoint
     }
 
     /// The files that were named since the last call.
@@ -163,27 +205,25 @@ impl<'a> RunUpload<'a> {
         Ok(named)
     }
 
-    /// Whether the snapshot may name files of earlier ones. The cluster's store scrubs its files, so a full snapshot gains nothing
-    /// there by writing them again.
-    fn reuses_files(&self) -> bool {
-        self.to.shared.is_some() && (self.is_in_cluster || !self.to.is_full)
+    fn may_reuse(&self, run: &Run) -> bool {
+        self.is_shared() && (!self.is_full() || self.uploader.reuses_in_full_snapshot(run))
     }
 
     /// The run, or its inputs while it is uploaded in the background.
     fn substitute(&mut self, (run, consumed): RunAt) -> io::Result<Vec<RunAt>> {
         let mut stored = run.stored();
         // A self-contained savepoint leaves the upload running, or the next checkpoint would wait for the whole run.
-        if self.to.shared.is_none() && stored.upload.is_some() {
+        if !self.is_shared() && stored.upload.is_some() {
             return Ok(vec![(Arc::clone(&run), consumed)]);
         }
-        let is_stale = !self.is_in_cluster && stored.copy.as_ref().is_some_and(|copy| copy.is_stale(&run));
-        if !self.reuses_files() {
+        let is_stale = stored.copy.as_ref().is_some_and(|copy| self.uploader.is_stale(&run, copy));
+        if !self.may_reuse(&run) {
             stored.upload = None;
         } else if let Some(mut upload) = stored.upload.take_if(Background::is_finished) {
             match upload.take(Patience::NONE) {
-                Some(Ok(Uploaded::InCluster(digest))) => stored.digest = Some(digest),
-                Some(Ok(Uploaded::External { address, deadline })) if self.to.checkpoint <= deadline => {
-                    stored.copy = Some(StoredCopy::new(address, self.previous));
+                Some(Ok(Uploaded::Blob(digest))) => stored.digest = Some(digest),
+                Some(Ok(Uploaded::File { location, deadline })) if self.to.checkpoint <= deadline => {
+                    stored.copy = Some(StoredCopy::new(location, self.previous));
                     // The file may be newer than the listing.
                     self.existing = None;
                 }
@@ -193,7 +233,9 @@ impl<'a> RunUpload<'a> {
         } else if stored.upload.is_none() && (is_stale || !stored.inputs.is_empty()) {
             let copies = stored.inputs.iter().filter_map(|(input, _)| input.stored().copy.clone());
             let interval = copies.chain(stored.copy.clone()).map(|copy| copy.named_at.elapsed()).min();
-            stored.upload = self.start_upload(&run, interval.unwrap_or_default())?;
+            // The thread must not keep its own handle alive.
+            let detached = Run { stored: Arc::default(), ..run.without_index() };
+            stored.upload = self.uploader.start(self, detached, interval.unwrap_or_default())?;
         }
         if stored.upload.is_none() && !stored.inputs.is_empty() {
             // It takes long to remove a large file.
@@ -202,108 +244,66 @@ impl<'a> RunUpload<'a> {
         Ok(if stored.inputs.is_empty() { vec![(Arc::clone(&run), consumed)] } else { stored.inputs.clone() })
     }
 
-    /// `interval` is the time since the last checkpoint. None if the TaskManager is too old for background uploads.
-    fn start_upload(&self, run: &Run, interval: Duration) -> io::Result<Option<Background<io::Result<Uploaded>>>> {
-        let Destination { places, directory, owner, checkpoint, .. } = *self.to;
-        // The thread must not keep its own handle alive.
-        let run = Run { stored: Arc::default(), ..run.without_index() };
-        if self.is_in_cluster {
-            let Some(uploader) = places.uploader(directory).cloned() else { return Ok(None) };
-            let upload = move |stop: &AtomicBool| {
-                uploader(&std::path::absolute(&run.file.place.path)?, run.bytes, run.crc, stop).map(Uploaded::InCluster)
-            };
-            return Background::start_stoppable(usize::MAX, upload).map(Some);
-        }
-        // The leader deletes no file whose name has the number of a future checkpoint.
-        let checkpoints = run.bytes / UPLOAD_RATE_MIN / (interval.as_millis() as u64).max(100);
-        let deadline = CheckpointId(checkpoint.0 + 2 + checkpoints);
-        // That checkpoint may write the run itself, and must not share a name with this upload.
-        let file = run.as_file(&format!("{owner}-after{checkpoint}"), deadline, true);
-        let (storage, address) = (places.open(directory)?, self.address(&file));
-        let upload = move |stop: &AtomicBool| {
-            let _guard = BACKGROUND_WRITE.lock().unwrap_or_else(PoisonError::into_inner);
-            run.verify()?;
-            let stored = run.store_while(&file, &*storage, &|| !stop.load(Ordering::Relaxed));
-            stored.inspect_err(|_| _ = storage.delete_all(&file.name))?;
-            Ok(Uploaded::External { address, deadline })
-        };
-        Background::start_stoppable(usize::MAX, upload).map(Some)
-    }
-
     fn name(&mut self, run: &Arc<Run>) -> io::Result<StateFile> {
-        let Destination { places, directory, storage, shared, is_full, owner, checkpoint } = *self.to;
-        let digest = run.stored().digest.filter(|_| shared.is_some() && places.uploader(directory).is_some());
-        let file = StateFile { digest, ..run.as_file(owner, checkpoint, shared.is_some()) };
-        // A savepoint must not keep the pack of a small run.
-        let may_reuse = self.reuses_files() && (!is_full || run.bytes >= LARGE_BYTES_MIN);
+        let digest = self.shared.and_then(|_| self.uploader.digest(run));
+        let file = StateFile { digest, ..run.as_file(self.to.owner, self.to.checkpoint, self.is_shared()) };
+        let may_reuse = self.may_reuse(run);
         if may_reuse && self.existing.is_none() {
-            self.existing = Some(HashSet::from_iter(storage.list("")?));
+            self.existing = Some(HashSet::from_iter(self.storage.list("")?));
         }
         if let Some(copy) = run.stored().copy.as_ref().filter(|copy| may_reuse && copy.named_by == self.previous)
-            && let Some((stored_in, name)) = copy.address.rsplit_once('/')
-            && stored_in == directory
+            && copy.location.parent() == self.directory
         {
-            if self.existing.as_ref().is_some_and(|existing| existing.contains(name)) {
+            if self.existing.as_ref().is_some_and(|existing| existing.contains(copy.location.name())) {
                 self.reused.push(Arc::clone(run));
-                return Ok(StateFile { name: name.to_owned(), ..file });
+                return Ok(StateFile { name: copy.location.name().to_owned(), ..file });
             }
-            tracing::warn!("the checkpoint file {} was deleted externally, and is written again", copy.address);
+            tracing::warn!("the checkpoint file {} was deleted externally, and is written again", copy.location);
         }
-        // The cluster's store has a run with a digest. Its local name serves restarts here, and the repair of replicas.
+        // A run with a digest is stored already. Its local name serves restarts here, and the repair of replicas.
         if digest.is_none() || !run.is_under_way() {
             self.missing.push((Arc::clone(run), file.clone()));
         }
         Ok(file)
     }
 
-    fn address(&self, file: &StateFile) -> String {
-        format!("{}/{}", self.to.directory, file.name)
-    }
-
     /// Stores the missing runs, and returns their bytes. Their names are durable with the next file that is put beside them. Blocks.
-    pub fn finish(self) -> Result<u64, Declined> {
-        self.to.shared.inspect(|count| count.0.store(self.previous + 1, Ordering::Relaxed));
+    pub fn finish(&self) -> Result<u64, Declined> {
+        self.shared.inspect(|count| count.0.store(self.previous + 1, Ordering::Relaxed));
         for run in &self.reused {
             if let Some(copy) = &mut run.stored().copy {
-                (copy.named_at, copy.named_by) = (Instant::now(), self.previous + 1);
+                copy.named_at = Instant::now();
+                copy.named_by = self.previous + 1;
             }
         }
-        let (deadline, large_write) = (Instant::now() + DOWNLOAD_TIMEOUT, Mutex::new(()));
-        let store = |(run, file): &(Arc<Run>, StateFile)| self.store(run, file, deadline, &large_write);
-        concurrently(&self.missing, if self.is_in_cluster { 1 } else { CONCURRENT_WRITES }, &store)?;
+        self.uploader.store(self, Instant::now() + DOWNLOAD_TIMEOUT)?;
         Ok(self.missing.iter().filter(|(_, file)| file.digest.is_none()).map(|(_, file)| file.bytes).sum())
     }
 
-    fn store(&self, run: &Run, file: &StateFile, deadline: Instant, large_write: &Mutex<()>) -> Result<(), Declined> {
-        let Destination { places, storage, is_full, .. } = *self.to;
-        let (address, named_by) = (self.address(file), self.to.shared.map_or(0, |_| self.previous + 1));
-        let earlier = run.stored().copy.clone().filter(|_| !self.is_in_cluster);
-        // Staged files are not synced.
-        let is_source = |copy: &&StoredCopy| !is_full && !copy.is_stale(run) && !places.is_carried(&copy.address);
-        if let Some(copy) = earlier.as_ref().filter(is_source)
-            && storage.adopt(&file.name, &copy.address, file.bytes)?
-        {
-            run.file.add_source(places, file, &address)?;
-            run.stored().copy = Some(StoredCopy { written_at: copy.written_at, ..StoredCopy::new(address, named_by) });
-            return Ok(());
-        }
+    fn new_copy(&self, file: &StateFile) -> StoredCopy {
+        StoredCopy::new(self.directory.join(&file.name), self.shared.map_or(0, |_| self.previous + 1))
+    }
+
+    /// Waits for a restored run until the deadline. A full snapshot has none, and waits when it reads the run.
+    fn await_download(&self, run: &Run, deadline: Instant) -> Result<(), Declined> {
         run.file.end_head_start();
-        while !is_full && run.is_under_way() {
+        while !self.is_full() && run.is_under_way() {
             if Instant::now() > deadline {
                 return Err(Declined::BaseGone("the restored state is still being downloaded".to_owned()));
             }
             thread::sleep(DOWNLOAD_POLL_INTERVAL);
         }
-        let synced = if self.is_in_cluster { Ok(()) } else { run.file.sync() };
-        let _guard = (run.bytes >= LARGE_BYTES_MIN).then(|| large_write.lock());
-        // A hard link reads nothing, so it would pass on the damage that this write is to repair.
-        let verified = synced.and_then(|()| if earlier.is_some() { run.verify() } else { Ok(()) });
-        verified.and_then(|()| run.store(file, storage)).map_err(|error| match run.verify() {
+        Ok(())
+    }
+
+    /// Records the outcome of writing a run.
+    fn on_written(&self, run: &Run, file: &StateFile, result: io::Result<()>) -> Result<(), Declined> {
+        result.map_err(|error| match run.verify() {
             // A restart would discard the state in memory, from which the next snapshot is written.
             Err(damage) if run.stored().copy.is_some() => Declined::BaseGone(error_chain(&damage)),
             _ => error.into(),
         })?;
-        run.stored().copy = Some(StoredCopy::new(address, named_by));
+        run.stored().copy = Some(self.new_copy(file));
         Ok(())
     }
 }

@@ -328,11 +328,11 @@ pub(crate) fn first_to_merge(sizes: &[u64], times: u64) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use perennial_storage::{LocalDirectory, StorageResolver};
     use perennial_types::{CheckpointId, KeyGroup};
 
     use super::*;
     use crate::run::{Entry, Rank};
-    use crate::{LocalDirectory, Places};
 
     #[test]
     fn few_runs_are_not_merged_until_the_restored_ones_have_arrived() {
@@ -345,9 +345,9 @@ mod tests {
         let large = write(1 << 20);
         let file = large.as_file("a", CheckpointId(1), false);
         large.store(&file, &LocalDirectory::new(checkpoint.path())).unwrap();
-        let (address, turn) = (file.location(checkpoint.path().to_str().unwrap()), home.directory.turn(false));
+        let (address, turn) = (file.location(&checkpoint.path().to_str().unwrap().into()), home.directory.turn(false));
         let mut runs = Runs::default();
-        runs.push(Run::restore(&Places::default(), &file, &address, &home.directory, home.groups).unwrap());
+        runs.push(Run::restore(&StorageResolver::default(), &file, &address, &home.directory, home.groups).unwrap());
         (0..MERGED_MIN).for_each(|_| runs.push(write(1)));
         assert_eq!(runs.next_merge(&home, Usage::Loading), None);
         drop(turn);

@@ -164,7 +164,7 @@ fn files(report: &CheckpointReport) -> Vec<StateFile> {
 
 /// A deployment of a task that starts from what was reported for checkpoint 2.
 fn deployment(report: &CheckpointReport) -> Deploy {
-    let keyed = files(report).into_iter().map(|file| (format!("cluster:/{JOB}/shared/{}", file.name), file));
+    let keyed = files(report).into_iter().map(|file| (format!("cluster:/{JOB}/shared/{}", file.name).into(), file));
     let operator = OperatorRestore {
         operator: OperatorId::of_uid("a"),
         taken: None,
@@ -250,7 +250,7 @@ async fn tasks_start_from_files_that_are_here_or_are_fetched_and_checked() {
         assert!(!Courier::has_to_fetch(&deploy));
         let restore = deploy.tasks[0].restore.as_ref().unwrap();
         for ((path, _), checkpoint) in restore.operators[0].keyed.iter().zip([1, 2, 1, 2]) {
-            assert_eq!(fs::read(path).unwrap(), content(checkpoint), "{path}");
+            assert_eq!(fs::read(path.as_str()).unwrap(), content(checkpoint), "{path}");
         }
     };
     bring_in(&courier).await;
@@ -298,7 +298,7 @@ async fn a_run_is_local_where_it_was_written_until_its_restore_fails() {
     {
         let deploy = courier.bring_in(JOB, CLUSTER, deployment(&report), uses_relay, jobmanagers.clone()).await;
         let restore = deploy.unwrap().tasks.remove(0).restore.unwrap();
-        let homes = restore.operators[0].keyed.iter().map(|(location, _)| Home::of(location) == Home::Cluster);
+        let homes = restore.operators[0].keyed.iter().map(|(location, _)| location.is_cluster());
         assert_eq!((homes.collect::<Vec<_>>(), store.asked().2), (vec![is_left; 2], gets), "row {row}");
         courier.forget_unverified_runs(JOB);
     }
@@ -356,7 +356,7 @@ async fn a_small_file_reaches_another_machine_without_the_store() {
     let courier = Courier::new(there.path().to_owned());
     let deploy = courier.bring_in(JOB, CLUSTER, deployment(&report), true, Vec::new()).await.unwrap();
     for (path, file) in &deploy.tasks[0].restore.as_ref().unwrap().operators[0].keyed {
-        assert_eq!((fs::read(path).unwrap(), &file.inline), (b"\x00small\xff".to_vec(), &None));
+        assert_eq!((fs::read(path.as_str()).unwrap(), &file.inline), (b"\x00small\xff".to_vec(), &None));
     }
 }
 

@@ -8,7 +8,7 @@ use perennial_rpc::taskmanager::{
     Action, CheckpointReport, Command, CommandError, Deploy, ExecutionReport, NotifyCheckpoint, StreamId,
     TriggerCheckpoint,
 };
-use perennial_types::{ByteSize, CheckpointId, ExecutionAttemptId, ExecutionState, Home, JobId};
+use perennial_types::{ByteSize, CheckpointId, ExecutionAttemptId, ExecutionState, JobId, Location};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
@@ -116,7 +116,7 @@ impl Owner {
 
     /// Has an executor write to a directory of this machine what the cluster is to keep.
     pub(super) fn place_checkpoint(&self, job: JobId, trigger: &mut TriggerCheckpoint) -> Result<(), CommandError> {
-        if Home::of(&trigger.directory) == Home::Storage {
+        if !Location::new(&trigger.directory).is_cluster() {
             return Ok(());
         }
         let failed =

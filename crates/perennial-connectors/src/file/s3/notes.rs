@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use perennial::Record;
-use perennial_state::s3::{Bucket, Upload};
+use perennial_storage::s3::{Bucket, Upload};
 
 /// The number that stands for no checkpoint.
 pub(super) const IN_NONE: u64 = u64::MAX;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use perennial_state::s3::{Bucket, Pending, Upload};
+use perennial_storage::s3::{Bucket, Pending, Upload};
 
 use super::notes::{IN_NONE, Note, Notes};
 use crate::file::FileError;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use perennial_state::s3::{Bucket, Object, Pending, S3Settings};
+use perennial_storage::s3::{Bucket, Object, Pending, S3Settings};
 
 use super::address;
 use crate::file::FileError;

@@ -18,7 +18,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use perennial::{CheckpointId, Prepared, PreparedOutput, Record, TaskContext, UserError};
-use perennial_state::s3::{Bucket, S3Settings, Upload};
+use perennial_storage::s3::{Bucket, S3Settings, Upload};
 
 use super::address;
 use super::notes::{self, Notes};

@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use perennial_state::s3::{Bucket, S3Settings};
+use perennial_storage::s3::{Bucket, S3Settings};
 use perennial_types::config::options::{S3_ACCESS_KEY, S3_ENDPOINT, S3_PATH_STYLE_ACCESS, S3_REGION, S3_SECRET_KEY};
 
 use super::{ACCESS_KEY, FileSystem, Properties, Vended, has_own_keys};
@@ -45,7 +45,7 @@ impl S3 {
     }
 
     fn locate<'a>(&self, location: &'a str) -> io::Result<(Arc<Bucket>, &'a str)> {
-        let parts = location.split_once("://").and_then(|(_, rest)| rest.split_once('/'));
+        let parts = perennial_types::bucket_and_key(location);
         let ((name, key), settings) = parts.zip(self.settings(location)).ok_or(io::ErrorKind::InvalidInput)?;
         let bucket = match self
             .buckets

@@ -109,7 +109,7 @@ pub(super) fn stored(checkpoint: CheckpointId) -> Arc<StoredCheckpoint> {
         started_ms: 5,
         encoded: Arc::from([]),
         crc: 0,
-        location: "c".to_owned(),
+        location: "c".into(),
     })
 }
 

@@ -15,8 +15,8 @@ fn job_directory(path: &Path) -> JobDirectory {
     JobDirectory {
         job: JobId::from_bytes([7; 16]),
         cluster: CLUSTER,
-        path: path.display().to_string(),
-        places: Places::default(),
+        path: path.display().to_string().into(),
+        resolver: StorageResolver::default(),
     }
 }
 
@@ -36,7 +36,7 @@ fn left(directory: &Path, expected: &[(&str, bool)]) {
 }
 
 fn discarded(number: u64, location: &Path) -> DiscardedCheckpoint {
-    DiscardedCheckpoint { id: CheckpointId(number), location: location.display().to_string() }
+    DiscardedCheckpoint { id: CheckpointId(number), location: location.display().to_string().into() }
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn orphans_are_deleted_and_nothing_else() {
     let job = directory.path().join("job");
     make(&job, &["chk-1/a", "chk-2/_metadata", "chk-3/a", "shared/v-0-0-1.state", "shared/v-0-0-2.state"]);
     let shared = ["v-0-0-2.state".to_owned()].into();
-    let kept = Kept { checkpoints: [CheckpointId(2)].into(), shared, newest: CheckpointId(2) };
+    let kept = RetainedFiles { checkpoints: [CheckpointId(2)].into(), shared, newest: CheckpointId(2) };
     // A second time there is nothing to do, also where nothing is at all.
     for directory in [&job, &job, Path::new("/nowhere/at/all")] {
         job_directory(directory).delete_orphans(&kept);
@@ -59,7 +59,7 @@ fn orphans_are_deleted_and_nothing_else() {
 fn the_directory_goes_with_the_last_that_is_in_it() {
     let directory = tempfile::tempdir().unwrap();
     let job = directory.path().join("job");
-    let ended = |checkpoints: &[u64]| Kept {
+    let ended = |checkpoints: &[u64]| RetainedFiles {
         checkpoints: checkpoints.iter().copied().map(CheckpointId).collect(),
         shared: ["v-0-0-2.state".to_owned()].into(),
         newest: CheckpointId(u64::MAX),
@@ -70,10 +70,10 @@ fn the_directory_goes_with_the_last_that_is_in_it() {
     left(&job, &[("chk-1", false), ("chk-2/a", true), ("chk-9", false), (&mark, true)]);
     left(&job, &[("shared/v-0-0-2.state", true), ("shared/v-0-0-9.state", false)]);
     make(&job, &["savepoint-1/_metadata"]);
-    job_directory(&job).delete_orphans(&Kept { shared: BTreeSet::new(), ..ended(&[]) });
+    job_directory(&job).delete_orphans(&RetainedFiles { shared: BTreeSet::new(), ..ended(&[]) });
     left(&job, &[("chk-2", false), ("shared/v-0-0-2.state", false), ("savepoint-1/_metadata", true)]);
     std::fs::remove_dir_all(job.join("savepoint-1")).unwrap();
-    job_directory(&job).delete_orphans(&Kept { shared: BTreeSet::new(), ..ended(&[]) });
+    job_directory(&job).delete_orphans(&RetainedFiles { shared: BTreeSet::new(), ..ended(&[]) });
     left(directory.path(), &[("job", false)]);
 }
 
@@ -86,7 +86,7 @@ fn nothing_of_another_cluster_is_deleted() {
     let at = job_directory(&job);
     let delete = |is_own| delete(vec![discarded(1, &job.join("chk-1"))], &at, &is_own);
     let (owner, this) = (ClusterId::from_bytes([2; 16]), CLUSTER);
-    let other = || CannotClaim::Other { directory: String::new(), owner, this };
+    let other = || CannotClaim::Other { directory: Default::default(), owner, this };
     assert_eq!(delete(Err(other())), [CheckpointId(1)], "there was never anything of this cluster there");
     assert_eq!(delete(Ok(false)), [CheckpointId(1)]);
     assert_eq!(delete(Err(CannotClaim::Storage(io::Error::other("unreachable")))), []);
@@ -132,8 +132,8 @@ fn checkpoint(directory: &Path, number: u64, shared: &[&str]) {
         output: None,
     };
     store(
-        &Places::default(),
-        directory.join(format!("chk-{number}")).display().to_string(),
+        &StorageResolver::default(),
+        directory.join(format!("chk-{number}")).display().to_string().into(),
         metadata,
         SnapshotKind::Checkpoint,
         5,

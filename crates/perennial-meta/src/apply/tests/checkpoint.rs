@@ -14,7 +14,7 @@ pub(super) fn reserve_kind(n: u64, kind: SnapshotKind, directory: &str, deleted:
         job: job(1),
         checkpoint: CheckpointId(n),
         kind,
-        directory: directory.to_owned(),
+        directory: directory.into(),
         request: None,
         deleted: ids(deleted),
         at_ms: n,
@@ -35,7 +35,7 @@ pub(super) fn complete_kind(n: u64, kind: SnapshotKind, location: String, retain
         kind,
         started_ms: n,
         at_ms: n + 1,
-        location,
+        location: location.into(),
         bytes: 7,
         metadata_crc: 8,
         inline: Some(vec![9]),
@@ -122,11 +122,12 @@ fn a_number_is_reserved_once_and_the_next_is_one_more() {
 fn the_first_checkpoint_names_the_directory_of_all() {
     let mut map = running();
     map.run(reserve_savepoint(1));
-    assert_eq!(map.checkpoint_head().directory, "");
+    assert_eq!(map.checkpoint_head().directory.as_str(), "");
     map.run(reserve(2));
     map.run(reserve_kind(3, SnapshotKind::Checkpoint, "/elsewhere", &[]));
-    assert_eq!(map.checkpoint_head().directory, "/c");
-    let places: Vec<_> = map.checkpoint_head().in_flight.iter().map(|reserved| reserved.location()).collect();
+    assert_eq!(map.checkpoint_head().directory.as_str(), "/c");
+    let places: Vec<_> =
+        map.checkpoint_head().in_flight.iter().map(|reserved| reserved.location().to_string()).collect();
     assert_eq!(places, ["/s-1", "/c/chk-2", "/elsewhere/chk-3"]);
 }
 
@@ -157,7 +158,7 @@ fn what_was_aborted_never_completes() {
         (complete(1, 1), unknown(1)),
     ]);
     map.check(&[2], &[], &[1]);
-    assert_eq!(map.discarded(), [DiscardedCheckpoint { id: CheckpointId(1), location: "/c/chk-1".to_owned() }]);
+    assert_eq!(map.discarded(), [DiscardedCheckpoint { id: CheckpointId(1), location: "/c/chk-1".into() }]);
     map.run_all([(reserve_kind(3, SnapshotKind::Checkpoint, "/c", &[1]), Outcome::Done), (complete(1, 1), unknown(1))]);
     map.check(&[2, 3], &[], &[]);
 }
@@ -187,7 +188,7 @@ fn as_many_checkpoints_are_kept_as_are_wanted_and_the_newest_always() {
     map.check(&[], &[4, 5], &[1, 2, 3]);
     map.run_all([(reserve(6), Outcome::Done), (complete(6, 0), Outcome::Done)]);
     map.check(&[], &[6], &[1, 2, 3, 4, 5]);
-    let places: Vec<_> = map.discarded().into_iter().map(|discarded| discarded.location).collect();
+    let places: Vec<_> = map.discarded().into_iter().map(|discarded| discarded.location.to_string()).collect();
     assert_eq!(places, ["/c/chk-1", "/c/chk-2", "/c/chk-3", "/c/chk-4", "/c/chk-5"]);
 }
 
@@ -304,7 +305,7 @@ fn restored_from(kind: SnapshotKind) -> Map {
 fn a_job_goes_on_with_the_numbers_of_what_it_is_started_from() {
     let mut map = restored_from(SnapshotKind::Savepoint);
     map.check(&[], &[41], &[]);
-    let from = RestoredFrom { checkpoint: CheckpointId(41), location: "/other/place".to_owned() };
+    let from = RestoredFrom { checkpoint: CheckpointId(41), location: "/other/place".into() };
     assert_eq!(map.checkpoint_head().restored, Some(from));
     map.run_all([
         (reserve(1), Outcome::CheckpointIdTaken { next: CheckpointId(42) }),
@@ -321,7 +322,7 @@ fn a_job_that_claims_what_it_is_started_from_discards_it_like_its_own() {
     let mut map = restored_from(SnapshotKind::Checkpoint);
     map.run_all([(reserve(42), Outcome::Done), (complete(42, 1), Outcome::Done)]);
     map.check(&[], &[42], &[41]);
-    assert_eq!(map.discarded()[0].location, "/other/place");
+    assert_eq!(map.discarded()[0].location.as_str(), "/other/place");
 }
 
 /// A backup that has checkpoint 1, a savepoint 2 on its way, and something to delete, meets a directory that has checkpoint 57.

@@ -1,7 +1,7 @@
 //! What is said about checkpoints, to and from the wire.
 
 use perennial_types::{
-    CheckpointId, Declined, KeyGroupRange, OperatorRestore, OperatorSnapshot, Packed, StateFile, TaskRestore,
+    CheckpointId, Declined, KeyGroupRange, Location, OperatorRestore, OperatorSnapshot, Packed, StateFile, TaskRestore,
     TaskSnapshot,
 };
 
@@ -251,8 +251,10 @@ fn json<T: serde::de::DeserializeOwned>(bytes: &[u8], field: &'static str) -> Re
 
 impl From<OperatorRestore> for pb::OperatorRestore {
     fn from(restore: OperatorRestore) -> Self {
-        let located =
-            |(location, file): (String, StateFile)| pb::LocatedStateFile { location, file: Some(file.into()) };
+        let located = |(location, file): (Location, StateFile)| pb::LocatedStateFile {
+            location: location.into(),
+            file: Some(file.into()),
+        };
         Self {
             operator: raw(restore.operator.as_bytes()),
             keyed: restore.keyed.into_iter().map(located).collect(),
@@ -272,7 +274,7 @@ impl TryFrom<pb::OperatorRestore> for OperatorRestore {
     fn try_from(restore: pb::OperatorRestore) -> Result<Self, WireError> {
         let located = |located: pb::LocatedStateFile| {
             let file = required(located.file, "restore.keyed.file")?.try_into()?;
-            Ok::<_, WireError>((text(located.location, "restore.keyed.location")?, file))
+            Ok::<_, WireError>((Location::new(text(located.location, "restore.keyed.location")?), file))
         };
         Ok(Self {
             operator: id(&restore.operator, "restore.operator")?,

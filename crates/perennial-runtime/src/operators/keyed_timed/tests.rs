@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use perennial_state::ByOwned;
 use perennial_types::{
-    CheckpointId, ExecutionAttemptId, JobId, KeyGroupRange, MaxParallelism, OperatorId, OperatorRestore, SnapshotKind,
-    VertexId,
+    CheckpointId, ExecutionAttemptId, JobId, KeyGroupRange, Location, MaxParallelism, OperatorId, OperatorRestore,
+    SnapshotKind, VertexId,
 };
 
 use super::*;
@@ -126,12 +126,12 @@ fn checkpoint(operator: &mut Operator, directory: &str) -> OperatorRestore {
     let max_parallelism = MaxParallelism::new(MAX_PARALLELISM).unwrap();
     let of = SnapshotOf { job: JobId::from_bytes([3; 16]), attempt, parallelism: 1, max_parallelism };
     let taken = Taken { of, writer, incremental: None, align: Duration::ZERO, sync: Duration::ZERO };
-    let mut snapshot = upload(&Default::default(), taken, directory).unwrap();
+    let mut snapshot = upload(&Default::default(), taken, &Location::new(directory)).unwrap();
     let operator = snapshot.operators.remove(0);
     OperatorRestore {
         operator: operator.operator,
         taken: None,
-        keyed: operator.keyed.into_iter().map(|file| (format!("{directory}/{}", file.name), file)).collect(),
+        keyed: operator.keyed.into_iter().map(|file| (Location::new(directory).join(&file.name), file)).collect(),
         list: operator.list,
         union_list: operator.union_list.into(),
         broadcast: operator.broadcast.map(Into::into),

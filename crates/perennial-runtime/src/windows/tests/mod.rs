@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use perennial_state::SnapshotCount;
 use perennial_types::{
-    CheckpointId, ExecutionAttemptId, JobId, KeyGroupRange, MaxParallelism, OperatorId, OperatorRestore, SnapshotKind,
-    TaskSnapshot, VertexId,
+    CheckpointId, ExecutionAttemptId, JobId, KeyGroupRange, Location, MaxParallelism, OperatorId, OperatorRestore,
+    SnapshotKind, TaskSnapshot, VertexId,
 };
 
 use crate::upload::{SnapshotOf, Taken, upload};
@@ -91,7 +91,7 @@ fn restored_after<T, R>(
     write(operator, (1, &count), |_| {}, location);
     let snapshot = write(operator, (2, &count), meanwhile, location);
     let [operator] = snapshot.operators.as_slice() else { panic!("{} operators", snapshot.operators.len()) };
-    let keyed = operator.keyed.iter().map(|file| (file.location(location), file.clone())).collect();
+    let keyed = operator.keyed.iter().map(|file| (file.location(&Location::new(location)), file.clone())).collect();
     let restore = OperatorRestore {
         operator: operator.operator,
         taken: None,
@@ -128,7 +128,7 @@ fn write<T>(
     upload(
         &Default::default(),
         Taken { of, writer, incremental: Some(count.clone()), align: Duration::ZERO, sync: Duration::ZERO },
-        location,
+        &Location::new(location),
     )
     .unwrap()
 }

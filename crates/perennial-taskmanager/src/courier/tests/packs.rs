@@ -81,7 +81,7 @@ impl Scene {
         let deploy = Deploy { tasks, ..deployment(&reports[0]) };
         for task in courier.bring_in(JOB, CLUSTER, deploy, true, self.jobmanagers.clone()).await.unwrap().tasks {
             for (path, file) in &task.restore.unwrap().operators[0].keyed {
-                assert!(fs::read(path).unwrap() == bytes_of(&file.name, file.bytes as usize), "{path}");
+                assert!(fs::read(path.as_str()).unwrap() == bytes_of(&file.name, file.bytes as usize), "{path}");
             }
         }
         self.store.asked().2

@@ -71,8 +71,8 @@ impl Spare {
         let mut deploy = self.courier.bring_in(JOB, CLUSTER, deploy, true, Vec::new()).await.unwrap();
         let restore = deploy.tasks.remove(0).restore.unwrap();
         let location = &restore.operators[0].keyed[0].0;
-        let is_local = Home::of(location) == Home::Storage;
-        assert!(!is_local || fs::read(location).unwrap() == content(2));
+        let is_local = !location.is_cluster();
+        assert!(!is_local || fs::read(location.as_str()).unwrap() == content(2));
         is_local
     }
 

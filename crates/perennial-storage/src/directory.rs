@@ -1,24 +1,17 @@
-//! Where the files of checkpoints lie.
-
-mod cluster;
-mod jobmanager;
-mod places;
-#[cfg(feature = "s3")]
-pub mod s3;
+//! Storage in a directory of this machine.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime};
 
-use perennial_types::{local_path, private};
+use perennial_types::{lock, private};
 
-pub use cluster::ClusterFiles;
-pub use jobmanager::{AtJobManager, CHECKPOINTS_PATH, marked_directory};
-pub use places::{Places, Uploader};
+use crate::storage::{not_inside, out_of_range};
+use crate::{Location, Storage};
 
 /// Bytes of a write, and those after which a writer steps aside for a moment.
 ///
@@ -33,37 +26,7 @@ const UNSYNCED_BYTES: usize = 2 << 20;
 const PAUSE_PART: u32 = 4;
 
 /// Pieces smaller than this are gathered; others are written from where they are.
-const GATHER_BYTES: usize = 64 << 10;
-
-/// A place for files, such as the directory of one checkpoint. Paths are relative to it, with `/` between names.
-///
-/// Every method blocks until it is done. Errors name the file.
-pub trait Storage: Send + Sync {
-    /// Writes a file of these pieces. When it returns without error the file is durable and whole under this path; with an error
-    /// there is no file under it, or the one of before.
-    fn put(&self, path: &str, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()>;
-
-    /// The bytes of a file, or those of a range of it. A range that goes beyond the end is an error of kind `UnexpectedEof`.
-    fn get(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Vec<u8>>;
-
-    /// Has a file here that is the same as one of these bytes at another address, without reading it. False where that is not possible: then
-    /// it has to be copied. A new name is durable with the next file that is put beside it.
-    fn adopt(&self, path: &str, address: &str, bytes: u64) -> io::Result<bool> {
-        let _ = (path, address, bytes);
-        Ok(false)
-    }
-
-    /// False for a staging directory, whose files are verified and made durable elsewhere.
-    fn is_durable(&self) -> bool {
-        true
-    }
-
-    /// Names of the files and directories right below a path, in no order; the empty path is everything. None where nothing is.
-    fn list(&self, path: &str) -> io::Result<Vec<String>>;
-
-    /// Removes a file, or a directory with all that is in it; the empty path is everything. What is not there needs no removal.
-    fn delete_all(&self, path: &str) -> io::Result<()>;
-}
+pub(crate) const GATHER_BYTES: usize = 64 << 10;
 
 /// A directory of this machine, or one that is mounted on it.
 pub struct LocalDirectory {
@@ -102,21 +65,17 @@ impl LocalDirectory {
         Self { root: root.into(), is_durable: true }
     }
 
-    /// The same for copies of files that are made durable elsewhere. A long file is still synced in pieces, since a log may share the disk.
-    pub(crate) fn of_copies(root: impl Into<PathBuf>) -> Self {
+    /// A directory for copies of files that are made durable elsewhere. A long file is still synced in pieces, since a log may share the disk.
+    pub fn unsynced(root: impl Into<PathBuf>) -> Self {
         Self { root: root.into(), is_durable: false }
     }
 
-    /// The place of a file, for paths that cannot lead out of the directory.
-    fn place(&self, path: &str) -> io::Result<PathBuf> {
-        if Path::new(path).components().all(|part| matches!(part, Component::Normal(_))) {
-            Ok(self.root.join(path))
-        } else {
-            Err(io::Error::new(
-                io::ErrorKind::InvalidInput,
-                format!("`{path}` is not a relative path inside the storage directory"),
-            ))
+    fn resolve(&self, path: &str) -> io::Result<PathBuf> {
+        if path.is_empty() {
+            return Ok(self.root.clone());
         }
+        let is_inside = Path::new(path).components().all(|part| matches!(part, Component::Normal(_)));
+        if is_inside { Ok(self.root.join(path)) } else { Err(not_inside(path)) }
     }
 
     /// Makes a name in `directory` durable, and the directories above.
@@ -140,7 +99,7 @@ impl LocalDirectory {
             }
             named.extend(made.map(|made| (directory.to_owned(), made)));
         }
-        let mut durable = DURABLE.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut durable = lock(&DURABLE);
         if durable.len() + named.len() > DURABLE_MAX {
             durable.clear();
         }
@@ -150,7 +109,7 @@ impl LocalDirectory {
 }
 
 fn is_durable(directory: &Path, made: SystemTime) -> bool {
-    DURABLE.lock().unwrap_or_else(PoisonError::into_inner).get(directory) == Some(&made)
+    lock(&DURABLE).get(directory) == Some(&made)
 }
 
 fn sync_directory(path: &Path) -> io::Result<()> {
@@ -184,8 +143,8 @@ fn write_paced(path: &Path, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Re
     file.into_inner().map_err(|error| failed("write", path)(error.into_error()))
 }
 
-/// Whether a file lies on another machine: no log shares its disk, and each sync costs a way there and back.
-pub(crate) fn is_remote(file: &File) -> bool {
+/// Whether a file is on a network file system, where no log shares its disk, and each sync costs a round trip.
+pub fn is_remote(file: &File) -> bool {
     // NFS, SMB, CIFS, SMB2, FUSE, Ceph, 9P, Lustre: linux/magic.h.
     const REMOTE: [u32; 8] =
         [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42, 0x6573_5546, 0x00c3_6400, 0x0102_1997, 0x0bd0_0bd0];
@@ -194,7 +153,7 @@ pub(crate) fn is_remote(file: &File) -> bool {
 
 impl Storage for LocalDirectory {
     fn put(&self, path: &str, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()> {
-        let path = self.place(path)?;
+        let path = self.resolve(path)?;
         let directory = path.parent().unwrap_or(&self.root);
         private::create_dir_all(&self.root, directory).map_err(failed("create", directory))?;
         let mut unfinished = path.clone().into_os_string();
@@ -206,7 +165,7 @@ impl Storage for LocalDirectory {
             )
             .and_then(|()| fs::rename(&unfinished, &path).map_err(failed("rename", &unfinished)));
         if let Err(error) = renamed {
-            // The room it took is more than a disk that is full has; the error is the news.
+            // The disk may be full. The first error is the one to report.
             let _ = fs::remove_file(&unfinished);
             return Err(error);
         }
@@ -214,40 +173,34 @@ impl Storage for LocalDirectory {
     }
 
     fn get(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
-        let path = self.place(path)?;
+        let path = self.resolve(path)?;
         let mut file = File::open(&path).map_err(failed("open", &path))?;
         let length = file.metadata().map_err(failed("read", &path))?.len();
         let range = range.unwrap_or(0..length);
-        // Looked at before memory is taken for it.
+        // The range is checked before memory is allocated for it.
         if range.start > range.end || range.end > length {
-            let text = format!("bytes {}..{} were requested, but the file has {length} bytes", range.start, range.end);
-            return Err(failed("read", &path)(io::Error::new(io::ErrorKind::UnexpectedEof, text)));
+            return Err(out_of_range(path.display(), range, length));
         }
         let mut bytes = Vec::new();
         file.seek(SeekFrom::Start(range.start)).map_err(failed("read", &path))?;
         file.take(range.end - range.start).read_to_end(&mut bytes).map_err(failed("read", &path))?;
         if bytes.len() as u64 != range.end - range.start {
-            let text = format!("the file is too short: only {} bytes exist from offset {}", bytes.len(), range.start);
-            return Err(failed("read", &path)(io::Error::new(io::ErrorKind::UnexpectedEof, text)));
+            let length = range.start + bytes.len() as u64;
+            return Err(out_of_range(path.display(), range, length));
         }
         Ok(bytes)
     }
 
-    /// Gives a file a second name, where both are on one file system and it allows that. Whoever deletes the other name leaves this one.
-    fn adopt(&self, path: &str, address: &str, _bytes: u64) -> io::Result<bool> {
-        let path = self.place(path)?;
-        let Ok(there) = local_path(address) else { return Ok(false) };
+    fn link(&self, path: &str, source: &Location, _bytes: u64) -> io::Result<bool> {
+        let path = self.resolve(path)?;
+        let Some(source) = source.local_path() else { return Ok(false) };
         let directory = path.parent().unwrap_or(&self.root);
         private::create_dir_all(&self.root, directory).map_err(failed("create", directory))?;
-        Ok(fs::hard_link(there, &path).is_ok())
-    }
-
-    fn is_durable(&self) -> bool {
-        self.is_durable
+        Ok(fs::hard_link(source, &path).is_ok())
     }
 
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
-        let path = if path.is_empty() { self.root.clone() } else { self.place(path)? };
+        let path = self.resolve(path)?;
         let entries = match fs::read_dir(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries.map_err(failed("read", &path))?,
@@ -258,7 +211,7 @@ impl Storage for LocalDirectory {
     }
 
     fn delete_all(&self, path: &str) -> io::Result<()> {
-        let path = if path.is_empty() { self.root.clone() } else { self.place(path)? };
+        let path = self.resolve(path)?;
         let removed = match fs::symlink_metadata(&path) {
             Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(&path),
             Ok(_) => fs::remove_file(&path),
@@ -283,9 +236,10 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::StorageResolver;
 
     fn open(uri: &str) -> io::Result<Arc<dyn Storage>> {
-        Places::default().open(uri)
+        StorageResolver::default().open(&uri.into())
     }
 
     fn pieces(pieces: &[&str]) -> impl Iterator<Item = Vec<u8>> {
@@ -306,6 +260,19 @@ mod tests {
         assert_eq!(storage.get("below/b", None).unwrap(), b"");
         let names: Vec<_> = fs::read_dir(directory.path().join("not/there/yet")).unwrap().collect();
         assert_eq!(names.len(), 2, "nothing unfinished is left: {names:?}");
+    }
+
+    #[test]
+    fn every_spelling_of_a_path_opens_the_same_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = format!("{}/a b/50%/%20?x=1#é", directory.path().display());
+        for (number, scheme) in ["", "file:", "file://", "file://localhost"].into_iter().enumerate() {
+            for slashes in ["", "/", "//"] {
+                let text = format!("{number}{slashes}");
+                open(&format!("{scheme}{path}{slashes}")).unwrap().put("a", &mut pieces(&[&text])).unwrap();
+                assert_eq!(fs::read_to_string(format!("{path}/a")).unwrap(), text);
+            }
+        }
     }
 
     #[test]
@@ -339,17 +306,17 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_adopted_within_a_file_system_and_outlives_its_other_name() {
+    fn a_file_is_linked_within_a_file_system_and_outlives_its_other_name() {
         let directory = tempfile::tempdir().unwrap();
         let storage = LocalDirectory::new(directory.path().join("savepoint"));
         let old = directory.path().join("a");
         fs::write(&old, "123").unwrap();
-        assert!(storage.adopt("a", &format!("file://{}", old.display()), 3).unwrap());
+        assert!(storage.link("a", &format!("file://{}", old.display()).into(), 3).unwrap());
         fs::remove_file(&old).unwrap();
         assert_eq!(storage.get("a", None).unwrap(), b"123");
-        assert!(!storage.adopt("b", &old.display().to_string(), 3).unwrap(), "it is not there");
-        assert!(!storage.adopt("b", "s3://bucket/a", 3).unwrap());
-        assert!(!storage.adopt("proc", "/proc/self/maps", 3).unwrap(), "another file system");
+        assert!(!storage.link("b", &old.display().to_string().into(), 3).unwrap(), "it is not there");
+        assert!(!storage.link("b", &"s3://bucket/a".into(), 3).unwrap());
+        assert!(!storage.link("proc", &"/proc/self/maps".into(), 3).unwrap(), "another file system");
     }
 
     /// A write that fails in the middle leaves neither a part under the name nor the unfinished file.
@@ -380,12 +347,12 @@ mod tests {
     }
 
     #[test]
-    fn directories_whose_files_a_taskmanager_carries_are_not_synced() {
+    fn staging_directories_are_not_synced() {
         let directory = tempfile::tempdir().unwrap();
-        let places = Places::default().with_carried(Some(directory.path().join("carried")));
-        for (name, is_synced) in [("carried/chk-1", false), ("carried-not/chk-1", true)] {
+        let resolver = StorageResolver::default().with_staging(directory.path().join("staging"), None);
+        for (name, is_synced) in [("staging/chk-1", false), ("staging-not/chk-1", true)] {
             let path = directory.path().join(name);
-            let storage = places.open(path.to_str().unwrap()).unwrap();
+            let storage = resolver.open(&path.to_str().unwrap().into()).unwrap();
             storage.put("a", &mut pieces(&["x"])).unwrap();
             assert_eq!(storage.get("a", None).unwrap(), b"x");
             assert_eq!(is_durable(&path, fs::metadata(&path).unwrap().created().unwrap()), is_synced, "{name}");
@@ -425,6 +392,9 @@ mod tests {
             ("file://relative", io::ErrorKind::InvalidInput),
             ("", io::ErrorKind::InvalidInput),
             ("gs://bucket/path", io::ErrorKind::Unsupported),
+            ("S3://bucket/path", io::ErrorKind::Unsupported),
+            ("FILE:///path", io::ErrorKind::Unsupported),
+            ("cluster:/job", io::ErrorKind::Unsupported),
             #[cfg(feature = "s3")]
             ("s3:///path", io::ErrorKind::InvalidInput),
         ] {

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use perennial_types::CLUSTER_MARK;
 
-use super::{GATHER_BYTES, Storage};
+use crate::Storage;
+use crate::directory::GATHER_BYTES;
 
 /// Behind this path of the REST port follows that of the file.
 pub const CHECKPOINTS_PATH: &str = "/v1/checkpoints";
@@ -45,7 +46,7 @@ impl AtJobManager {
     }
 
     /// The directory of this path, if the JobManager at `address` keeps it and this machine does not have it.
-    pub(super) fn instead_of(address: &str, path: &str) -> Option<Self> {
+    pub(crate) fn instead_of(address: &str, path: &str) -> Option<Self> {
         if marked_directory(Path::new(path)).is_some() {
             return None;
         }

@@ -61,7 +61,7 @@ impl S3Settings {
         Self::of(&config)
     }
 
-    pub(in crate::storage) fn of(config: &Configuration) -> Self {
+    pub(crate) fn of(config: &Configuration) -> Self {
         Self {
             endpoint: config.get(&options::S3_ENDPOINT),
             region: config.get(&options::S3_REGION),

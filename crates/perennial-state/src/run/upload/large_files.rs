@@ -7,7 +7,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use perennial_state::Storage;
+use perennial_storage::{Location, Storage};
 
 const SMALL_BYTES_MAX: usize = 1 << 20;
 
@@ -32,12 +32,8 @@ impl Storage for SerialLargeFiles {
         self.0.get(path, range)
     }
 
-    fn adopt(&self, path: &str, address: &str, bytes: u64) -> io::Result<bool> {
-        self.0.adopt(path, address, bytes)
-    }
-
-    fn is_durable(&self) -> bool {
-        self.0.is_durable()
+    fn link(&self, path: &str, source: &Location, bytes: u64) -> io::Result<bool> {
+        self.0.link(path, source, bytes)
     }
 
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
@@ -53,7 +49,7 @@ impl Storage for SerialLargeFiles {
 mod tests {
     use std::iter::{once, once_with};
 
-    use perennial_state::LocalDirectory;
+    use perennial_storage::LocalDirectory;
 
     use super::*;
 

@@ -18,7 +18,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, GetRange, MultipartUpload, ObjectStore, ObjectStoreExt, PutPayload};
 
-use super::Storage;
+use crate::storage::{not_inside, out_of_range};
+use crate::{Location, Storage};
 use bucket::Answer;
 
 pub use bucket::{Bucket, S3Error};
@@ -34,38 +35,32 @@ const COPY_BYTES_MAX: u64 = 5 << 30;
 /// Parts on their way at a time: what a file takes of memory beside its state, while the line is kept busy.
 const PARTS_MAX: usize = 4;
 
-/// The directory at `s3://{place}`.
-pub(super) fn open(place: &str, settings: &S3Settings) -> io::Result<Directory> {
-    let invalid = |problem: &str| io::Error::new(io::ErrorKind::InvalidInput, format!("`s3://{place}` {problem}"));
-    let (bucket, path) = place.split_once('/').unwrap_or((place, ""));
+/// Opens the directory with this key.
+pub(crate) fn open(bucket: &str, key: &str, settings: &S3Settings) -> io::Result<Directory> {
+    let invalid =
+        |problem: &str| io::Error::new(io::ErrorKind::InvalidInput, format!("`s3://{bucket}/{key}` {problem}"));
     if bucket.is_empty() {
         return Err(invalid("names no bucket: expected `s3://bucket/path`"));
     }
-    let root = Path::parse(path).map_err(|error| invalid(&format!("is not a valid location: {error}")))?;
-    let bucket = Bucket::open(bucket, settings)?;
-    Ok(Directory { bucket, root })
+    let root = Path::parse(key).map_err(|error| invalid(&format!("is not a valid location: {error}")))?;
+    Ok(Directory { bucket: Bucket::open(bucket, settings)?, root })
 }
 
 /// A directory in a bucket.
-pub(super) struct Directory {
+pub(crate) struct Directory {
     bucket: Arc<Bucket>,
     root: Path,
 }
 
 impl Directory {
     /// The key of a file, for paths that cannot lead out of the directory.
-    fn place(&self, path: &str) -> io::Result<Path> {
+    fn resolve(&self, path: &str) -> io::Result<Path> {
         if path.is_empty() {
             return Ok(self.root.clone());
         }
         // A separator at an end would be taken away.
         let below = Path::parse(path).ok().filter(|_| !path.starts_with('/') && !path.ends_with('/'));
-        let Some(below) = below else {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidInput,
-                format!("`{path}` is not a relative path inside the storage directory"),
-            ));
-        };
+        let below = below.ok_or_else(|| not_inside(path))?;
         Ok(self.root.parts().chain(below.parts()).collect())
     }
 
@@ -138,7 +133,7 @@ impl Iterator for Parts<'_> {
 
 impl Storage for Directory {
     fn put(&self, path: &str, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()> {
-        let at = self.place(path)?;
+        let at = self.resolve(path)?;
         let mut parts = Parts { pieces, rest: Bytes::new() };
         let first = parts.next().unwrap_or_default();
         let put = match parts.next() {
@@ -152,7 +147,7 @@ impl Storage for Directory {
     }
 
     fn get(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {
-        let at = self.place(path)?;
+        let at = self.resolve(path)?;
         let (key, wanted) = (at.clone(), range.clone());
         let got = self.bucket.ask(|store| async move {
             // The server refuses ranges without bytes, and those behind the end.
@@ -181,23 +176,16 @@ impl Storage for Directory {
             Got::Outside(length) => match range {
                 Some(range) if range.start == range.end && range.end <= length => Ok(Vec::new()),
                 range => {
-                    let Range { start, end } = range.unwrap_or_default();
-                    let text = format!(
-                        "cannot read s3://{}/{at}: bytes {start}..{end} were requested, but the file has {length} \
-                         bytes",
-                        self.bucket.name
-                    );
-                    Err(io::Error::new(io::ErrorKind::UnexpectedEof, text))
+                    Err(out_of_range(format!("s3://{}/{at}", self.bucket.name), range.unwrap_or_default(), length))
                 }
             },
         }
     }
 
     /// The server copies what is in the same bucket.
-    fn adopt(&self, path: &str, address: &str, bytes: u64) -> io::Result<bool> {
-        let at = self.place(path)?;
-        let place = address.strip_prefix("s3://").or_else(|| address.strip_prefix("s3a://"));
-        let Some((bucket, key)) = place.and_then(|place| place.split_once('/')) else { return Ok(false) };
+    fn link(&self, path: &str, source: &Location, bytes: u64) -> io::Result<bool> {
+        let at = self.resolve(path)?;
+        let Some((bucket, key)) = source.bucket_and_key() else { return Ok(false) };
         if bucket != self.bucket.name || bytes > COPY_BYTES_MAX {
             return Ok(false);
         }
@@ -209,7 +197,7 @@ impl Storage for Directory {
     }
 
     fn list(&self, path: &str) -> io::Result<Vec<String>> {
-        let at = self.place(path)?;
+        let at = self.resolve(path)?;
         let key = at.clone();
         let found = self.bucket.ask(|store| async move { store.list_with_delimiter(Some(&key)).await }).wait();
         let found = found.map_err(|error| self.bucket.failed("list", &at, &error))?;
@@ -218,7 +206,7 @@ impl Storage for Directory {
     }
 
     fn delete_all(&self, path: &str) -> io::Result<()> {
-        let at = self.place(path)?;
+        let at = self.resolve(path)?;
         let key = at.clone();
         let is_file_or_directory = !path.is_empty();
         let deleted = self.bucket.ask(|store| async move {

@@ -1,0 +1,109 @@
+//! Finds the storage at a location.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use perennial_types::{Configuration, Location, local_path};
+
+use crate::{AtJobManager, BlobUploader, ClusterFiles, LocalDirectory, Storage};
+
+/// Opens the storages that a process reaches. Each process makes one from its options. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct StorageResolver {
+    #[cfg(feature = "s3")]
+    s3: Arc<crate::s3::S3Settings>,
+    cluster: Option<Arc<dyn ClusterFiles>>,
+    keeper: Option<Arc<str>>,
+    staging: Option<Arc<Path>>,
+    uploader: Option<BlobUploader>,
+}
+
+impl std::fmt::Debug for StorageResolver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("StorageResolver").field("staging", &self.staging).finish_non_exhaustive()
+    }
+}
+
+impl StorageResolver {
+    /// Reaches directories, and S3 with the options `s3.…`. As in Flink, these belong to the process, so a location means the same to all jobs.
+    pub fn new(#[cfg_attr(not(feature = "s3"), expect(unused_variables))] options: &Configuration) -> Self {
+        Self {
+            #[cfg(feature = "s3")]
+            s3: Arc::new(crate::s3::S3Settings::of(options)),
+            ..Self::default()
+        }
+    }
+
+    /// Also reaches the cluster's own store.
+    pub fn with_cluster(self, files: impl ClusterFiles + 'static) -> Self {
+        Self { cluster: Some(Arc::new(files)), ..self }
+    }
+
+    /// The same for an executor whose JobManager has its REST port at this address. The JobManager keeps the directories of checkpoints that this
+    /// machine does not have.
+    pub fn with_keeper(self, address: Option<String>) -> Self {
+        Self { keeper: address.map(Arc::from), ..self }
+    }
+
+    /// For an executor whose TaskManager transfers the files below this directory to and from the cluster's store. They are not synced,
+    /// because a TaskManager that has restarted verifies them by digest. A TaskManager without a relay offers no `uploader`.
+    pub fn with_staging(self, directory: PathBuf, uploader: Option<BlobUploader>) -> Self {
+        Self { staging: Some(directory.into()), uploader, ..self }
+    }
+
+    /// Whether a location is in the staging directory.
+    pub fn is_staged(&self, location: &Location) -> bool {
+        self.staging
+            .as_ref()
+            .zip(location.local_path())
+            .is_some_and(|(staging, path)| Path::new(path).starts_with(staging))
+    }
+
+    /// Uploads files that are not staged yet.
+    pub fn blob_uploader(&self) -> Option<BlobUploader> {
+        self.uploader.clone()
+    }
+
+    /// The cluster's own store. Fails with `Unsupported` in a process that does not reach it.
+    pub fn cluster(&self) -> io::Result<&Arc<dyn ClusterFiles>> {
+        let text =
+            "checkpoint files that are stored on the JobManagers can be read only by that cluster's own processes";
+        self.cluster.as_ref().ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, text))
+    }
+
+    /// Opens an external directory.
+    ///
+    /// Fails with `Unsupported` for other schemes, and with `InvalidInput` for a relative path, which other processes would resolve
+    /// differently. Touches no disk and asks no server, but for an executor that looks whether its JobManager keeps the directory.
+    pub fn open(&self, location: &Location) -> io::Result<Arc<dyn Storage>> {
+        let unsupported = |why: &str| io::Error::new(io::ErrorKind::Unsupported, format!("`{location}`: {why}"));
+        if location.is_cluster() {
+            self.cluster()?;
+            return Err(unsupported(
+                "files cannot be written directly to the JobManagers' built-in checkpoint storage",
+            ));
+        }
+        if let Some((bucket, key)) = location.bucket_and_key() {
+            #[cfg(feature = "s3")]
+            return Ok(Arc::new(crate::s3::open(bucket, key, &self.s3)?));
+            #[cfg(not(feature = "s3"))]
+            return Err(unsupported(&format!(
+                "this program was built without the feature `s3`, which is needed for {bucket}/{key}"
+            )));
+        }
+        let path = local_path(location.as_str()).map_err(|scheme| {
+            unsupported(&format!("unsupported storage scheme `{scheme}`; use `file:///path` or `s3://bucket/path`"))
+        })?;
+        if !Path::new(path).is_absolute() {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("`{location}` is not an absolute path")));
+        }
+        if self.is_staged(location) {
+            return Ok(Arc::new(LocalDirectory::unsynced(path)));
+        }
+        Ok(match self.keeper.as_ref().and_then(|keeper| AtJobManager::instead_of(keeper, path)) {
+            Some(kept) => Arc::new(kept),
+            None => Arc::new(LocalDirectory::new(path)),
+        })
+    }
+}
