@@ -14,7 +14,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use perennial_types::config::options;
-use perennial_types::{private, with_port};
+use perennial_types::{bucket_and_key, private, with_port};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 use tokio::net::unix::pipe;
@@ -46,9 +46,13 @@ fn keeper_address(config: &BTreeMap<String, String>) -> Option<String> {
     config.get(options::JOBMANAGER_RPC_ADDRESS.key).map(|host| with_port(host, port))
 }
 
+fn uses_s3(config: &BTreeMap<String, String>) -> bool {
+    config.values().any(|value| bucket_and_key(value).is_some())
+}
+
 /// What an executor of a job with these options has for an environment.
 pub(crate) fn environment(config: &BTreeMap<String, String>) -> Vec<(OsString, OsString)> {
-    let has_store = config.values().any(|value| value.starts_with("s3://"));
+    let has_store = uses_s3(config);
     let is_meant = |name: &str| {
         let names_bug = perennial_types::planted::ARE_COMPILED && name == perennial_types::planted::VARIABLE;
         names_bug
@@ -297,6 +301,16 @@ mod tests {
     }
 
     /// The tests' own variables serve: cargo sets none that begins with `AWS_`, and `PATH` is always there.
+    #[test]
+    fn both_schemes_of_s3_need_its_keys() {
+        let config =
+            |directory: &str| BTreeMap::from([("execution.checkpointing.dir".to_owned(), directory.to_owned())]);
+        assert_eq!(
+            ["s3://b/c", "s3a://b/c", "/s3/c"].map(|directory| uses_s3(&config(directory))),
+            [true, true, false]
+        );
+    }
+
     #[test]
     fn keys_of_an_object_store_are_for_those_who_write_there() {
         let names = |directory: &str| -> Vec<OsString> {
