@@ -10,8 +10,8 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::rejection::NestedPathRejection;
 use axum::extract::{FromRequestParts, NestedPath, Path, Query};
-use axum::http::StatusCode;
 use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode};
 use perennial_base::Sha256;
 use perennial_client::request::{SendRequest, SqlSession};
 use perennial_client::sql::{Ending, SessionAction, SessionRequest, SessionResponse, Statement};
@@ -37,7 +37,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// With this key in `executionConfig`, the statement is a script that is only explained.
 const DRY_RUN: &str = "sql-gateway.dry-run";
 
-/// Statements of one session that have the same value in this header are one operation.
+/// Equal statements of one session that have the same value in this header are one operation.
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 type Options = BTreeMap<String, String>;
@@ -49,6 +49,7 @@ pub(crate) struct Call {
     /// New ones where the path has none.
     session: RequestId,
     operation: RequestId,
+    idempotency_key: Option<HeaderValue>,
 }
 
 impl FromRequestParts<Arc<Web>> for Call {
@@ -59,18 +60,15 @@ impl FromRequestParts<Arc<Web>> for Call {
         let Path(path) = path.map_err(|error| Refusal::bad_request(error.body_text()))?;
         let handle = |name| path.get(name).map_or(Ok(RequestId::random()), |text| part(name, &text.replace('-', "")));
         let (web, token) = (Arc::clone(web), request.extensions.get().cloned());
-        let session = handle("session")?;
-        let operation = match request.headers.get(IDEMPOTENCY_KEY) {
-            Some(key) if !path.contains_key("operation") => operation_of(session, key.as_bytes()),
-            _ => handle("operation")?,
-        };
-        Ok(Self { web, token, session, operation })
+        let idempotency_key = request.headers.get(IDEMPOTENCY_KEY).cloned();
+        Ok(Self { web, token, session: handle("session")?, operation: handle("operation")?, idempotency_key })
     }
 }
 
-/// A client must not choose the handle itself: closing an operation cancels the job that has its id.
-fn operation_of(session: RequestId, key: &[u8]) -> RequestId {
-    let digest = Sha256::digest(&[session.as_bytes().as_slice(), key].concat());
+/// A client must not choose the handle itself: closing an operation cancels the job that has its id. The request's
+/// body is part of the handle, so that a reused key cannot answer one statement with the result of another.
+fn operation_of(session: RequestId, key: &[u8], body: &[u8]) -> RequestId {
+    let digest = Sha256::digest(&[session.as_bytes().as_slice(), &Sha256::digest(key), body].concat());
     RequestId::from_bytes(digest.first_chunk().copied().unwrap_or_default())
 }
 
@@ -103,13 +101,16 @@ impl Call {
             .or(self.is_viewer().then_some("this token has the role viewer; this statement needs the role submitter"))
     }
 
-    async fn execute(&self, body: &[u8]) -> Result<(), Refusal> {
+    async fn execute(&mut self, body: &[u8]) -> Result<(), Refusal> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Body {
             statement: String,
             execution_timeout: Option<i64>,
             execution_config: Option<Options>,
+        }
+        if let Some(key) = &self.idempotency_key {
+            self.operation = operation_of(self.session, key.as_bytes(), body);
         }
         let body: Body = parse(body, r#"{"statement": "…"}"#)?;
         if body.execution_timeout > Some(0) {
@@ -212,12 +213,12 @@ pub(crate) async fn close(call: Call) -> Result<Json<Value>, Refusal> {
     call.send(SessionAction::Close).await.map(|response| status_of(&response))
 }
 
-pub(crate) async fn execute(call: Call, body: Bytes) -> Result<Json<Value>, Refusal> {
+pub(crate) async fn execute(mut call: Call, body: Bytes) -> Result<Json<Value>, Refusal> {
     call.execute(&body).await.map(|()| Json(json!({ "operationHandle": uuid(call.operation) })))
 }
 
 /// Runs a statement to its end, and discards its result.
-pub(crate) async fn configure(call: Call, body: Bytes) -> Result<Json<Done>, Refusal> {
+pub(crate) async fn configure(mut call: Call, body: Bytes) -> Result<Json<Done>, Refusal> {
     call.execute(&body).await?;
     let (deadline, mut response) = (Instant::now() + TIMEOUT, SessionResponse::Running);
     while matches!(response, SessionResponse::Running) && Instant::now() < deadline {

@@ -120,3 +120,22 @@ fn restart_with(cluster: &mut Cluster, timeout: &str) -> Result<()> {
     cluster.remove_config(timeout);
     Ok(())
 }
+
+#[test]
+#[ignore = "slow: real processes"]
+fn an_idempotency_key_joins_only_equal_statements() -> Result<()> {
+    let cluster = cluster().start()?;
+    let session = Session::open(&cluster, "")?;
+    let (endpoint, path) = (cluster.endpoint(0)?, format!("{}/statements", session.path));
+    let handle = |statement: &str| -> Result<String> {
+        let request = json!({ "statement": statement }).to_string();
+        let (status, _, body) =
+            endpoint.send_with("POST", &path, ("idempotency-key", "k"), request.as_bytes(), LIMIT)?;
+        ensure!(status == 200, "{status} {body}");
+        Ok(body)
+    };
+    let first = handle("SHOW TABLES")?;
+    ensure!(handle("SHOW TABLES")? == first);
+    ensure!(handle("SHOW VIEWS")? != first);
+    Ok(())
+}
