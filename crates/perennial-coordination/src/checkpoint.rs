@@ -351,8 +351,8 @@ impl Coordinator {
             Event::Declined { attempt, checkpoint, reason } => {
                 let pending = self.in_stage(checkpoint, Stage::Triggered);
                 if pending.is_some_and(|pending| pending.awaits(attempt)) {
-                    // Without that file the job cannot be restored until there is another checkpoint: it is taken at once.
-                    self.interval.runs &= !matches!(reason, Declined::BaseGone(_));
+                    // After the loss of a file the job cannot be restored until there is another checkpoint, so it is taken at once.
+                    self.interval.runs &= !matches!(reason, Declined::Retry(_));
                     self.abort(checkpoint, Reason::Declined { attempt, reason }, out);
                 }
             }

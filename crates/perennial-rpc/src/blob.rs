@@ -1,7 +1,8 @@
 //! The cluster's store of files: the state of checkpoints by its SHA-256.
 //!
-//! A TaskManager brings a file to any JobManager, which has it copied to a majority before it answers. Everybody reads from any of them.
+//! A TaskManager uploads a file to any JobManager, which has it copied to a majority before it answers. Everybody reads from any of them.
 
+mod client;
 mod grpc;
 mod pause;
 mod peers;
@@ -16,6 +17,7 @@ use perennial_types::{ByteSize, FileDigest};
 use crate::artifact::{ArtifactBytes, PutScope};
 use crate::dispatcher::Unavailable;
 
+pub use client::{MemberError, StoreClient, StoreError, try_members};
 pub use grpc::{BlobClient, BlobServer};
 pub use pause::TransferPause;
 pub use peers::BlobPeers;

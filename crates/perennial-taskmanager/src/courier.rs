@@ -37,7 +37,7 @@ use perennial_rpc::taskmanager::{CheckpointReport, Deploy};
 use perennial_rpc::transport::ClusterTag;
 use perennial_types::{
     CLUSTER_MARK, CheckpointId, ClusterId, Declined, ExecutionAttemptId, FileDigest, JobId, MISSING_STATE_HINT,
-    SHARED_DIRECTORY, StateFile, TaskSnapshot, lock,
+    RetryCause, SHARED_DIRECTORY, StateFile, TaskSnapshot, lock,
 };
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -698,10 +698,7 @@ impl Parcel {
     fn declined(&self, error: &io::Error) -> Declined {
         let (path, checkpoint) = (self.path.display(), self.checkpoint);
         match error.kind() {
-            io::ErrorKind::NotFound => Declined::BaseGone(format!(
-                "the checkpoint file {path} was deleted externally; the next checkpoint is \
-                    a full one"
-            )),
+            io::ErrorKind::NotFound => Declined::Retry(RetryCause::FileDeleted(path.to_string())),
             _ => Declined::Failed(format!("checkpoint {checkpoint} is incomplete: cannot read {path}: {error}")),
         }
     }

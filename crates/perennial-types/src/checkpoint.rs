@@ -263,8 +263,28 @@ pub enum Declined {
     Failed(String),
     /// No leader was in reach while it waited for barriers, so it waited no longer.
     Leaderless,
-    /// A file that it builds on is gone, or the task has not got or read it yet; the text is for people. The next one holds everything.
-    BaseGone(String),
+    /// The next checkpoint can succeed. The leader triggers it at once, and counts no failure.
+    Retry(RetryCause),
+}
+
+/// Why a subtask asks for another checkpoint.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RetryCause {
+    /// The job takes no checkpoint until its backfill ends.
+    #[error("the backfill is still reading its input")]
+    BackfillInProgress,
+    /// The snapshot needs the bytes of a run that a lazy restore has not downloaded yet.
+    #[error("the restored state is still being downloaded")]
+    RestoreInProgress,
+    /// The snapshot references the file at this path, which no longer exists.
+    #[error("the checkpoint file {0} was deleted externally; the next checkpoint is a full one")]
+    FileDeleted(String),
+    /// A run is damaged as described, and the next snapshot replaces it from memory.
+    #[error("{0}")]
+    FileDamaged(String),
+    /// Another process has reported one of these causes, of which the wire has only the text.
+    #[error("{0}")]
+    Reported(String),
 }
 
 impl From<io::Error> for Declined {
@@ -276,7 +296,8 @@ impl From<io::Error> for Declined {
 impl fmt::Display for Declined {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Failed(reason) | Self::BaseGone(reason) => f.write_str(reason),
+            Self::Failed(reason) => f.write_str(reason),
+            Self::Retry(cause) => cause.fmt(f),
             Self::Leaderless => {
                 f.write_str("no leader was reachable among the JobManagers while the task waited for barriers")
             }

@@ -64,8 +64,8 @@ pub use cause::{CheckpointCause, WaitCause};
 pub use certificate_end::CertificateEnd;
 pub use checkpoint::{
     CLUSTER_MARK, CheckpointCounts, CheckpointMetadata, ClaimMode, Declined, FileDigest, JobOrigin, MISSING_STATE_HINT,
-    OperatorRestore, OperatorSnapshot, Packed, PreparedOutput, RestoreSettings, SHARED_DIRECTORY, SnapshotKind,
-    StateFile, TaskRestore, TaskSnapshot, VertexSnapshot,
+    OperatorRestore, OperatorSnapshot, Packed, PreparedOutput, RestoreSettings, RetryCause, SHARED_DIRECTORY,
+    SnapshotKind, StateFile, TaskRestore, TaskSnapshot, VertexSnapshot,
 };
 pub use checkpoint_statistics::{
     CheckpointProgress, CheckpointStatistics, CheckpointStats, RestoredCheckpoint, SubtaskCheckpoint, VertexCheckpoint,

@@ -44,7 +44,7 @@ impl Reason {
     pub fn counts(&self) -> bool {
         match self {
             Self::Declined { reason: Declined::Failed(_), .. } | Self::TimedOut { .. } | Self::NotWritten(_) => true,
-            Self::Declined { reason: Declined::Leaderless | Declined::BaseGone(_), .. } | Self::Refused => false,
+            Self::Declined { reason: Declined::Leaderless | Declined::Retry(_), .. } | Self::Refused => false,
             Self::NotTriggered(_) | Self::TasksLost | Self::TaskManagerAway(_) | Self::LeaderChanged => false,
         }
     }

@@ -476,7 +476,7 @@ fn what_was_given_up_without_a_leader_is_aborted_once_and_is_no_failure() {
 fn a_removed_file_fails_no_job_and_the_next_checkpoint_is_taken_at_once() {
     let mut t = Table::triggered(SETTINGS);
     let (attempt, checkpoint) = (attempt(0), CheckpointId(1));
-    let reason = Declined::BaseGone("removed".to_owned());
+    let reason = Declined::Retry(perennial_types::RetryCause::Reported("removed".to_owned()));
     t.check(Event::Declined { attempt, checkpoint, reason }, &["abort 1"]);
     t.aborted(1, &["notify all -/1"]);
     t.may_trigger(&["reserve 2", "interval 2"]);

@@ -209,7 +209,7 @@ pub(crate) fn checkpoint() -> impl Strategy<Value = CheckpointReport> {
     let declined = prop_oneof![
         any::<String>().prop_map(Declined::Failed),
         Just(Declined::Leaderless),
-        any::<String>().prop_map(Declined::BaseGone),
+        any::<String>().prop_map(|text| Declined::Retry(perennial_types::RetryCause::Reported(text))),
     ];
     let result = prop_oneof![acked.prop_map(Ok), declined.prop_map(Err)];
     (job(), attempt(), checkpoint_id(), result).prop_map(|(job, attempt, checkpoint, result)| CheckpointReport {

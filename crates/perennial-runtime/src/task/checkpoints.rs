@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use perennial_exchange::{Barrier, Cork};
 use perennial_state::SnapshotCount;
-use perennial_types::{CheckpointId, Declined, SnapshotKind};
+use perennial_types::{CheckpointId, Declined, RetryCause, SnapshotKind};
 
 use super::{Input, Stage, Task};
 use crate::align::{Aligner, Step};
@@ -119,8 +119,7 @@ impl Task {
     fn decline_overdue(&mut self) {
         let Checkpointing { backfill_triggers, declined, .. } = &mut self.checkpointing;
         for (checkpoint, _) in backfill_triggers.extract_if(.., |(_, since)| since.elapsed() >= BACKFILL_WAIT_MAX) {
-            // This reason is not counted as a failure, and the leader triggers the next checkpoint at once.
-            declined.push((checkpoint, Declined::BaseGone("the backfill is still reading its input".to_owned())));
+            declined.push((checkpoint, Declined::Retry(RetryCause::BackfillInProgress)));
         }
     }
 

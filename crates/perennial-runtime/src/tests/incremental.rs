@@ -247,7 +247,7 @@ fn after_a_file_was_removed_or_damaged_the_next_checkpoint_is_whole() {
         }
         if removes_local || damages {
             let result = checkpoint(2, if damages { SnapshotKind::FullCheckpoint } else { SnapshotKind::Checkpoint });
-            assert!(matches!(result, Err(Declined::BaseGone(_))), "{result:?}");
+            assert!(matches!(result, Err(Declined::Retry(_))), "{result:?}");
         }
         let files = checkpoint(3, SnapshotKind::Checkpoint).unwrap();
         assert!(restored(&files, &chk, 1) == subtask.model);

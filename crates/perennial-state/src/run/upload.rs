@@ -15,7 +15,8 @@ use std::{io, thread};
 
 use perennial_storage::{Storage, StorageResolver};
 use perennial_types::{
-    CheckpointId, Declined, FileDigest, Location, SHARED_DIRECTORY, SnapshotKind, StateFile, error_chain, lock,
+    CheckpointId, Declined, FileDigest, Location, RetryCause, SHARED_DIRECTORY, SnapshotKind, StateFile, error_chain,
+    lock,
 };
 
 use super::{FrozenRuns, Run, RunAt};
@@ -289,7 +290,7 @@ impl<'a> RunUpload<'a> {
         run.file.end_head_start();
         while !self.is_full() && run.is_under_way() {
             if Instant::now() > deadline {
-                return Err(Declined::BaseGone("the restored state is still being downloaded".to_owned()));
+                return Err(Declined::Retry(RetryCause::RestoreInProgress));
             }
             thread::sleep(DOWNLOAD_POLL_INTERVAL);
         }
@@ -300,7 +301,9 @@ impl<'a> RunUpload<'a> {
     fn on_written(&self, run: &Run, file: &StateFile, result: io::Result<()>) -> Result<(), Declined> {
         result.map_err(|error| match run.verify() {
             // A restart would discard the state in memory, from which the next snapshot is written.
-            Err(damage) if run.stored().copy.is_some() => Declined::BaseGone(error_chain(&damage)),
+            Err(damage) if run.stored().copy.is_some() => {
+                Declined::Retry(RetryCause::FileDamaged(error_chain(&damage)))
+            }
             _ => error.into(),
         })?;
         run.stored().copy = Some(self.new_copy(file));

@@ -232,7 +232,7 @@ async fn a_checkpoint_without_room_says_who_has_none_and_one_whose_base_is_gone_
         "checkpoint 3 has only 1 of 2 required copies: jm-2 has 800 mb free on its disk and must keep 1 gb free";
     assert_eq!(refused, Declined::Failed(expected.to_owned()));
     let gone = courier.bring_out(report(4, &[]), jobmanagers).await.result.unwrap_err();
-    assert!(matches!(gone, Declined::BaseGone(_)), "{gone}");
+    assert!(matches!(gone, Declined::Retry(RetryCause::FileDeleted(_))), "{gone}");
 }
 
 #[tokio::test]

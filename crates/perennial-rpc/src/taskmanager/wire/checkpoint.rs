@@ -1,8 +1,8 @@
 //! What is said about checkpoints, to and from the wire.
 
 use perennial_types::{
-    CheckpointId, Declined, KeyGroupRange, Location, OperatorRestore, OperatorSnapshot, Packed, StateFile, TaskRestore,
-    TaskSnapshot,
+    CheckpointId, Declined, KeyGroupRange, Location, OperatorRestore, OperatorSnapshot, Packed, RetryCause, StateFile,
+    TaskRestore, TaskSnapshot,
 };
 
 use super::{all, each, masked, raw, required, text};
@@ -71,7 +71,7 @@ impl From<CheckpointReport> for pb::CheckpointReport {
     fn from(report: CheckpointReport) -> Self {
         use pb::checkpoint_report::Result as Wire;
         let leaderless = report.result == Err(Declined::Leaderless);
-        let base_gone = matches!(report.result, Err(Declined::BaseGone(_)));
+        let base_gone = matches!(report.result, Err(Declined::Retry(_)));
         Self {
             job: raw(report.job.as_bytes()),
             attempt: Some(report.attempt.into()),
@@ -98,7 +98,7 @@ impl TryFrom<pb::CheckpointReport> for CheckpointReport {
             result: match required(report.result, "checkpoint.result")? {
                 Wire::Acked(snapshot) => Ok(snapshot.try_into()?),
                 Wire::Declined(_) if report.leaderless => Err(Declined::Leaderless),
-                Wire::Declined(reason) if report.base_gone => Err(Declined::BaseGone(reason)),
+                Wire::Declined(reason) if report.base_gone => Err(Declined::Retry(RetryCause::Reported(reason))),
                 Wire::Declined(reason) => Err(Declined::Failed(masked(reason))),
             },
         })
