@@ -149,8 +149,9 @@ pub struct ExecutorSpec {
     /// The cluster it works for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<perennial_types::ClusterId>,
-    /// The directory whose files the TaskManager carries to the JobManagers.
-    pub carried: std::path::PathBuf,
+    /// The directory whose files the TaskManager uploads to the JobManagers.
+    #[serde(rename = "carried")]
+    pub staging_dir: std::path::PathBuf,
     /// The socket of the TaskManager's [`relay`], if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relay: Option<std::path::PathBuf>,

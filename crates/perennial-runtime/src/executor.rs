@@ -164,7 +164,7 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
         uploader = Some(relayed::uploader(socket.clone(), interval, retries.clone()));
         resolver = resolver.with_cluster(Relayed { socket, retries });
     }
-    let resolver = resolver.with_staging(spec.carried.clone(), uploader);
+    let resolver = resolver.with_staging(spec.staging_dir.clone(), uploader);
     let data = bind_data_port(spec)?;
     let data_port = data.local_addr().map(|address| address.port()).unwrap_or_default();
     let socket_error = |source| ExecutorError::Socket { path: spec.socket.display().to_string(), source };

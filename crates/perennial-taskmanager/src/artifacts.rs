@@ -2,19 +2,19 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use perennial_base::{Sha256, spawn_blocking};
-use perennial_rpc::artifact::{ArtifactBytes, ArtifactClient, ArtifactGateway, GetArtifactError};
+use perennial_rpc::artifact::{ArtifactClient, ArtifactGateway, GetArtifactError};
+use perennial_rpc::blob::{Blob, BlobPeers, MemberError, StoreError, try_members};
 use perennial_rpc::dispatcher::Unavailable;
-use perennial_rpc::transport;
-use perennial_types::{ArtifactDigest, lock};
-use tokio_stream::StreamExt;
+use perennial_types::{ArtifactDigest, FileDigest, lock};
 use tracing::{info, warn};
+
+use crate::transfer::{remove, write_verified};
 
 /// By then Linux has written a file by itself, by default after 30 s. A sync only asks for the result, and delays no log on the same disk.
 const SYNC_AFTER: Duration = Duration::from_secs(60);
@@ -26,12 +26,12 @@ const PARTIAL: &str = "partial";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FetchError {
     /// No JobManager gave it; each with its reason.
-    #[error("cannot fetch artifact {digest} (the job's executable): {reasons}")]
+    #[error("cannot fetch artifact {digest} (the job's executable): {error}")]
     Unavailable {
         /// What was wanted.
         digest: ArtifactDigest,
-        /// `address: reason; address: reason`.
-        reasons: String,
+        /// What each JobManager has answered.
+        error: StoreError,
         /// Whether a JobManager lacks it or has a damaged copy. If not, only the transfers to this machine failed.
         is_missing: bool,
     },
@@ -179,35 +179,23 @@ impl ArtifactCache {
         path: &Path,
         jobmanagers: &[String],
     ) -> Result<(), FetchError> {
-        let disk = |source| FetchError::Disk { digest, dir: self.dir.clone(), source };
-        let mut reasons = Vec::new();
-        let mut is_missing = false;
-        for address in jobmanagers {
-            let started = SystemTime::now();
-            let partial = path.with_extension(PARTIAL);
-            match fetch_from(address, digest, size, &partial).await {
-                Ok(()) => {
-                    fs::rename(&partial, path).map_err(disk)?;
-                    let elapsed_ms = started.elapsed().unwrap_or_default().as_millis() as u64;
-                    info!(artifact = %digest, bytes = size, elapsed_ms, jobmanager = %address, "artifact fetched");
-                    return Ok(());
-                }
-                Err(Refused::Disk(error)) => {
-                    remove(&partial);
-                    return Err(disk(error));
-                }
-                Err(Refused::Peer(reason)) => {
-                    is_missing = true;
-                    reasons.push(format!("{address}: {reason}"));
-                }
-                Err(Refused::Transfer(reason)) => reasons.push(format!("{address}: {reason}")),
-            }
-            remove(&partial);
-        }
-        if jobmanagers.is_empty() {
-            reasons.push("no JobManager is known".to_owned());
-        }
-        Err(FetchError::Unavailable { digest, reasons: reasons.join("; "), is_missing })
+        let started = Instant::now();
+        let partial = &path.with_extension(PARTIAL);
+        let expected = Blob { digest: FileDigest::from_bytes(*digest.as_bytes()), bytes: size };
+        // The file is not synced yet: tasks would wait for the disk, and the next process verifies the file anyway.
+        let download = |address: String| async move {
+            let member = ArtifactClient::new(BlobPeers::default().channel(&address)?, &address);
+            write_verified(member.get(digest).await?.bytes, expected, partial).await?;
+            fs::rename(partial, path).map(|()| address).map_err(MemberError::Local)
+        };
+        let downloaded = try_members(jobmanagers.to_vec(), download).await.inspect_err(|_| remove(partial));
+        let jobmanager = downloaded.map_err(|error| match error {
+            StoreError::Local(source) => FetchError::Disk { digest, dir: self.dir.clone(), source },
+            error => FetchError::Unavailable { digest, is_missing: !error.members(lacks_artifact).is_empty(), error },
+        })?;
+        let elapsed_ms = started.elapsed().as_millis() as u64;
+        info!(artifact = %digest, bytes = size, elapsed_ms, %jobmanager, "artifact fetched");
+        Ok(())
     }
 
     /// Removes unused artifacts, the longest unused first, until they fit.
@@ -247,81 +235,20 @@ impl ArtifactCache {
     }
 }
 
-/// Why one JobManager did not give a file.
-pub(crate) enum Refused {
-    /// Ask another.
-    Peer(String),
-    /// The connection failed. Ask another.
-    Transfer(String),
-    /// Asking another does not help.
-    Disk(io::Error),
-}
-
-/// Writes an artifact from one JobManager to a file, and checks that it is the one that was asked for.
-///
-/// The file is not synced yet: tasks would wait for the disk, and the next process verifies the file anyway.
-async fn fetch_from(address: &str, digest: ArtifactDigest, size: u64, to: &Path) -> Result<(), Refused> {
-    let channel = transport::member(address).map_err(|error| Refused::Transfer(error.to_string()))?;
-    let client = ArtifactClient::new(channel, address);
-    let content = client.get(digest).await.map_err(|error| match error {
-        GetArtifactError::NotFound { .. } | GetArtifactError::Unavailable(Unavailable::Store { .. }) => {
-            Refused::Peer(error.to_string())
-        }
-        GetArtifactError::Unavailable(_) => Refused::Transfer(error.to_string()),
-    })?;
-    if content.size != size {
-        return Err(Refused::Peer(format!(
-            "the JobManager's copy has {} bytes instead of the expected {size}",
-            content.size
-        )));
-    }
-    write(content.bytes, *digest.as_bytes(), size, to).await
-}
-
-/// Writes what a JobManager sends to a file, and checks that it is what was asked for.
-pub(crate) async fn write(mut bytes: ArtifactBytes, digest: [u8; 32], size: u64, to: &Path) -> Result<(), Refused> {
-    // For nobody else to read: there may be files of the job behind the program.
-    let file = File::options().write(true).create(true).truncate(true).mode(0o700).open(to);
-    let mut file = file.map_err(Refused::Disk)?;
-    let mut hash = Sha256::new();
-    let mut written = 0;
-    while let Some(chunk) = bytes.next().await {
-        let chunk = chunk.map_err(|error| Refused::Transfer(error.to_string()))?;
-        written += chunk.len() as u64;
-        if written > size {
-            return Err(Refused::Peer(format!("the JobManager sent more than the expected {size} bytes")));
-        }
-        (file, hash) = spawn_blocking(move || {
-            hash.update(&chunk);
-            file.write_all(&chunk).map(|()| (file, hash))
-        })
-        .await
-        .unwrap_or_else(|error| Err(io::Error::other(error)))
-        .map_err(Refused::Disk)?;
-    }
-    let actual: [u8; 32] = hash.finalize();
-    if actual != digest {
-        let actual = ArtifactDigest::from_bytes(actual);
-        return Err(Refused::Peer(format!(
-            "the JobManager sent {written} bytes with digest {actual}, which does not match the expected digest"
-        )));
-    }
-    Ok(())
+/// Whether a JobManager has answered, but has no intact copy.
+fn lacks_artifact(error: &MemberError) -> bool {
+    use GetArtifactError::NotFound;
+    matches!(
+        error,
+        MemberError::Corrupt(_)
+            | MemberError::GetArtifact(NotFound { .. } | GetArtifactError::Unavailable(Unavailable::Store { .. }))
+    )
 }
 
 /// Marks a file as used now, for eviction after a restart too.
 fn touch(path: &Path) {
     // A cache that cannot order its files still works.
     _ = File::open(path).and_then(|file| file.set_modified(SystemTime::now()));
-}
-
-fn remove(path: &Path) {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            warn!(path = %path.display(), %error, "cannot delete a file");
-        }
-        _ => {}
-    }
 }
 
 #[cfg(test)]

@@ -195,8 +195,8 @@ pub(crate) struct Surroundings {
     pub(crate) settings: Arc<Settings>,
     /// Where artifacts are.
     pub(crate) cache: ArtifactCache,
-    /// The directory of the files that its courier carries.
-    pub(crate) carried: PathBuf,
+    /// The directory from which the TaskManager uploads checkpoint files.
+    pub(crate) staging_dir: PathBuf,
     /// Where its relay listens, if it does.
     pub(crate) relay: Option<PathBuf>,
     /// Whether a leader has accepted it.
@@ -212,7 +212,7 @@ pub(crate) struct Supervisor<S> {
     taskmanager: TaskManagerId,
     settings: Arc<Settings>,
     cache: ArtifactCache,
-    carried: PathBuf,
+    staging_dir: PathBuf,
     relay: Option<PathBuf>,
     files: ExecutorFiles,
     events: S,
@@ -252,10 +252,10 @@ impl<S: Sink> Supervisor<S> {
         files: ExecutorFiles,
         events: S,
     ) -> (Self, ExecutorHandle) {
-        let Surroundings { taskmanager, settings, cache, carried, relay, has_leader, leave } = surroundings;
+        let Surroundings { taskmanager, settings, cache, staging_dir, relay, has_leader, leave } = surroundings;
         let (sender, orders) = mpsc::channel(ORDERS_MAX);
         let supervisor =
-            Self { job, taskmanager, settings, cache, carried, relay, files, events, orders, has_leader, leave };
+            Self { job, taskmanager, settings, cache, staging_dir, relay, files, events, orders, has_leader, leave };
         (supervisor, ExecutorHandle { orders: sender })
     }
 
@@ -308,7 +308,7 @@ impl<S: Sink> Supervisor<S> {
         let spec = ExecutorSpec {
             job: self.job,
             cluster,
-            carried: self.carried.clone(),
+            staging_dir: self.staging_dir.clone(),
             relay: self.relay.clone(),
             uploads_runs: true,
             state: self.settings.state_spec(self.files.state()),

@@ -16,7 +16,6 @@
 
 mod artifacts;
 mod attachment;
-mod courier;
 mod executor;
 mod fitness;
 mod hardware;
@@ -28,6 +27,7 @@ mod prefetch;
 mod settings;
 mod slots;
 mod sql_result;
+mod transfer;
 mod working_dir;
 
 use std::path::PathBuf;

@@ -4,10 +4,10 @@
 //! never waits for any of them: what it tells a JobManager or an executor goes into a bounded queue, and one that is
 //! full means that the other side is not well, which ends the stream or fails the command.
 
-mod carrying;
 mod commands;
 mod executors;
 mod metrics;
+mod transfers;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -27,7 +27,6 @@ use tracing::{debug, error, info, warn};
 
 use crate::artifacts::ArtifactCache;
 use crate::attachment::{self, Pulsing, Stream};
-use crate::courier::{Courier, IndexPrefetcher, RunPrefetcher, WantedRuns};
 use crate::executor::{ExecutorEvent, Sink};
 use crate::fitness::Fitness;
 use crate::ledger::Ledger;
@@ -35,9 +34,9 @@ use crate::links::Prober;
 use crate::settings::Settings;
 use crate::slots::SlotTable;
 use crate::sql_result;
+use crate::transfer::{self, DownloadError, Transfer};
 use crate::working_dir::WorkingDir;
 use crate::{hardware, prefetch};
-use carrying::Carrying;
 use executors::Executor;
 pub(crate) use metrics::Measured;
 
@@ -61,17 +60,10 @@ pub(crate) enum Event {
     Detached(StreamId),
     /// The task of a job's executor reports.
     Executor(JobId, ExecutorEvent),
-    /// The files of a snapshot are with the JobManagers.
-    BroughtOut(CheckpointReport),
-    /// The files that tasks start from are here, or why not.
-    BroughtIn {
-        /// Of which job.
-        job: JobId,
-        /// Which deployment of this process.
-        number: u64,
-        /// The deployment with the places of the files here.
-        deploy: Result<Box<Deploy>, String>,
-    },
+    /// The upload of a snapshot's files has succeeded or failed.
+    Uploaded(CheckpointReport),
+    /// The download that `task` performed has ended. The deployment now has the local paths of its files.
+    Downloaded { job: JobId, task: tokio::task::Id, deploy: Result<Box<Deploy>, DownloadError> },
     /// Whether executors can be started here, or what is wrong.
     Examined(Result<(), String>),
     /// Somebody wants to see what is measured.
@@ -167,8 +159,10 @@ pub(crate) struct Owner {
     host: String,
     prober: Option<Prober>,
     cache: ArtifactCache,
-    courier: Courier,
-    carrying: Carrying,
+    transfer: Arc<Transfer>,
+    pending: transfers::Pending,
+    /// Whether executors can read runs through this process. If not, tasks wait for all their files.
+    has_relay: bool,
     tasks: TaskGroup,
     /// Ends executors' tasks and leaves their processes running.
     leave: CancellationToken,
@@ -182,7 +176,7 @@ pub(crate) struct Owner {
     pulse: watch::Sender<Pulsing>,
     /// The programs that are downloaded in advance.
     prefetched: watch::Sender<prefetch::Wanted>,
-    prefetched_runs: watch::Sender<WantedRuns>,
+    prefetched_runs: watch::Sender<Vec<StoredRun>>,
 
     registrar: Registrar,
     peers: HashMap<StreamId, Peer>,
@@ -231,8 +225,9 @@ impl Owner {
         let (status, statuses) = watch::channel(TaskManagerStatus::default());
         let owner = Self {
             cache: ArtifactCache::open(dir.artifacts(), settings.artifact_cache_bytes_max),
-            courier: Courier::new(dir.checkpoints()),
-            carrying: Carrying::default(),
+            transfer: Transfer::new(dir.checkpoints()),
+            pending: transfers::Pending::default(),
+            has_relay: false,
             incarnation: Incarnation::random(),
             host: settings.host.get(),
             prober: None,
@@ -281,14 +276,9 @@ impl Owner {
         self.prober = Prober::start(&self.settings, self.incarnation, &self.tasks).await;
         self.start_relay();
         let programs = prefetch::run(self.cache.clone(), self.prefetched.subscribe());
-        let runs = RunPrefetcher::new(&self.courier, self.prefetched_runs.subscribe()).run();
-        let indexes = IndexPrefetcher::new(self.courier.clone(), self.prefetched_runs.subscribe()).run();
-        let prefetching = Box::pin(async { tokio::join!(programs, runs, indexes) });
-        let prefetching = self.tasks.token().clone().run_until_cancelled_owned(prefetching);
-        self.tasks.spawn("prefetch", OnError::Report, async move {
-            prefetching.await;
-            Ok::<(), std::convert::Infallible>(())
-        });
+        self.tasks.spawn_until_stopped("program-prefetch", programs);
+        let runs = transfer::prefetch(self.transfer.clone(), self.prefetched_runs.subscribe());
+        self.tasks.spawn_until_stopped("run-prefetch", runs);
         self.adopt_all();
         for address in self.settings.jobmanagers.clone() {
             self.dial(address);
@@ -302,7 +292,7 @@ impl Owner {
                     None => return Ok(()),
                 },
                 now = tick.tick() => {
-                    self.update_relay();
+                    self.update_jobmanagers();
                     self.tick(now)?;
                 }
                 () = stop.cancelled() => return Ok(()),
@@ -320,8 +310,8 @@ impl Owner {
             Event::Heard(id, message) => self.heard(id, message),
             Event::Detached(id) => self.detached(id),
             Event::Executor(job, event) => self.executor(job, event),
-            Event::BroughtOut(report) => self.brought_out(report),
-            Event::BroughtIn { job, number, deploy } => self.brought_in(job, number, deploy),
+            Event::Uploaded(report) => self.on_upload_finished(report),
+            Event::Downloaded { job, task, deploy } => self.on_download_finished(job, task, deploy),
             Event::Examined(found) => self.examined(found),
             // Whoever asked may have stopped waiting.
             Event::Measure(answer) => _ = answer.send(self.measure()),
@@ -337,7 +327,7 @@ impl Owner {
         match message {
             ToTaskManager::Heartbeat => self.prefetch(Vec::new(), Vec::new()),
             ToTaskManager::Prefetch { programs, runs } => self.prefetch(programs, runs),
-            ToTaskManager::PauseTransfers => _ = self.courier.transfer_pause.begin(),
+            ToTaskManager::PauseTransfers => _ = self.transfer.pause.begin(),
             ToTaskManager::GroupWatermark(answer) => {
                 if let Some(executor) = self.executors.get(&answer.job) {
                     executor.handle.pass_answer(ExecutorAction::GroupWatermark(answer));
@@ -398,14 +388,14 @@ impl Owner {
     fn prefetch(&self, mut programs: Vec<Program>, mut runs: Vec<StoredRun>) {
         let is_spare = self.slots.free() > 0 && !self.is_drained && self.fitness.problem().is_none();
         runs.retain(|_| is_spare);
-        self.prefetched_runs.send_replace(WantedRuns { runs, jobmanagers: self.keepers() });
+        self.prefetched_runs.send_replace(runs);
         let mut bytes = 0_u64;
         programs.retain(|program| {
             bytes = bytes.saturating_add(program.size);
             is_spare && bytes <= self.settings.artifact_cache_bytes_max
         });
         self.prefetched.send_if_modified(|wanted| {
-            wanted.jobmanagers = self.keepers();
+            wanted.jobmanagers = self.jobmanagers();
             std::mem::replace(&mut wanted.programs, programs) != wanted.programs
         });
     }
@@ -562,7 +552,7 @@ impl Owner {
             return self.give_up(stream);
         }
         info!(jobmanager, %cluster, epoch = %self.fence.epoch, "registered");
-        self.courier.set_cluster(cluster);
+        self.update_jobmanagers();
         if let Err(error) = self.dir.follow(cluster, self.fence.epoch) {
             warn!(%error, "cannot save the current cluster id and leader epoch (Raft term) in the TaskManager's \
                 working directory");

@@ -47,10 +47,8 @@ fn failed<T>(reason: impl Into<String>) -> Result<T, CommandError> {
 
 impl Owner {
     pub(super) fn command(&mut self, stream: StreamId, command: Command) {
-        if self.admit(stream, &command)
-            && let Some(command) = self.hold_back(stream, command)
-        {
-            self.execute(stream, command);
+        if self.admit(stream, &command) {
+            self.execute_after_download(stream, command);
         }
     }
 
@@ -81,7 +79,7 @@ impl Owner {
             Action::TriggerCheckpoint(mut trigger) => match self.executors.get(&job) {
                 Some(Executor { stage: Stage::Ready, .. }) => {
                     self.ledger.name_checkpoint(job, trigger.checkpoint);
-                    match self.place_checkpoint(job, &mut trigger) {
+                    match self.stage_checkpoint(job, &mut trigger) {
                         Ok(()) => {
                             self.forward(job, fence, ExecutorAction::TriggerCheckpoint(trigger), reply, Vec::new())
                         }
@@ -172,7 +170,7 @@ impl Owner {
             return Some(failed(error.to_string()));
         }
         self.ledger.deployed(job, &deploy.tasks);
-        self.courier.drop_offered(job);
+        self.transfer.job(job).drop_offered_files();
         if let Some(executor) = self.executors.get_mut(&job) {
             executor.is_standby = false;
         }
@@ -196,7 +194,7 @@ impl Owner {
                 for (standby, _) in
                     self.executors.iter().filter(|(other, executor)| executor.is_standby && **other != job)
                 {
-                    self.courier.offer_files(job, *standby);
+                    self.transfer.job(job).offer_files(*standby);
                 }
                 answer
             }
@@ -213,7 +211,7 @@ impl Owner {
         reply: ReplyTo,
     ) -> Option<Result<CommandDone, CommandError>> {
         self.ledger.settle(job, &notice);
-        self.settle_carried(job, &notice);
+        self.settle_uploads(job, &notice);
         self.ledger.name_checkpoint(job, notice.completed.unwrap_or_default());
         match self.executors.get(&job) {
             Some(Executor { stage: Stage::Ready, .. }) => {
@@ -228,7 +226,7 @@ impl Owner {
         self.slots.release(job);
         if !self.executors.contains_key(&job) {
             self.ledger.forget(job);
-            self.courier.forget(job);
+            self.transfer.remove_job(job);
             return Some(Ok(CommandDone::Done));
         }
         self.stop_one(job, Some(fence), None, Some(reply));

@@ -98,8 +98,8 @@ impl Owner {
             taskmanager: self.dir.id().clone(),
             settings: self.settings.clone(),
             cache: self.cache.clone(),
-            carried: self.dir.checkpoints(),
-            relay: self.carrying.has_relay().then(|| self.dir.relay()),
+            staging_dir: self.dir.checkpoints(),
+            relay: self.has_relay.then(|| self.dir.relay()),
             has_leader: self.has_leader.subscribe(),
             leave: self.leave.clone(),
         };
@@ -182,7 +182,7 @@ impl Owner {
                 },
             );
         }
-        self.courier.forget_all_but(&self.executors.keys().copied().collect::<Vec<_>>());
+        self.transfer.remove_all_but(&self.executors.keys().copied().collect::<Vec<_>>());
     }
 
     pub(super) fn is_adopting(&self) -> bool {
@@ -228,7 +228,7 @@ impl Owner {
                 }
             }
             ExecutorEvent::Lost { cause, own_doing } => {
-                self.courier.forget_unverified_runs(job);
+                self.transfer.job(job).evict_unverified();
                 let wanted = self.executors.get(&job).is_some_and(|e| !matches!(e.stage, Stage::Stopping { .. }));
                 if wanted {
                     self.ledger.executor_lost(job, cause.clone(), own_doing);
@@ -267,7 +267,7 @@ impl Owner {
         // A state that is known says nothing new, but what comes with it may: it was said while nobody was connected.
         let checkpoints = std::mem::take(&mut report.checkpoints);
         if let Some(failure) = report.failure.as_ref().filter(|_| report.unrecoverable) {
-            report.unrecoverable = !self.courier.can_restore_again(report.job, report.attempt.attempt, failure);
+            report.unrecoverable = !self.transfer.job(report.job).can_restore_again(report.attempt.attempt, failure);
         }
         let is_new = self.ledger.record(report.clone());
         // A task says that it has no part in a checkpoint before it finishes, which would be taken for an answer.
@@ -275,27 +275,25 @@ impl Owner {
             self.checkpoint(report);
         }
         if let Some(failure) = report.failure.as_ref().filter(|_| is_new) {
-            self.courier.task_failed(report.job, failure);
+            self.transfer.job(report.job).on_task_failed(failure);
             if !report.peer_lost {
-                self.courier.forget_unverified_runs(report.job);
+                self.transfer.job(report.job).evict_unverified();
             }
         }
-        if is_new && !self.finishes_later(&report) {
-            self.changed(report);
+        if is_new {
+            self.report_after_uploads(report);
         }
     }
 
     fn checkpoint(&mut self, report: CheckpointReport) {
         if matches!(report.result, Err(Declined::Failed(_))) {
-            self.courier.forget_unverified_runs(report.job);
+            self.transfer.job(report.job).evict_unverified();
         }
-        if let Some(report) = self.bring_out(report) {
-            self.pass_on(report);
-        }
+        self.upload_and_forward(report);
     }
 
     pub(super) fn pass_on(&mut self, report: CheckpointReport) {
-        self.courier.batches(report.job, |batches| batches.reported(&report));
+        self.transfer.job(report.job).state().batches.reported(&report);
         if self.ledger.checkpoint(report.clone()) && !self.is_stopping {
             self.report(FromTaskManager::Checkpoint(report));
         }
@@ -307,7 +305,7 @@ impl Owner {
                 measured.forget(report.attempt);
             }
             self.slots.ended(report.job, report.attempt);
-            self.courier.batches(report.job, |batches| batches.ended(report.attempt));
+            self.transfer.job(report.job).state().batches.ended(report.attempt);
         }
         if !self.is_stopping {
             self.report(FromTaskManager::Execution(report));
@@ -322,7 +320,7 @@ impl Owner {
     /// An executor's task has ended, with this for those who wait for its start.
     fn end(&mut self, job: JobId, error: CommandError) {
         self.slots.release(job);
-        self.carry_no_more(job);
+        self.cancel_uploads(job);
         self.fail_tickets(job, &error.to_string());
         let Some(executor) = self.executors.remove(&job) else { return };
         self.update_pulse();
@@ -334,7 +332,7 @@ impl Owner {
             }
             Stage::Stopping { waiting, next } => {
                 self.ledger.forget(job);
-                self.courier.forget(job);
+                self.transfer.remove_job(job);
                 for reply in waiting {
                     self.answer(reply, Ok(CommandDone::Done));
                 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use perennial_base::exposition::{Exposition, Kind, Labels};
@@ -55,7 +56,7 @@ impl Owner {
             host: self.host.clone(),
             process: self.process,
             segment_bytes: self.settings.segment_bytes,
-            damaged_count: self.courier.damaged_count(),
+            damaged_count: self.transfer.damaged_count.load(Ordering::Relaxed),
             jobs: jobs.collect(),
         }
     }

@@ -14,9 +14,9 @@ mod log;
 mod plan;
 
 use std::ffi::OsString;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::fs;
 
 use perennial_types::config::options;
 use perennial_types::{PlanRequest, attached_files_directory, extract_attached_files};

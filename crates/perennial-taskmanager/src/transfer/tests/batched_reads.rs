@@ -1,7 +1,6 @@
 //! Ranges that an executor reads through the relay with one request.
 
 use perennial_rpc::executor::relay::{RANGE_BYTES_MAX, ask_batch};
-use tokio::sync::watch;
 
 use super::*;
 
@@ -16,14 +15,10 @@ async fn a_batch_is_one_request_to_each_jobmanager_until_one_has_its_ranges() {
         lock(&store.0).files.insert(DIGEST, content.clone());
     }
     lock(&old.0).ignores_batches = true;
-    let jobmanagers = watch::channel(vec![lacking.serve().await, old.serve().await, current.serve().await]).1;
+    let jobmanagers = [lacking.serve().await, old.serve().await, current.serve().await];
     let socket = directory.path().join("relay");
     let relay = Relay::bind(socket.clone()).unwrap();
-    perennial_base::spawn(relay.serve(
-        Courier::new(directory.path().to_owned()),
-        jobmanagers,
-        CancellationToken::new(),
-    ));
+    perennial_base::spawn(relay.serve(start(directory.path(), &jobmanagers).transfer));
     let read = async |ranges: Vec<Range<u64>>| {
         let (socket, expected) = (socket.clone(), ranges.clone());
         let ask = move || ask_batch(&socket, DIGEST, &mut ranges.into_iter(), Duration::from_secs(60));

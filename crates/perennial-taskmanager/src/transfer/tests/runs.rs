@@ -5,7 +5,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::*;
-use crate::courier::prefetch::{DIRECTORY, DiskSpace};
+use crate::transfer::prefetch::{DiskSpace, Prefetcher};
 
 /// A snapshot with the same run under a name of this checkpoint.
 fn inherited(checkpoint: u64) -> CheckpointReport {
@@ -19,9 +19,9 @@ fn inherited(checkpoint: u64) -> CheckpointReport {
 struct Spare {
     directory: tempfile::TempDir,
     store: Store,
-    courier: Courier,
-    wanted: watch::Sender<WantedRuns>,
-    prefetcher: RunPrefetcher,
+    job: JobTransfer,
+    wanted: watch::Sender<Vec<StoredRun>>,
+    prefetcher: Prefetcher,
     is_index_only: bool,
 }
 
@@ -29,10 +29,10 @@ impl Spare {
     async fn new() -> Self {
         let (directory, store) = (tempfile::tempdir().unwrap(), Store::default());
         lock(&store.0).files.insert(digest_of_bytes(&content(2)), content(2));
-        let wanted = watch::Sender::new(WantedRuns { runs: Vec::new(), jobmanagers: vec![store.serve().await] });
-        let courier = Courier::new(directory.path().to_owned());
-        let prefetcher = RunPrefetcher::new(&courier, wanted.subscribe());
-        Self { courier, directory, store, wanted, prefetcher, is_index_only: false }
+        let wanted = watch::Sender::default();
+        let job = start(directory.path(), &[store.serve().await]);
+        let prefetcher = Prefetcher::new(job.transfer.clone(), Holder::PrefetchedRun, wanted.subscribe());
+        Self { job, directory, store, wanted, prefetcher, is_index_only: false }
     }
 
     async fn with_run() -> Self {
@@ -60,32 +60,32 @@ impl Spare {
             checkpoint_ms,
             is_index_only: self.is_index_only,
         });
-        self.wanted.send_modify(|wanted| wanted.runs = Vec::from_iter(run));
+        self.wanted.send_replace(Vec::from_iter(run));
         let disk = || DiskSpace { free_bytes: free_percent() << 30, total_bytes: 100 << 30 };
         self.prefetcher.step(Instant::now() + Duration::from_secs(seconds), &disk).await;
-        (self.store.asked().2, names(&self.directory.path().join(DIRECTORY)).len())
+        (self.store.asked().2, names(&self.job.transfer.cache.dir).len())
     }
 
     async fn restores_locally(&self, checkpoint: u64) -> bool {
         let deploy = deployment(&inherited(checkpoint));
-        let mut deploy = self.courier.bring_in(JOB, CLUSTER, deploy, true, Vec::new()).await.unwrap();
+        let mut deploy = self.job.download(CLUSTER, deploy, true).await.unwrap();
         let restore = deploy.tasks.remove(0).restore.unwrap();
         let location = &restore.operators[0].keyed[0].0;
         let is_local = !location.is_cluster();
         assert!(!is_local || fs::read(location.as_str()).unwrap() == content(2));
+        assert_eq!(self.store.asked().2, 0, "no task waits for a run");
         is_local
     }
 
     /// Completes a checkpoint, and waits until only the run of this name is left.
     async fn complete(&self, report: CheckpointReport, kept: &str) {
-        let jobmanagers = self.wanted.borrow().jobmanagers.clone();
-        fs::write(self.courier.path(JOB, CheckpointId(1), &file(1)), "garbage").unwrap();
-        let report = self.courier.bring_out(report, jobmanagers).await;
+        fs::write(self.job.path(CheckpointId(1), &file(1)), "garbage").unwrap();
+        let report = self.job.upload(report).await;
         report.result.unwrap();
-        self.courier.completed(JOB, report.checkpoint);
+        self.job.on_checkpoint_completed(report.checkpoint);
         let deadline = Instant::now() + Duration::from_secs(60);
-        while names_of(&self.courier) != [kept] {
-            assert!(Instant::now() < deadline, "{:?}", names_of(&self.courier));
+        while names_of(&self.job) != [kept] {
+            assert!(Instant::now() < deadline, "{:?}", names_of(&self.job));
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
@@ -126,7 +126,7 @@ async fn a_run_of_which_only_the_index_is_wanted_is_not_downloaded() {
 async fn a_pause_delays_prefetching() {
     let (mut spare, start) = (Spare::new().await, Instant::now());
     spare.step(0, Some(0), 50).await;
-    assert!(spare.courier.transfer_pause.begin());
+    assert!(spare.job.transfer.pause.begin());
     assert_eq!(spare.step(0, Some(5000), 50).await, (1, 1));
     assert!(start.elapsed() >= Duration::from_secs(2));
 }
@@ -152,7 +152,7 @@ async fn a_download_stops_when_other_writers_use_the_free_space() {
 #[tokio::test]
 async fn a_new_process_deletes_prefetched_runs() {
     let spare = Spare::with_run().await;
-    Courier::new(spare.directory.path().to_owned()).forget_all_but(&[JOB]);
+    Transfer::new(spare.directory.path().to_owned()).remove_all_but(&[JOB]);
     assert!(names(spare.directory.path()).is_empty());
 }
 
@@ -163,7 +163,7 @@ async fn a_prefetched_run_is_restored_until_a_task_fails_with_it() {
     assert_eq!(spare.step(1, Some(6000), 50).await, (0, 0), "a run that was taken is not downloaded again");
     assert!(spare.restores_locally(2).await, "another TaskManager was lost");
     spare.complete(inherited(3), "a-run7-2.state").await;
-    spare.courier.forget_unverified_runs(JOB);
+    spare.job.evict_unverified();
     assert!(!spare.restores_locally(3).await);
 }
 
@@ -173,19 +173,55 @@ async fn a_run_is_found_under_its_old_name_until_its_task_has_verified_it() {
     assert!(spare.restores_locally(2).await);
     spare.complete(inherited(3), "a-run7-2.state").await;
     assert!(spare.restores_locally(3).await);
-    fs::write(spare.courier.path(JOB, CheckpointId(4), &files(&inherited(4))[0]), content(2)).unwrap();
+    fs::write(spare.job.path(CheckpointId(4), &files(&inherited(4))[0]), content(2)).unwrap();
     spare.complete(inherited(4), "a-run7-4.state").await;
-    spare.courier.forget_unverified_runs(JOB);
+    spare.job.evict_unverified();
     assert!(spare.restores_locally(4).await);
-    spare.complete(take(&spare.courier, 5, &[]), &file(5).name).await;
+    spare.complete(take(&spare.job, 5, &[]), &file(5).name).await;
 }
 
 #[tokio::test]
-async fn an_upload_in_flight_does_not_bring_back_a_damaged_run() {
+async fn an_upload_in_flight_does_not_cache_a_damaged_run_again() {
     let spare = Spare::with_run().await;
     assert!(spare.restores_locally(2).await);
-    let generation = spare.courier.job(JOB, |job| job.runs.generation());
-    spare.courier.task_failed(JOB, &format!("{}/run is damaged", spare.directory.path().display()));
-    spare.courier.record_run(JOB, CheckpointId(2), &files(&inherited(2))[0], generation);
+    let fail = async {
+        spare.job.on_task_failed(&format!("{}/run is damaged", spare.directory.path().display()));
+    };
+    // The upload is polled first, and waits for the store when the task fails.
+    let (report, ()) = tokio::join!(biased; spare.job.upload(inherited(2)), fail);
+    report.result.unwrap();
     assert!(!spare.restores_locally(2).await);
+}
+
+#[tokio::test]
+async fn a_run_that_a_job_has_here_is_prefetched_only_after_it_is_evicted() {
+    let mut spare = Spare::with_run().await;
+    assert!(spare.restores_locally(2).await);
+    assert_eq!(spare.step(31, Some(6000), 50).await, (0, 0));
+    spare.job.transfer.remove_job(JOB);
+    assert_eq!(spare.step(32, Some(6000), 50).await, (1, 1));
+}
+
+#[tokio::test]
+async fn the_run_of_one_job_is_still_prefetched_for_another() {
+    let mut spare = Spare::new().await;
+    let other = spare.job.transfer.job(JobId::from_bytes([8; 16]));
+    disk::write(&other.path(CheckpointId(2), &files(&inherited(2))[0]), &content(2)).unwrap();
+    other.upload(inherited(2)).await.result.unwrap();
+    spare.step(0, Some(0), 50).await;
+    assert_eq!(spare.step(0, Some(5000), 50).await, (1, 1));
+    assert!(spare.restores_locally(2).await);
+}
+
+#[tokio::test]
+async fn a_cancelled_download_starts_again_as_soon_as_its_run_is_wanted() {
+    let mut spare = Spare::new().await;
+    spare.step(0, Some(0), 50).await;
+    spare.wanted.send_modify(|runs| runs[0].checkpoint_ms = 5000);
+    let disk = || DiskSpace { free_bytes: 50 << 30, total_bytes: 100 << 30 };
+    let cancel = async { spare.wanted.send_replace(Vec::new()) };
+    let (is_cached, _) = tokio::join!(biased; spare.prefetcher.step(Instant::now(), &disk), cancel);
+    assert!(!is_cached);
+    assert_eq!(spare.step(1, None, 50).await.1, 0);
+    assert_eq!(spare.step(2, Some(5000), 50).await.1, 1);
 }

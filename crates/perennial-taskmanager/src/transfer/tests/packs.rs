@@ -1,13 +1,16 @@
+use futures_util::future::join_all;
 use perennial_rpc::taskmanager::NotifyCheckpoint;
 
 use super::*;
+use crate::transfer::batch::Batches;
+use crate::transfer::upload::HashedFile;
 
 /// A file by the checkpoint that wrote it, and its length.
 type Spec = (u64, usize);
 
 struct Scene {
     _directory: tempfile::TempDir,
-    courier: Courier,
+    job: JobTransfer,
     store: Store,
     jobmanagers: Vec<String>,
 }
@@ -31,12 +34,12 @@ impl Scene {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::default();
         let jobmanagers = vec![store.serve().await];
-        Self { courier: Courier::new(directory.path().to_owned()), _directory: directory, store, jobmanagers }
+        Self { job: start(directory.path(), &jobmanagers), _directory: directory, store, jobmanagers }
     }
 
     fn trigger(&self, checkpoint: u64, subtasks: u32) {
-        self.courier.place(JOB, CLUSTER, CheckpointId(checkpoint)).unwrap();
-        self.courier.batches(JOB, |all| all.begin(CheckpointId(checkpoint), &(0..subtasks).map(attempt).collect()));
+        self.job.create_checkpoint_dir(CLUSTER, CheckpointId(checkpoint)).unwrap();
+        self.job.state().batches.begin(CheckpointId(checkpoint), &(0..subtasks).map(attempt).collect());
     }
 
     /// Writes the new files of a subtask, as its executor does.
@@ -48,7 +51,7 @@ impl Scene {
             let content = bytes_of(&name, length);
             let file = StateFile { name, bytes: length as u64, crc: crc32fast::hash(&content), ..template.clone() };
             if written == checkpoint {
-                unpack(&self.path(&file), &content).unwrap();
+                disk::write(&self.path(&file), &content).unwrap();
             }
             file
         }));
@@ -57,16 +60,11 @@ impl Scene {
     }
 
     fn path(&self, file: &StateFile) -> PathBuf {
-        self.courier.path(JOB, CheckpointId(0), file)
+        self.job.path(CheckpointId(0), file)
     }
 
     async fn upload(&self, reports: Vec<CheckpointReport>) -> Vec<CheckpointReport> {
-        let uploads = reports.into_iter().map(|report| {
-            let courier = self.courier.clone();
-            let jobmanagers = self.jobmanagers.clone();
-            async move { courier.bring_out(report, jobmanagers).await }
-        });
-        JoinSet::from_iter(uploads).join_all().await
+        join_all(reports.into_iter().map(|report| self.job.upload(report))).await
     }
 
     async fn checkpoint(&self, checkpoint: u64, subtasks: u32, specs: &[Spec]) -> Vec<CheckpointReport> {
@@ -75,11 +73,11 @@ impl Scene {
     }
 
     /// Restores subtasks, checks their files, and returns the number of downloads.
-    async fn restore(&self, courier: &Courier, reports: &[CheckpointReport]) -> usize {
+    async fn restore(&self, job: &JobTransfer, reports: &[CheckpointReport]) -> usize {
         self.store.asked();
         let tasks = reports.iter().flat_map(|report| deployment(report).tasks).collect();
         let deploy = Deploy { tasks, ..deployment(&reports[0]) };
-        for task in courier.bring_in(JOB, CLUSTER, deploy, true, self.jobmanagers.clone()).await.unwrap().tasks {
+        for task in job.download(CLUSTER, deploy, true).await.unwrap().tasks {
             for (path, file) in &task.restore.unwrap().operators[0].keyed {
                 assert!(fs::read(path.as_str()).unwrap() == bytes_of(&file.name, file.bytes as usize), "{path}");
             }
@@ -89,7 +87,7 @@ impl Scene {
 
     async fn restore_elsewhere(&self, reports: &[CheckpointReport]) -> usize {
         let directory = tempfile::tempdir().unwrap();
-        self.restore(&Courier::new(directory.path().to_owned()), reports).await
+        self.restore(&start(directory.path(), &self.jobmanagers), reports).await
     }
 }
 
@@ -100,11 +98,11 @@ async fn the_small_files_of_all_subtasks_take_one_upload_and_one_download() {
     assert_eq!(scene.store.asked(), (1, 0, 0));
     assert_eq!(scene.restore_elsewhere(&reports).await, 1);
     assert_eq!(scene.restore_elsewhere(&reports[3..5]).await, 1);
-    assert_eq!(scene.restore(&scene.courier, &reports).await, 0, "local recovery");
+    assert_eq!(scene.restore(&scene.job, &reports).await, 0, "local recovery");
     fs::write(scene.path(&files(&reports[2])[0]), [0; 1000]).unwrap();
     fs::remove_file(scene.path(&files(&reports[6])[1])).unwrap();
-    assert_eq!(scene.restore(&scene.courier, &reports).await, 1);
-    assert_eq!(scene.courier.damaged_count(), 2);
+    assert_eq!(scene.restore(&scene.job, &reports).await, 1);
+    assert_eq!(damaged_count(&scene.job), 2);
 }
 
 #[tokio::test]
@@ -122,8 +120,8 @@ async fn a_pack_is_reused_while_half_of_it_is_needed() {
         assert_eq!(scene.store.asked(), (1, claims, 0));
         let needed = referenced(&reports);
         assert_eq!(needed.values().sum::<u64>(), 2 * bytes + (needed.len() * pack::HEADER.len()) as u64);
-        scene.courier.completed(JOB, CheckpointId(checkpoint));
-        assert_eq!(scene.courier.job(JOB, |job| job.positions.len()), 2 * specs.len());
+        scene.job.on_checkpoint_completed(CheckpointId(checkpoint));
+        assert_eq!(scene.job.state().positions.len(), 2 * specs.len());
         lock(&scene.store.0).files.retain(|digest, _| needed.contains_key(digest));
         assert_eq!(scene.restore_elsewhere(&reports).await, needed.len());
     }
@@ -143,7 +141,7 @@ async fn lost_packs_are_replaced_by_one_and_its_files_are_verified() {
     lock(&scene.store.0).files.clear();
     fs::write(scene.path(&files(&reports[0])[0]), [0; 1000]).unwrap();
     assert!(scene.checkpoint(4, 2, &specs).await.iter().all(|report| report.result.is_err()));
-    assert!(scene.courier.take_damage(JOB).is_some());
+    assert!(scene.job.state().damage.take().is_some());
 }
 
 #[tokio::test]
@@ -154,7 +152,7 @@ async fn a_checkpoint_without_packs_and_a_new_process_build_on_packed_files() {
     let reports = scene.upload(vec![scene.snapshot(2, 0, &specs)]).await;
     assert!(files(&reports[0]).iter().all(|file| file.packed.is_none()));
     assert_eq!(scene.restore_elsewhere(&reports).await, 2);
-    scene.courier = Courier::new(scene.courier.dir.clone());
+    scene.job = start(&scene.job.transfer.dir, &scene.jobmanagers);
     assert_eq!(scene.restore_elsewhere(&scene.checkpoint(3, 1, &specs).await).await, 1);
 }
 
@@ -181,8 +179,8 @@ async fn wrong_bytes_of_a_pack_are_downloaded_from_another_jobmanager() {
     assert_eq!(scene.restore_elsewhere(&reports).await, 1);
 
     let empty = Scene::new().await;
-    let lost = empty.courier.bring_in(JOB, CLUSTER, deployment(&reports[0]), true, empty.jobmanagers.clone()).await;
-    assert!(lost.unwrap_err().ends_with(MISSING_STATE_HINT));
+    let lost = empty.job.download(CLUSTER, deployment(&reports[0]), true).await;
+    assert!(lost.unwrap_err().to_string().ends_with(MISSING_STATE_HINT));
 }
 
 #[tokio::test]
@@ -217,16 +215,9 @@ async fn a_batch_waits_only_for_subtasks_that_may_add_files_to_its_checkpoint() 
     ];
     for (checkpoint, (other, waits)) in (1..).map(CheckpointId).zip(steps) {
         batches.begin(checkpoint, &running);
-        let file = Parcel {
-            path: PathBuf::new(),
-            name: String::new(),
-            bytes: 1,
-            crc: 0,
-            stored_as: None,
-            checkpoint,
-            unsent: Arc::default(),
-        };
-        let batch = batches.join(checkpoint, attempt(0), vec![(digest_of_bytes(b""), file)]).unwrap();
+        let blob = Blob { digest: digest_of_bytes(b""), bytes: 1 };
+        let file = HashedFile { path: PathBuf::new(), blob, reported: file(1), known: None };
+        let batch = batches.join(checkpoint, attempt(0), vec![file]).unwrap();
         batches.begin(checkpoint, &running);
         other(&mut batches, checkpoint);
         let start = tokio::time::Instant::now();

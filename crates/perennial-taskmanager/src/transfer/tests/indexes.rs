@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::*;
-use crate::courier::prefetch::{DIRECTORY, DiskSpace};
+use crate::transfer::prefetch::{DiskSpace, Prefetcher};
 
 const DIGEST: FileDigest = FileDigest::from_bytes([3; 32]);
 const INDEX_AT: u64 = 2 << 20;
@@ -15,10 +15,10 @@ const FOOTER_AT: u64 = INDEX_AT + (3 << 19);
 struct Spare {
     directory: tempfile::TempDir,
     store: Store,
-    courier: Courier,
+    job: JobTransfer,
     content: Vec<u8>,
-    wanted: watch::Sender<WantedRuns>,
-    prefetcher: IndexPrefetcher,
+    wanted: watch::Sender<Vec<StoredRun>>,
+    prefetcher: Prefetcher,
 }
 
 impl Spare {
@@ -28,23 +28,21 @@ impl Spare {
         content.extend(b"\0\0\0\0RNRP");
         let (directory, store) = (tempfile::tempdir().unwrap(), Store::default());
         lock(&store.0).files.insert(DIGEST, content.clone());
-        let jobmanagers = vec![store.serve().await];
-        let courier = Courier::new(directory.path().to_owned());
+        let job = start(directory.path(), &[store.serve().await]);
         let relay = Relay::bind(directory.path().join("relay")).unwrap();
-        let addresses = watch::channel(jobmanagers.clone()).1;
-        perennial_base::spawn(relay.serve(courier.clone(), addresses, CancellationToken::new()));
-        let wanted = watch::Sender::new(WantedRuns { runs: Vec::new(), jobmanagers });
-        let prefetcher = IndexPrefetcher::new(courier.clone(), wanted.subscribe());
-        Self { directory, store, courier, content, wanted, prefetcher }
+        perennial_base::spawn(relay.serve(job.transfer.clone()));
+        let wanted = watch::Sender::default();
+        let prefetcher = Prefetcher::new(job.transfer.clone(), Holder::PrefetchedIndex, wanted.subscribe());
+        Self { directory, store, job, content, wanted, prefetcher }
     }
 
     /// Returns the number of requests and of prefetched files.
     async fn step(&mut self, seconds: u64, is_wanted: bool, free_percent: u64) -> (usize, usize) {
         let run = StoredRun { digest: DIGEST, bytes: self.content.len() as u64, checkpoint_ms: 0, is_index_only: true };
-        self.wanted.send_modify(|wanted| wanted.runs = Vec::from_iter(is_wanted.then_some(run)));
+        self.wanted.send_replace(Vec::from_iter(is_wanted.then_some(run)));
         let disk = DiskSpace { free_bytes: free_percent << 30, total_bytes: 100 << 30 };
-        self.prefetcher.step(Instant::now() + Duration::from_secs(seconds), disk).await;
-        (self.store.asked().2, names(&self.directory.path().join(DIRECTORY)).len())
+        self.prefetcher.step(Instant::now() + Duration::from_secs(seconds), &|| disk).await;
+        (self.store.asked().2, names(&self.job.transfer.cache.dir).len())
     }
 
     /// Reads like an executor, and returns whether no JobManager was asked.
@@ -82,7 +80,7 @@ async fn the_relay_answers_from_a_prefetched_index_until_a_task_fails() {
     assert!(spare.reads_locally(FOOTER_AT..FOOTER_AT + 32).await);
     assert!(spare.reads_locally(INDEX_AT + 7..INDEX_AT + (1 << 20) + 7).await);
     assert!(!spare.reads_locally(INDEX_AT - 1..INDEX_AT + 1).await);
-    spare.courier.forget_unverified_runs(JOB);
+    spare.job.evict_unverified();
     assert!(!spare.reads_locally(INDEX_AT..INDEX_AT + 1).await);
     assert_eq!([spare.step(1, true, 50).await.0, spare.step(31, true, 50).await.0], [0, 3]);
     assert!(spare.reads_locally(INDEX_AT..INDEX_AT + 1).await);
@@ -92,7 +90,17 @@ async fn the_relay_answers_from_a_prefetched_index_until_a_task_fails() {
 async fn the_relay_asks_a_jobmanager_if_a_prefetched_index_was_deleted() {
     let mut spare = Spare::new().await;
     spare.step(0, true, 50).await;
-    remove(&spare.directory.path().join(DIRECTORY));
+    disk::remove(&spare.job.transfer.cache.dir);
     assert!(!spare.reads_locally(INDEX_AT..INDEX_AT + 16).await);
     assert_eq!(spare.step(31, true, 50).await, (3, 1));
+}
+
+#[tokio::test]
+async fn the_download_of_an_index_continues_when_the_leader_stops_listing_its_run() {
+    let mut spare = Spare::new().await;
+    spare.step(0, true, 19).await;
+    let disk = || DiskSpace { free_bytes: 50 << 30, total_bytes: 100 << 30 };
+    let unlist = async { spare.wanted.send_replace(Vec::new()) };
+    tokio::join!(biased; spare.prefetcher.step(Instant::now(), &disk), unlist);
+    assert_eq!(spare.step(1, false, 50).await, (3, 1));
 }

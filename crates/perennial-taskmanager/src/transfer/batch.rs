@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use perennial_rpc::taskmanager::{CheckpointReport, NotifyCheckpoint};
-use perennial_types::{CheckpointId, Declined, ExecutionAttemptId};
+use perennial_types::{CheckpointId, Declined, ExecutionAttemptId, lock};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::pack::{Positions, SmallFiles};
-use super::{has_files, lock};
+use super::pack::Positions;
+use super::upload::{HashedFile, has_files};
 
 /// How long a batch waits for more subtasks. The checkpoint needs them anyway, but its statistics should show which ones are slow.
 const LINGER: Duration = Duration::from_secs(1);
@@ -56,7 +56,7 @@ impl Batches {
         &mut self,
         checkpoint: CheckpointId,
         attempt: ExecutionAttemptId,
-        mut files: SmallFiles,
+        mut files: Vec<HashedFile>,
     ) -> Option<Arc<Batch>> {
         let pending = self.pending.get_mut(&checkpoint)?;
         let batch = (!files.is_empty()).then(|| {
@@ -91,7 +91,7 @@ impl Batches {
 
 /// Files that are uploaded together. The reports that wait for it own it, so an aborted checkpoint cancels the upload.
 pub(super) struct Batch {
-    files: Mutex<SmallFiles>,
+    files: Mutex<Vec<HashedFile>>,
     deadline: Instant,
     closed: CancellationToken,
     /// The result of the upload, which one of the reports performs for all.
@@ -99,12 +99,12 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    fn new(files: SmallFiles) -> Self {
+    fn new(files: Vec<HashedFile>) -> Self {
         let deadline = Instant::now() + LINGER;
         Self { files: Mutex::new(files), deadline, closed: CancellationToken::new(), uploaded: OnceCell::new() }
     }
 
-    fn try_append(&self, more: &mut SmallFiles) -> bool {
+    fn try_append(&self, more: &mut Vec<HashedFile>) -> bool {
         // Locked first, so that `files` cannot miss what is appended.
         let mut files = lock(&self.files);
         let is_open = !self.closed.is_cancelled();
@@ -115,7 +115,7 @@ impl Batch {
     }
 
     /// Waits until the batch is closed, and returns its files.
-    pub(super) async fn files(&self) -> SmallFiles {
+    pub(super) async fn files(&self) -> Vec<HashedFile> {
         _ = timeout_at(self.deadline, self.closed.cancelled()).await;
         self.closed.cancel();
         lock(&self.files).clone()
