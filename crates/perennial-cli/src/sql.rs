@@ -1,19 +1,11 @@
 //! `perennial sql`: reads statements from files, arguments or a terminal.
 
-mod catalog;
 mod cluster;
 mod completion;
-mod executor;
-pub(crate) mod gateway;
 mod local;
-pub(crate) mod planner;
 mod runner;
 mod shell;
-pub(crate) mod slots;
-mod statement;
-mod warnings;
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{IsTerminal, stdin};
 use std::path::Path;
@@ -23,7 +15,7 @@ use perennial_commands::{Exit, Failure, restore_settings, settings};
 use perennial_sql::{Error, read_script};
 use perennial_sql_planner::Session;
 use perennial_sql_planner::session::options::Options;
-use perennial_types::config::{Origin, options};
+use perennial_types::config::options;
 use perennial_types::{Configuration, Warning};
 use runner::{Flow, Runner};
 
@@ -95,10 +87,4 @@ fn apply_restore_flags(arguments: &Sql, config: &Configuration, session: &mut Se
         session.configure(key, &value).map_err(|error| Failure::new(Exit::Usage, error))?;
     }
     Ok(())
-}
-
-/// Adds the options of a session or a job. The session has checked their values.
-fn with_options(mut config: Configuration, options: &BTreeMap<String, String>) -> Configuration {
-    options.iter().for_each(|(key, value)| _ = config.set(key, value, Origin::Flag("SET".to_owned())));
-    config
 }

@@ -135,7 +135,7 @@ pub(crate) async fn run(
         });
     }
     #[cfg(feature = "sql")]
-    let runner = crate::sql::gateway::Runner::new(jobmanager.artifacts(), config);
+    let runner = perennial_sql_service::gateway::Runner::new(jobmanager.artifacts(), config);
     #[cfg(not(feature = "sql"))]
     let runner = crate::no_sql::Runner;
     let (serve_sql, stop) = (jobmanager.dispatcher().serve_sql(Arc::new(runner)), tasks.token().clone());

@@ -12,14 +12,14 @@ use perennial_jobmanager::sql::{Started, Wait};
 use perennial_rpc::dispatcher::request::{self, SendRequest};
 use perennial_rpc::dispatcher::sql::Output;
 use perennial_rpc::dispatcher::{DispatcherGateway, RequestError};
+use perennial_sql_service::catalog::report;
+use perennial_sql_service::executor::{ExecuteError, Frontend, Result, StatementExecutor};
+use perennial_sql_service::statement::{PlannedStatement, StopJob};
 use perennial_types::sql_catalog::Catalog;
 use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings};
 use tokio::time::sleep;
 
-use super::catalog::report;
-use super::executor::{ExecuteError, Frontend, Result, StatementExecutor};
 use super::runner::{Flow, print_output};
-use super::statement::{PlannedStatement, StopJob};
 
 /// How often the leader is asked about a rollout.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -12,13 +12,13 @@ use perennial_sql::print::{Printer, Style, print_strings};
 use perennial_sql::{Error, execute, is_bounded, run_local};
 use perennial_sql_planner::session::options::{DML_SYNC, RESULT_MODE};
 use perennial_sql_planner::{Action, Job, Session, SqlError};
+use perennial_sql_service::statement::{PlannedStatement, TEXT_COLUMN, restore_of};
+use perennial_sql_service::{warnings, with_options};
 use perennial_types::{Configuration, Warning};
 use tokio_util::sync::CancellationToken;
 
 use super::cluster::{self, Cluster};
 use super::local::{LocalInserts, report_bad_records};
-use super::statement::{PlannedStatement, TEXT_COLUMN, restore_of};
-use super::{warnings, with_options};
 
 /// What follows a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]

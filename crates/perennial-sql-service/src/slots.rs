@@ -10,9 +10,10 @@ use perennial_sql::connect::replication_slots;
 use perennial_types::{PlanRequest, ReplicationSlot, error_chain};
 
 /// The only argument of the process.
-pub(crate) const ROLE: &str = "inspect-replication-slots";
+pub const ROLE: &str = "inspect-replication-slots";
 
-pub(crate) fn run() -> ExitCode {
+/// The `main` of the process.
+pub fn run() -> ExitCode {
     let answer = |(job, artifact, dropped): (PlanRequest, PathBuf, Vec<ReplicationSlot>)| {
         let slots = replication_slots(&job, &artifact, &dropped).map_err(|error| error_chain(&*error));
         serde_json::to_writer(stdout().lock(), &slots)

@@ -1,4 +1,4 @@
-//! A planned statement in the form that the [executor](super::executor) takes. It is plain data, because the gateway plans in a child process.
+//! A planned statement in the form that the [executor](crate::executor) takes. It is plain data, because the gateway plans in a child process.
 
 use std::collections::BTreeMap;
 
@@ -15,24 +15,25 @@ use perennial_types::sql_catalog::{Change, Entry, Name};
 use perennial_types::{Configuration, PlanRequest, RestoreSettings};
 use serde::{Deserialize, Serialize};
 
-use super::warnings;
+use crate::warnings;
 
 /// The only column of a result that is text, such as a plan.
-pub(super) const TEXT_COLUMN: &str = "result";
+pub const TEXT_COLUMN: &str = "result";
 
 /// A materialized table, and the job that fills it.
-pub(super) type Table = (Box<Entry>, PlanRequest);
+pub(crate) type Table = (Box<Entry>, PlanRequest);
 
+/// What a statement does, and its warnings.
 #[derive(Serialize, Deserialize)]
-pub(super) struct PlannedStatement {
-    pub(super) effect: Effect,
+pub struct PlannedStatement {
+    pub(crate) effect: Effect,
     /// Each displayed as a whole line.
-    pub(super) warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// What remains to be done for a statement. A `version` is that of the catalog which the change was planned against.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Effect {
+pub(crate) enum Effect {
     Output(Output),
     ShowJobs,
     ShowMaterializedTables(Vec<Name>),
@@ -44,18 +45,22 @@ pub(super) enum Effect {
     StopJob(StopJob),
 }
 
+/// The arguments of `STOP JOB`.
 #[derive(Serialize, Deserialize)]
-pub(super) struct StopJob {
-    pub(super) job: String,
+pub struct StopJob {
+    /// The job's id, or in the shell also its name.
+    pub job: String,
     /// Without a savepoint, the job is cancelled.
-    pub(super) savepoint: bool,
-    pub(super) drain: bool,
-    pub(super) directory: Option<String>,
+    pub savepoint: bool,
+    /// Fires windows and timers before the savepoint.
+    pub drain: bool,
+    /// Where the savepoint goes, if not to the cluster's default.
+    pub directory: Option<String>,
 }
 
 impl PlannedStatement {
     /// `config` and `job_options` have the options that the session does not set.
-    pub(super) fn new(
+    pub fn new(
         action: &Action,
         session: &Session,
         config: &Configuration,
@@ -95,18 +100,19 @@ impl PlannedStatement {
         Ok(Self { effect, warnings: warnings::of(action, session, config).iter().map(ToString::to_string).collect() })
     }
 
-    pub(super) fn changes_catalog(&self) -> bool {
+    /// Whether the statement changes the cluster's catalog.
+    pub fn changes_catalog(&self) -> bool {
         matches!(self.effect, Effect::ChangeCatalog { .. } | Effect::Materialize { .. } | Effect::Rebuild { .. })
     }
 }
 
 /// The savepoint that a job's options name.
-pub(super) fn restore_of(config: &Configuration) -> Result<Option<RestoreSettings>, Failure> {
+pub fn restore_of(config: &Configuration) -> Result<Option<RestoreSettings>, Failure> {
     let flags = Restore { from: None, allow_non_restored: false, claim: None };
     restore_settings(&flags, config)
 }
 
-pub(super) fn output(Rows { columns, rows }: &Rows) -> Output {
+pub(crate) fn output(Rows { columns, rows }: &Rows) -> Output {
     let rows =
         rows.iter().map(|row| row.values.iter().map(|value| value.as_str().unwrap_or_default().to_owned()).collect());
     Output { columns: columns.iter().map(|column| column.name.clone()).collect(), rows: rows.collect(), job: None }

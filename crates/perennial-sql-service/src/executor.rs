@@ -16,20 +16,21 @@ use perennial_types::sql_catalog::Change;
 use perennial_types::{Configuration, JobId, PlanRequest, RequestId, RestoreSettings, WarningKind};
 use tokio::time::{Instant, sleep};
 
-use super::catalog::{Dropping, job_rows, table_rows, table_spec};
-use super::statement::{Effect, PlannedStatement, StopJob, Table, output, restore_of};
-use super::with_options;
+use crate::catalog::{Dropping, job_rows, table_rows, table_spec};
+use crate::statement::{Effect, PlannedStatement, StopJob, Table, output, restore_of};
+use crate::with_options;
 
 /// How often a change of the catalog is sent again while an earlier one is rolled out.
-pub(super) const BUSY_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const BUSY_INTERVAL: Duration = Duration::from_millis(200);
 
 const NO_CHECKPOINTS: &str = "execution.checkpointing.interval is 0, so the job cannot resume after a failure, and \
     files and transactions are committed only when its input ends";
 
 /// Why a statement has not started.
-pub(super) enum ExecuteError {
+pub enum ExecuteError {
     /// The catalog has changed, so the statement has to be planned again.
     Outdated,
+    /// The leader has refused a request, or is unavailable.
     Request(RequestError),
     /// An error of the command line's code, with an exit code and a hint.
     Command(Failure),
@@ -47,41 +48,48 @@ impl From<Failure> for ExecuteError {
     }
 }
 
-pub(super) type Result<T, E = ExecuteError> = std::result::Result<T, E>;
+/// The result of a step of a statement.
+pub type Result<T, E = ExecuteError> = std::result::Result<T, E>;
 
 /// What differs between the shell, which is a client with a terminal, and the gateway, which runs on the leader.
-pub(super) trait Frontend: Sync {
+pub trait Frontend: Sync {
     /// Passes a line to the user.
     fn warn(&self, line: String);
 
+    /// The connection to the leader.
     fn dispatcher(&self) -> BoxFuture<'_, Result<&dyn DispatcherGateway>>;
 
     /// Plans a job of this executable.
     fn prepare(&self, request: PlanRequest) -> BoxFuture<'_, Result<Arc<Prepared>>>;
 
+    /// Stores the job's artifact in the cluster.
     fn upload<'a>(&'a self, prepared: &'a Prepared) -> BoxFuture<'a, Result<()>>;
 
+    /// Submits the job, and uploads its artifact if the cluster lacks it.
     fn submit(&self, prepared: Arc<Prepared>, restore: Option<RestoreSettings>) -> BoxFuture<'_, Result<JobId>>;
 
+    /// Carries out `STOP JOB`.
     fn stop_job(&self, stop: StopJob) -> BoxFuture<'_, Result<Started>>;
 
     /// Refuses if a change of the catalog must not be sent. `busy_for` is how long it has waited for an earlier change.
     fn check_change(&self, busy_for: Option<Duration>) -> Result<()>;
 }
 
-pub(super) struct StatementExecutor<'a> {
-    pub(super) frontend: &'a dyn Frontend,
+/// Carries out one statement.
+pub struct StatementExecutor<'a> {
+    /// The shell or the gateway.
+    pub frontend: &'a dyn Frontend,
     /// The id of a change of the catalog, so that its repetition changes nothing.
-    pub(super) request: RequestId,
+    pub request: RequestId,
     /// Decides how `SHOW JOBS` writes dates.
-    pub(super) format: Format,
+    pub format: Format,
 }
 
 impl StatementExecutor<'_> {
     /// Returns once the cluster has accepted the statement.
     ///
     /// The warnings about a change of the catalog hold only if it is rolled out, so they are part of its [`Wait::Change`].
-    pub(super) async fn execute(&self, mut statement: PlannedStatement) -> Result<Started> {
+    pub async fn execute(&self, mut statement: PlannedStatement) -> Result<Started> {
         let frontend = self.frontend;
         if !statement.changes_catalog() {
             statement.warnings.drain(..).for_each(|line| frontend.warn(line));

@@ -1,4 +1,4 @@
-//! The SQL gateway's [`Frontend`], on the leader: a [child process](super::planner) plans each statement, and its warnings become part of its result.
+//! The SQL gateway's [`Frontend`], on the leader: a [child process](crate::planner) plans each statement, and its warnings become part of its result.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -26,11 +26,11 @@ use tokio::process::Command;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::catalog::{refused, report};
-use super::executor::{BUSY_INTERVAL, ExecuteError, Frontend, Result, StatementExecutor};
-use super::planner::{Input, Planned, ROLE};
-use super::slots;
-use super::statement::{Effect, StopJob, TEXT_COLUMN};
+use crate::catalog::{refused, report};
+use crate::executor::{BUSY_INTERVAL, ExecuteError, Frontend, Result, StatementExecutor};
+use crate::planner::{Input, Planned, ROLE};
+use crate::slots;
+use crate::statement::{Effect, StopJob, TEXT_COLUMN};
 
 /// Statements that are planned at a time: each is a process that may use a whole core.
 const PLANS_MAX: usize = 2;
@@ -38,7 +38,8 @@ const PLANS_MAX: usize = 2;
 /// How long a change waits for an earlier one before the session's driver gets control back.
 const BUSY_WAIT: Duration = Duration::from_secs(3);
 
-pub(crate) struct Runner {
+/// Runs the statements of the gateway's sessions.
+pub struct Runner {
     artifacts: ArtifactHandle,
     plans: Semaphore,
     /// Viewers take at most one of those permits, so that they cannot delay submitters.
@@ -80,7 +81,8 @@ fn retry() -> RequestError {
 }
 
 impl Runner {
-    pub(crate) fn new(artifacts: ArtifactHandle, config: &Configuration) -> Self {
+    /// `artifacts` stores the executable of the jobs that statements start.
+    pub fn new(artifacts: ArtifactHandle, config: &Configuration) -> Self {
         Self {
             artifacts,
             plans: Semaphore::new(PLANS_MAX),

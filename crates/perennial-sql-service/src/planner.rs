@@ -18,11 +18,11 @@ use perennial_types::sql_catalog::{Catalog, Change};
 use perennial_types::{ByteSize, Configuration};
 use serde::{Deserialize, Serialize};
 
-use super::statement::{Effect, PlannedStatement, TEXT_COLUMN};
-use super::warnings;
+use crate::statement::{Effect, PlannedStatement, TEXT_COLUMN};
+use crate::warnings;
 
 /// The only argument of the process.
-pub(crate) const ROLE: &str = "plan-sql-statement";
+pub const ROLE: &str = "plan-sql-statement";
 
 /// What errors call the text. The web UI finds their position by this name.
 const SOURCE: &str = "<statement>";
@@ -34,18 +34,19 @@ const SORT_COLUMNS: &str = "sql-client.append-sort-columns";
 const MEMORY_INTERVAL: Duration = Duration::from_millis(2);
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Input {
-    pub(super) statement: Statement,
-    pub(super) state: SessionState,
-    pub(super) catalog: Catalog,
+pub(crate) struct Input {
+    pub(crate) statement: Statement,
+    pub(crate) state: SessionState,
+    pub(crate) catalog: Catalog,
     /// In bytes.
-    pub(super) memory_max: u64,
+    pub(crate) memory_max: u64,
 }
 
 /// The session after the statement, and what remains to be done.
-pub(super) type Planned = (SessionState, PlannedStatement);
+pub(crate) type Planned = (SessionState, PlannedStatement);
 
-pub(crate) fn run() -> ExitCode {
+/// The `main` of the process.
+pub fn run() -> ExitCode {
     let answered = serde_json::from_reader(stdin().lock()).and_then(|input: Input| {
         let (mut session, limit) = (Session::new(), input.memory_max);
         thread::Builder::new().spawn(move || limit_memory(limit)).map_err(serde_json::Error::io)?;

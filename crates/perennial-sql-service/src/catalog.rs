@@ -20,8 +20,8 @@ use perennial_types::sql_catalog::{Catalog, Change, Entry, Kind, Name};
 use perennial_types::{Configuration, JobId, Warning, WarningKind, format_duration};
 use tokio::time::{Instant, sleep};
 
-use super::statement::restore_of;
-use super::with_options;
+use crate::statement::restore_of;
+use crate::with_options;
 
 /// Prefixes of the options that `ALTER MATERIALIZED TABLE` does not keep: derived ones, and permissions for one change.
 const NOT_KEPT: [&str; 2] = ["pipeline.sql.", "execution.state-recovery."];
@@ -36,12 +36,12 @@ const NOT_ENDED: &str =
 const PARTIAL_CASCADE: &str = "hint: the tables that were not rebuilt keep the old rows of their inputs, and differ from their \
     queries until you rebuild them. SHOW CREATE MATERIALIZED TABLE names the new outputs of the others";
 
-pub(super) fn refused(message: impl ToString) -> RequestError {
+pub(crate) fn refused(message: impl ToString) -> RequestError {
     RequestError::refused(ErrorCode::Other, message)
 }
 
 /// The spec that deploys a materialized table with its planned job.
-pub(super) fn table_spec(mut entry: Box<Entry>, prepared: &Prepared) -> Result<Box<DeploymentSpec>, Failure> {
+pub(crate) fn table_spec(mut entry: Box<Entry>, prepared: &Prepared) -> Result<Box<DeploymentSpec>, Failure> {
     let mut spec =
         DeploymentSpec::new(prepared.artifact.digest(), prepared.request.clone(), prepared.plan.graph.clone());
     let config = with_options(Configuration::new(), &spec.plan.config);
@@ -56,7 +56,7 @@ pub(super) fn table_spec(mut entry: Box<Entry>, prepared: &Prepared) -> Result<B
 }
 
 /// The lines that report an accepted change, or `None` while it is rolled out. A rollback is a refusal.
-pub(super) async fn report(
+pub async fn report(
     dispatcher: &dyn DispatcherGateway,
     outcome: &CatalogOutcome,
 ) -> Result<Option<Vec<String>>, RequestError> {
@@ -126,14 +126,14 @@ fn describe(status: &DeploymentStatus, revision: &Revision, action: DeploymentAc
 }
 
 /// A materialized table that is about to be dropped.
-pub(super) struct Dropping {
+pub(crate) struct Dropping {
     name: String,
     jobs: BTreeSet<JobId>,
 }
 
 impl Dropping {
     /// To be called before the change is sent: afterwards the table's jobs may not be listed any more.
-    pub(super) async fn of(dispatcher: &dyn DispatcherGateway, change: &Change) -> Result<Option<Self>, RequestError> {
+    pub(crate) async fn of(dispatcher: &dyn DispatcherGateway, change: &Change) -> Result<Option<Self>, RequestError> {
         let Change::Drop(name @ Name::Relation(..)) = change else { return Ok(None) };
         let catalog = dispatcher.request(request::MaskedCatalog).await?;
         if catalog.entry(name).is_none_or(|entry| entry.kind != Kind::MaterializedTable) {
@@ -145,7 +145,7 @@ impl Dropping {
     }
 
     /// Waits until the job has ended, and returns the warnings about its output. The table is dropped whatever fails here.
-    pub(super) async fn warnings(mut self, dispatcher: &dyn DispatcherGateway) -> Vec<Warning> {
+    pub(crate) async fn warnings(mut self, dispatcher: &dyn DispatcherGateway) -> Vec<Warning> {
         let (name, deadline) = (self.name.clone(), Instant::now() + DROP_TIMEOUT);
         let ended = async {
             while let Some(status) =
@@ -165,7 +165,7 @@ impl Dropping {
 }
 
 /// The result of `SHOW JOBS`.
-pub(super) async fn job_rows(dispatcher: &dyn DispatcherGateway, format: Format) -> Result<Rows, RequestError> {
+pub(crate) async fn job_rows(dispatcher: &dyn DispatcherGateway, format: Format) -> Result<Rows, RequestError> {
     let mut jobs = dispatcher.ask(query::Jobs).await?;
     jobs.sort_by_key(|job| job.start_ms);
     let date = if format == Format::Json { output::flink_date } else { output::date };
@@ -176,7 +176,7 @@ pub(super) async fn job_rows(dispatcher: &dyn DispatcherGateway, format: Format)
 }
 
 /// The result of `SHOW MATERIALIZED TABLES`.
-pub(super) async fn table_rows(dispatcher: &dyn DispatcherGateway, names: &[Name]) -> Result<Rows, RequestError> {
+pub(crate) async fn table_rows(dispatcher: &dyn DispatcherGateway, names: &[Name]) -> Result<Rows, RequestError> {
     // A session without the cluster's catalog has no such tables, and needs no cluster.
     let (catalog, deployments, jobs, activity) = if names.is_empty() {
         <(Catalog, _, _, _)>::default()

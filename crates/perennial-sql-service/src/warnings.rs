@@ -11,7 +11,7 @@ const NOT_REFRESHED: &str = "all inputs of the materialized table are bounded, s
     after that. A `jdbc` table is read once, and so is a `filesystem` table without 'source.monitor-interval'";
 
 /// The warnings about the session's last statement. `config` has the options that a job does not set itself.
-pub(super) fn of(action: &Action, session: &Session, config: &Configuration) -> Vec<Warning> {
+pub fn of(action: &Action, session: &Session, config: &Configuration) -> Vec<Warning> {
     let of_jobs = action.jobs().into_iter().flat_map(|job| of_job(job, config));
     let own = if let Action::Warn(warning) = action { Some(warning) } else { None };
     of_jobs.chain(own.into_iter().chain(session.warnings()).cloned()).collect()
@@ -19,7 +19,7 @@ pub(super) fn of(action: &Action, session: &Session, config: &Configuration) -> 
 
 fn of_job(job: &Job, config: &Configuration) -> Vec<Warning> {
     let is_materialized = job.plan.settings.materialized_table.is_some();
-    let config = super::with_options(config.clone(), &job.options);
+    let config = crate::with_options(config.clone(), &job.options);
     let own = job.plan.steps.iter().filter_map(|step| match &step.operator {
         Operator::Source(Source { table, .. }) => table.option("scan.parallelism")?.value.trim().parse().ok(),
         _ => None,
