@@ -367,7 +367,14 @@ impl JobMaster {
     /// with what it should, and would be older than the command.
     fn send(&mut self, taskmanager: &TaskManagerId, index: u64, command: JobCommand) {
         let command_kind = command.kind();
-        match wire::action(&self.about, &self.claim.directory, self.job.graph(), &mut self.assigner, command) {
+        match wire::action(
+            &self.about,
+            &self.meta,
+            &self.claim.directory,
+            self.job.graph(),
+            &mut self.assigner,
+            command,
+        ) {
             Ok(action) => {
                 let Some(session) = self.sessions.get(taskmanager) else { return };
                 if *self.heard.entry(taskmanager.clone()).or_insert(session.number) == session.number {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use perennial_meta::{BASE_LEVEL, COMMANDS_READ, Command, MetaStore};
 use perennial_rpc::attendance::Attending;
+use perennial_state::Run;
 use perennial_types::{ClusterId, OLDEST_PEER};
 use tracing::info;
 
@@ -67,6 +68,11 @@ pub(crate) async fn reach_base_level(meta: &MetaStore) -> Result<(), OutdatedMem
 /// Whether the feature gate is open, so that the log may have what the previous release cannot read.
 pub(crate) fn is_upgraded(meta: &MetaStore) -> bool {
     meta.state().level().is_ok_and(|level| level >= COMMANDS_READ)
+}
+
+/// The newest version of runs that tasks may write. A leader checks the runs of savepoints and restores, and 0.1.5 refuses version 2.
+pub(crate) fn run_version_max(meta: &MetaStore) -> u32 {
+    if is_upgraded(meta) { Run::VERSION } else { 1 }
 }
 
 /// Raises the log to [`COMMANDS_READ`] as soon as all members read that level.

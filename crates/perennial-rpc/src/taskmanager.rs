@@ -339,6 +339,8 @@ pub struct Deploy {
     /// How many subtasks and key groups the vertices have; those not named as planned. Another number comes from a savepoint,
     /// or from a change of the parallelism of a running job.
     pub vertices: Vec<VertexShape>,
+    /// The newest version of sorted state files that all JobManagers read. Processes of 0.1.5 send 0, which means 1.
+    pub run_version_max: u32,
 }
 
 /// How finely a vertex is divided.

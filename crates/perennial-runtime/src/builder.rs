@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use perennial_exchange::{Cork, Counters, EventTime, OutChannel, Room, Route, WriteError, Writer, WriterControl};
-use perennial_state::{Budget, SpillDirectory, StateHome};
+use perennial_state::{Budget, Run, SpillDirectory, StateHome};
 use perennial_storage::StorageResolver;
 use perennial_types::{KeyGroupRange, MaxParallelism, OperatorId, OperatorInfo, Record, TaskRestore};
 
@@ -65,6 +65,7 @@ pub struct TaskBuilder {
     resolver: StorageResolver,
     /// The budget of its slot, and where stores spill.
     memory: Option<(Arc<Budget>, Arc<SpillDirectory>)>,
+    run_version_max: u32,
     clock: TaskClock,
     room: Arc<Room>,
     writers: Vec<SharedWriter>,
@@ -99,6 +100,7 @@ impl TaskBuilder {
             restore,
             resolver,
             memory: None,
+            run_version_max: Run::VERSION,
             clock,
             room,
             writers,
@@ -131,6 +133,11 @@ impl TaskBuilder {
     /// With a limit to the memory of its state.
     pub(crate) fn with_memory(self, memory: (Arc<Budget>, Arc<SpillDirectory>)) -> Self {
         Self { memory: Some(memory), ..self }
+    }
+
+    /// With the newest version of runs that its JobManagers read.
+    pub(crate) fn with_run_version_max(self, run_version_max: u32) -> Self {
+        Self { run_version_max, ..self }
     }
 
     pub(crate) fn batch_limit(&self) -> BatchLimit {
@@ -184,7 +191,8 @@ impl TaskBuilder {
         let TaskContext { attempt, parallelism, max_parallelism, .. } = self.context;
         let groups = KeyGroupRange::of_subtask(attempt.subtask, max_parallelism, parallelism);
         let (budget, directory) = self.memory.clone().unwrap_or((of.home.budget, of.home.directory));
-        of.home = StateHome { budget, directory, groups, max_parallelism, meter: of.home.meter };
+        let run_version = self.run_version_max.clamp(1, Run::VERSION);
+        of.home = StateHome { budget, directory, groups, max_parallelism, meter: of.home.meter, run_version };
         let restore = self.restore.as_ref().and_then(|all| {
             let of = all.operators.iter().find(|one| one.operator == operator.id)?;
             Some((all, of))

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use perennial_types::{KeyGroupRange, MaxParallelism};
 
-use crate::SpillDirectory;
+use crate::{Run, SpillDirectory};
 
 /// The memory for the state of one slot.
 #[derive(Debug, Default)]
@@ -79,6 +79,8 @@ pub struct StateHome {
     pub max_parallelism: MaxParallelism,
     /// What is measured of it.
     pub meter: Arc<StateMeter>,
+    /// The version in which its runs are written, from 1 to [`Run::VERSION`].
+    pub run_version: u32,
 }
 
 impl StateHome {
@@ -91,6 +93,7 @@ impl StateHome {
             groups: KeyGroupRange::of_subtask(0, max_parallelism, 1),
             max_parallelism,
             meter: Arc::default(),
+            run_version: Run::VERSION,
         }
     }
 }

@@ -13,6 +13,9 @@ use crate::spool::{Held, Spool};
 /// Bytes after which a piece of entries is handed on: small enough to be had from what was freed before, and much more than an entry.
 const CHUNK_BYTES: usize = 256 << 10;
 
+/// Entries that are handed out together. They stay in the CPU's first cache while a reader passes over them several times.
+const BATCH_ENTRIES: usize = 128;
+
 /// Bytes that say where an entry ends.
 const END_BYTES: usize = size_of::<usize>();
 
@@ -131,20 +134,31 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
-    fn for_each(self, fixed: Option<usize>, each: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+    fn for_each_batch(self, fixed: Option<usize>, each: EachBatch<'_>) -> io::Result<()> {
         let payload = self.payload.take()?;
         let bytes = packing::unpack(&payload, self.entries).ok_or_else(|| io::Error::other(Mispacked))?;
+        let mut batch = Vec::with_capacity(BATCH_ENTRIES);
         if let Some(size) = fixed {
-            return bytes.chunks_exact(size).try_for_each(each);
+            return bytes.chunks(size * BATCH_ENTRIES).try_for_each(|entries| {
+                batch.clear();
+                batch.extend(entries.chunks_exact(size));
+                each(&batch)
+            });
         }
         let mut start = 0;
-        for end in self.ends.take()?.as_chunks().0.iter().copied().map(usize::from_ne_bytes) {
-            each(bytes.get(start..end).unwrap_or_default())?;
-            start = end;
-        }
-        Ok(())
+        self.ends.take()?.as_chunks().0.chunks(BATCH_ENTRIES).try_for_each(|ends| {
+            batch.clear();
+            for end in ends.iter().copied().map(usize::from_ne_bytes) {
+                batch.push(bytes.get(start..end).unwrap_or_default());
+                start = end;
+            }
+            each(&batch)
+        })
     }
 }
+
+/// Takes some encoded entries.
+type EachBatch<'a> = &'a mut dyn FnMut(&[&[u8]]) -> io::Result<()>;
 
 /// Entries that are all there.
 pub struct EntryBuffer {
@@ -242,8 +256,13 @@ impl Entries {
 
     /// Hands out every encoded entry, in no order. Waits for those that are still to come; an error is that they never will.
     pub(crate) fn for_each(self, mut each: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        self.for_each_batch(&mut |batch| batch.iter().try_for_each(|entry| each(entry)))
+    }
+
+    /// Like [`for_each`](Self::for_each), for several entries at a time.
+    pub(crate) fn for_each_batch(self, each: EachBatch<'_>) -> io::Result<()> {
         let fixed = self.layout.fixed;
-        self.for_each_piece(|piece| piece.for_each(fixed, &mut each))
+        self.for_each_piece(|piece| piece.for_each_batch(fixed, each))
     }
 
     /// Hands out the entries in pieces, as they were gathered. Waits as [`for_each`](Self::for_each) does.

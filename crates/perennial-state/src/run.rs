@@ -3,17 +3,18 @@
 //!
 //! ```text
 //! magic "PRNR", u32 version
-//! blocks   entries of one key group, u32 crc of these
+//! blocks   entries of one key group (`run/block.rs`), u32 crc of these
 //! index    for each block: u64 rank of its first entry, u64 offset
 //! filter   u64 words; none if the filter would be too large for memory
 //! footer   u64 offset of the index, u64 blocks, u64 entries, u32 crc from the index up to here, magic "RNRP"
-//!
-//! entry    length of the key, length of the value plus 1 (0: the key is removed), key, value
 //! ```
-//! Numbers are little endian, lengths LEB128, checksums CRC-32. Entries are sorted by [`Rank`], then by the bytes of their keys. Entries
+//! Numbers are little endian, checksums CRC-32. Entries are sorted by [`Rank`], then by the bytes of their keys. Entries
 //! of one rank are in one block. A run says nothing of whose it is and of which types: the state file that names it does.
+//!
+//! Versions 1 and 2 differ only in their blocks, so a TaskManager of 0.1.5 can prefetch the index of both.
 
 mod arrival;
+mod block;
 mod checkpoint;
 mod cursor;
 mod file;
@@ -37,6 +38,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::StateFileError;
 use crate::memory::{MappedVec, Memory};
 use arrival::Arrival;
+use block::BlockReader;
 pub use checkpoint::read_runs;
 pub(crate) use cursor::{Cursor, Merged};
 pub(crate) use file::RunFile;
@@ -48,9 +50,6 @@ pub(crate) use sort::sort;
 use upload::Stored;
 pub use upload::{Destination, RunUpload, SnapshotCount};
 pub(crate) use write::{RunShape, RunSizes, RunWriter};
-
-/// The version that is written and read.
-const RUN_VERSION: u32 = 1;
 
 const MAGIC: [u8; 4] = *b"PRNR";
 const END_MAGIC: [u8; 4] = *b"RNRP";
@@ -90,6 +89,7 @@ pub struct Run {
     /// After a rescale, the tasks of an executor share the file of a restored run.
     file: Arc<RunFile>,
     number: u64,
+    version: u32,
     stored: Arc<Mutex<Stored>>,
     /// Entries of other key groups are out of date: another subtask has had these keys since.
     groups: KeyGroupRange,
@@ -109,6 +109,9 @@ impl fmt::Debug for Run {
 }
 
 impl Run {
+    /// The newest version of the format. All earlier versions are read too.
+    pub const VERSION: u32 = 2;
+
     /// The length of the footer, with which the file of a run ends.
     pub const FOOTER_BYTES: u64 = FOOTER_BYTES;
 
@@ -178,9 +181,10 @@ impl Run {
             file.wait_until_here().map_err(StateFileError::Read)?;
             Tail::read(&named.name, named.bytes, &read)
         });
-        let Tail { ranks, offsets, filter, entries } = tail?;
+        let Tail { version, ranks, offsets, filter, entries } = tail?;
         let (number, stored) = (file.place.directory.next_number(), Arc::default());
-        Ok(Self { file, number, stored, groups, ranks, offsets, filter, entries, bytes: named.bytes, crc: named.crc })
+        let StateFile { bytes, crc, .. } = *named;
+        Ok(Self { file, number, version, stored, groups, ranks, offsets, filter, entries, bytes, crc })
     }
 
     /// Whether its file is still being brought here.
@@ -194,23 +198,17 @@ impl Run {
         self.groups.contains(rank.group()) && self.filter.may_have(rank)
     }
 
-    /// The value of a key in the block that was read at `offset`. An inner none says that the key is removed.
-    fn find<'b>(&self, block: &'b [u8], offset: u64, key: &[u8]) -> Result<Option<Option<&'b [u8]>>, StateFileError> {
-        let cut_off = || self.damaged(offset, "a state entry is truncated");
-        let (mut rest, mut parts, mut lengths) = (self.checked(block, offset)?, Located::default(), None);
-        while !rest.is_empty() {
-            // Most entries have the lengths of the entry before. Then the processor knows where the next entry is, and reads ahead.
-            if lengths.is_none() || lengths != rest.first_chunk::<2>().copied() {
-                parts = Located::at(rest, 0).ok_or_else(cut_off)?;
-                lengths = rest.get(..parts.key.start).and_then(|lengths| lengths.try_into().ok());
-            }
-            let (entry, later) = rest.split_at_checked(parts.end).ok_or_else(cut_off)?;
-            if entry.get(parts.key.clone()).is_some_and(|other| is_same(other, key)) {
-                return Ok(Some(parts.value.and_then(|value| entry.get(value))));
-            }
-            rest = later;
-        }
-        Ok(None)
+    /// Moves `reader` to the entry of a key in the block that was read at `offset`. Returns whether the block has the key.
+    fn find(
+        &self,
+        block: &[u8],
+        offset: u64,
+        rank: Rank,
+        key: &[u8],
+        reader: &mut BlockReader,
+    ) -> Result<bool, StateFileError> {
+        self.open_block(block, 0..block.len(), offset, reader)?;
+        reader.seek(block, rank, key).ok_or_else(|| self.malformed(offset))
     }
 
     /// The blocks of the key groups that count.
@@ -225,23 +223,30 @@ impl Run {
         offset(blocks.start)..offset(blocks.end)
     }
 
-    /// The entries of a block, if they are as they were written.
-    fn checked<'b>(&self, block: &'b [u8], offset: u64) -> Result<&'b [u8], StateFileError> {
-        match block.split_last_chunk() {
-            Some((payload, crc)) if crc32fast::hash(payload) == u32::from_le_bytes(*crc) => Ok(payload),
+    /// Verifies the block in a range of `bytes`, which was read at `offset`, and moves `reader` in front of its entries.
+    fn open_block(
+        &self,
+        bytes: &[u8],
+        block: Range<usize>,
+        offset: u64,
+        reader: &mut BlockReader,
+    ) -> Result<(), StateFileError> {
+        match bytes.get(block.clone()).and_then(<[u8]>::split_last_chunk) {
+            Some((entries, crc)) if crc32fast::hash(entries) == u32::from_le_bytes(*crc) => {
+                let entries = block.start..block.start + entries.len();
+                reader.open(bytes, entries, self.version).ok_or_else(|| self.malformed(offset))
+            }
             _ => Err(self.damaged(offset, "the checksum of the block is wrong")),
         }
+    }
+
+    fn malformed(&self, offset: u64) -> StateFileError {
+        self.damaged(offset, "the entries of the block are malformed")
     }
 
     fn damaged(&self, offset: u64, problem: &str) -> StateFileError {
         damaged(&self.file.place.path.display().to_string(), offset, problem)
     }
-}
-
-/// Most keys of a block differ in their first or last byte, and then no call compares the rest.
-#[inline(always)]
-fn is_same(one: &[u8], other: &[u8]) -> bool {
-    one.first() == other.first() && one.last() == other.last() && one == other
 }
 
 pub(crate) fn foreign_key() -> io::Error {
@@ -250,38 +255,6 @@ pub(crate) fn foreign_key() -> io::Error {
 
 fn damaged(path: &str, offset: u64, problem: &str) -> StateFileError {
     StateFileError::Damaged { path: path.to_owned(), offset, problem: problem.to_owned() }
-}
-
-/// Where the parts of an entry lie.
-#[derive(Debug, Clone, Default)]
-struct Located {
-    key: Range<usize>,
-    value: Option<Range<usize>>,
-    end: usize,
-}
-
-impl Located {
-    #[inline(always)]
-    fn at(bytes: &[u8], mut at: usize) -> Option<Self> {
-        let (key_bytes, value_bytes) = (length(bytes, &mut at)?, length(bytes, &mut at)?.checked_sub(1));
-        let key = at..at.checked_add(key_bytes)?;
-        let end = key.end.checked_add(value_bytes.unwrap_or(0)).filter(|end| *end <= bytes.len())?;
-        Some(Self { value: value_bytes.map(|_| key.end..end), key, end })
-    }
-}
-
-#[inline(always)]
-fn length(bytes: &[u8], at: &mut usize) -> Option<usize> {
-    let (mut length, mut shift) = (0, 0);
-    loop {
-        let byte = *bytes.get(*at)?;
-        *at += 1;
-        length |= usize::from(byte & 0x7f).checked_shl(shift)?;
-        if byte < 0x80 {
-            return Some(length);
-        }
-        shift += 7;
-    }
 }
 
 /// Entries of some runs together.
@@ -301,26 +274,22 @@ struct Footer {
 }
 
 impl Footer {
-    fn read(path: &str, bytes: u64, read: Read<'_>) -> Result<Self, StateFileError> {
+    /// Also returns the version from the header.
+    fn read(path: &str, bytes: u64, read: Read<'_>) -> Result<(Self, u32), StateFileError> {
         if bytes < HEAD_BYTES + FOOTER_BYTES {
             return Err(damaged(path, 0, "the file is too short for a sorted state file"));
         }
-        let footer_at = bytes - FOOTER_BYTES;
-        match read(0..HEAD_BYTES).map_err(StateFileError::Read)?.as_chunks().0 {
-            [MAGIC, version] if u32::from_le_bytes(*version) == RUN_VERSION => {}
-            [MAGIC, version] if u32::from_le_bytes(*version) > RUN_VERSION => {
-                return Err(StateFileError::Newer { what: path.to_owned(), version: u32::from_le_bytes(*version) });
-            }
-            _ => {
-                return Err(damaged(
-                    path,
-                    0,
-                    &format!("the file does not begin with the header of a sorted state file of version {RUN_VERSION}"),
-                ));
-            }
+        let version = match read(0..HEAD_BYTES).map_err(StateFileError::Read)?.as_chunks().0 {
+            [MAGIC, version] if *version != [0; 4] => u32::from_le_bytes(*version),
+            _ => return Err(damaged(path, 0, "the file does not begin with the header of a sorted state file")),
+        };
+        if version > Run::VERSION {
+            return Err(StateFileError::Newer { what: path.to_owned(), version });
         }
-        Self::parse(&read(footer_at..bytes).map_err(StateFileError::Read)?, footer_at)
-            .ok_or_else(|| damaged(path, footer_at, "the file does not end with the footer of a sorted state file"))
+        let footer_at = bytes - FOOTER_BYTES;
+        let footer = Self::parse(&read(footer_at..bytes).map_err(StateFileError::Read)?, footer_at)
+            .ok_or_else(|| damaged(path, footer_at, "the file does not end with the footer of a sorted state file"))?;
+        Ok((footer, version))
     }
 
     fn parse(footer: &[u8], footer_at: u64) -> Option<Self> {
@@ -335,8 +304,14 @@ impl Footer {
     }
 }
 
+/// The checksum of the index begins at the version minus 1. Otherwise a damaged header could have blocks read in the wrong form.
+fn index_hasher(version: u32) -> crc32fast::Hasher {
+    crc32fast::Hasher::new_with_initial(version - 1)
+}
+
 /// What stands behind the blocks.
 struct Tail {
+    version: u32,
     ranks: MappedVec<Rank>,
     offsets: MappedVec<u64>,
     filter: Filter,
@@ -345,9 +320,9 @@ struct Tail {
 
 impl Tail {
     fn read(path: &str, bytes: u64, read: Read<'_>) -> Result<Self, StateFileError> {
-        let Footer { index_at, filter_at, blocks, entries, crc } = Footer::read(path, bytes, read)?;
+        let (Footer { index_at, filter_at, blocks, entries, crc }, version) = Footer::read(path, bytes, read)?;
         let footer_at = bytes - FOOTER_BYTES;
-        let mut found = crc32fast::Hasher::new();
+        let mut found = index_hasher(version);
         let mut pieces = |Range { start, end }, each: &mut dyn FnMut(&[[u8; 8]])| {
             (start..end).step_by(TAIL_PIECE_BYTES as usize).try_for_each(|at: u64| {
                 let piece = read(at..end.min(at + TAIL_PIECE_BYTES)).map_err(StateFileError::Read)?;
@@ -372,6 +347,6 @@ impl Tail {
         if !offsets.is_sorted() {
             return Err(damaged(path, index_at, "the state file's blocks are not contiguous"));
         }
-        Ok(Self { ranks, offsets, filter: Filter(filter), entries })
+        Ok(Self { version, ranks, offsets, filter: Filter(filter), entries })
     }
 }

@@ -7,7 +7,7 @@ use perennial_base::unix_ms;
 use perennial_coordination::checkpoint::{StateAssigner, StoredCheckpoint};
 use perennial_coordination::execution_graph::Placement;
 use perennial_coordination::job::Command;
-use perennial_meta::JobArtifact;
+use perennial_meta::{JobArtifact, MetaStore};
 use perennial_rpc::taskmanager::{
     Action, Deploy, ExecutorAddress, NotifyCheckpoint, StartExecutor, TaskDeployment, TaskPlacement, TriggerCheckpoint,
     VertexShape,
@@ -16,10 +16,12 @@ use perennial_types::config::{CheckpointingMode, for_executable};
 use perennial_types::{JobGraph, Location, PlanRequest, SnapshotKind};
 
 use super::About;
+use crate::upgrade::run_version_max;
 
 /// A decision with what it needs besides; or why nobody can be told. `checkpoints` is the directory of those of all jobs.
 pub(super) fn action(
     about: &About,
+    meta: &MetaStore,
     checkpoints: &Location,
     graph: &JobGraph,
     assigner: &mut StateAssigner,
@@ -39,6 +41,7 @@ pub(super) fn action(
                 .map(|(taskmanager, data_address)| ExecutorAddress { taskmanager, data_address })
                 .collect(),
             vertices: graph.vertices.iter().map(VertexShape::from).collect(),
+            run_version_max: run_version_max(meta),
         }),
         Command::Cancel { attempts } => Action::Cancel { attempts },
         Command::TriggerCheckpoint { checkpoint, kind, location } => Action::TriggerCheckpoint(TriggerCheckpoint {

@@ -402,11 +402,8 @@ pub(crate) fn deploy() -> impl Strategy<Value = Deploy> {
                 max_parallelism: MaxParallelism::new(max_parallelism).unwrap(),
             },
         );
-        (vec(place, places), vec(shape, FEW)).prop_map(move |(placement, vertices)| Deploy {
-            tasks: tasks.clone(),
-            placement,
-            executors: executors.clone(),
-            vertices,
+        (vec(place, places), vec(shape, FEW), any::<u32>()).prop_map(move |(placement, vertices, run_version_max)| {
+            Deploy { tasks: tasks.clone(), placement, executors: executors.clone(), vertices, run_version_max }
         })
     })
 }

@@ -33,7 +33,7 @@ impl TaskExecutor {
             if self.executions.knows(task.attempt) {
                 continue;
             }
-            ready.push((task.slot, self.prepare(task, &placement)?));
+            ready.push((task.slot, self.prepare(task, &placement, deploy.run_version_max)?));
         }
         for (slot, task) in ready {
             self.executions.add(task.attempt, slot, &task);
@@ -45,7 +45,12 @@ impl TaskExecutor {
     }
 
     /// Connects one execution; its code runs later, on the slot's thread.
-    fn prepare(&mut self, task: &TaskDeployment, placement: &Placement) -> Result<NewTask, CommandError> {
+    fn prepare(
+        &mut self,
+        task: &TaskDeployment,
+        placement: &Placement,
+        run_version_max: u32,
+    ) -> Result<NewTask, CommandError> {
         let failed = |reason: String| CommandError::Failed(reason);
         let attempt = task.attempt;
         let mut vertices = self.wiring.graph().vertices.iter().zip(&self.about.job.vertices).enumerate();
@@ -87,7 +92,7 @@ impl TaskExecutor {
         let builder = TaskBuilder::new(context, outputs, self.settings, meters, restore, room);
         let builder = builder.with_resolver(self.about.resolver.clone()).with_memory(self.about.memory.of(task.slot));
         let builder = builder.with_watermark_groups(&self.watermark_groups, input.gate().is_some());
-        let builder = builder.with_leases(self.leases.clone());
+        let builder = builder.with_leases(self.leases.clone()).with_run_version_max(run_version_max);
         let builder = match &self.clock {
             Some(clock) => builder.with_clock(clock.of_another_task()),
             None => builder,

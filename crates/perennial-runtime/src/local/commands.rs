@@ -8,6 +8,7 @@ use perennial_rpc::taskmanager::{
     CheckpointReport, Deploy, ExecutorAddress, NotifyCheckpoint, TaskDeployment, TaskPlacement, TriggerCheckpoint,
     VertexShape,
 };
+use perennial_state::Run;
 use perennial_types::config::CheckpointingMode;
 use perennial_types::frozen_text::FailureCause;
 use perennial_types::{JobGraph, SnapshotKind, TaskManagerId, TaskRestore};
@@ -44,6 +45,7 @@ pub(super) fn action(
                     .map(|(taskmanager, data_address)| ExecutorAddress { taskmanager, data_address })
                     .collect(),
                 vertices: graph.vertices.iter().map(VertexShape::from).collect(),
+                run_version_max: Run::VERSION,
             })
         }
         Command::TriggerCheckpoint { checkpoint, kind, location } => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use perennial_types::KeyGroup;
 
-use super::{Entry, Located, Rank, Run, RunFile};
+use super::{BlockReader, Entry, Rank, Run, RunFile};
 use crate::StateFileError;
 
 /// Blocks are read together up to this size.
@@ -20,11 +20,9 @@ pub(crate) struct Cursor {
     buffer: Vec<u8>,
     /// Where the buffer's bytes are in the file.
     buffered: Range<u64>,
-    /// What is left of the block at hand, in the buffer.
-    left: Range<usize>,
+    reader: BlockReader,
     group: KeyGroup,
     rank: Rank,
-    at: Located,
     /// Whether it waits for a restored run to be downloaded and verified.
     waits: bool,
 }
@@ -32,9 +30,16 @@ pub(crate) struct Cursor {
 impl Cursor {
     /// A cursor in front of the first entry.
     pub(crate) fn new(run: Arc<Run>) -> Self {
-        let blocks = run.own_blocks();
-        let (buffer, at) = (Vec::new(), Located::default());
-        Self { run, blocks, buffer, buffered: 0..0, left: 0..0, group: KeyGroup(0), rank: Rank(0), at, waits: true }
+        Self {
+            blocks: run.own_blocks(),
+            run,
+            buffer: Vec::new(),
+            buffered: 0..0,
+            reader: BlockReader::default(),
+            group: KeyGroup(0),
+            rank: Rank(0),
+            waits: true,
+        }
     }
 
     /// A cursor in front of the entry with this number, in a run whose entries have their numbers as ranks. It waits for no download.
@@ -53,13 +58,10 @@ impl Cursor {
     /// Goes to the next entry. Returns whether there is one.
     #[inline]
     pub(crate) fn advance(&mut self) -> Result<bool, StateFileError> {
-        if self.left.is_empty() && !self.next_block()? {
+        if !self.reader.has_next() && !self.next_block()? {
             return Ok(false);
         }
-        let block = self.buffer.get(..self.left.end).unwrap_or_default();
-        let at = Located::at(block, self.left.start);
-        self.at = at.ok_or_else(|| self.run.damaged(self.buffered.start, "a state entry is truncated"))?;
-        self.left.start = self.at.end;
+        self.reader.advance(&self.buffer).ok_or_else(|| self.run.malformed(self.buffered.start))?;
         self.rank = Rank::of(self.group, self.key());
         Ok(true)
     }
@@ -75,25 +77,22 @@ impl Cursor {
             read(&self.run.file, self.buffered.clone(), &mut self.buffer).map_err(StateFileError::Read)?;
         }
         let [start, end] = [extent.start, extent.end].map(|offset| (offset - self.buffered.start) as usize);
-        let payload = self.run.checked(self.buffer.get(start..end).unwrap_or_default(), extent.start);
+        let opened = self.run.open_block(&self.buffer, start..end, extent.start, &mut self.reader);
         // The checksum of the whole file tells a bad format from a damaged copy, which the next attempt may bypass.
-        let payload =
-            payload.map_err(|error| self.run.file.wait_until_here().map_or_else(StateFileError::Read, |()| error))?;
-        self.left = start..start + payload.len();
+        opened.map_err(|error| self.run.file.wait_until_here().map_or_else(StateFileError::Read, |()| error))?;
         self.group = self.run.ranks.get(block).map_or(self.group, |rank| rank.group());
         Ok(true)
     }
 
     #[inline]
     fn key(&self) -> &[u8] {
-        self.buffer.get(self.at.key.clone()).unwrap_or_default()
+        self.reader.key(&self.buffer)
     }
 
     /// The entry at which it stands.
     #[inline]
     pub(crate) fn entry(&self) -> Entry<'_> {
-        let value = self.at.value.clone().and_then(|value| self.buffer.get(value));
-        Entry { rank: self.rank, key: self.key(), value }
+        Entry { rank: self.rank, key: self.key(), value: self.reader.value(&self.buffer) }
     }
 }
 
@@ -101,8 +100,8 @@ impl Cursor {
 pub(crate) struct Merged {
     /// Oldest first.
     cursors: Vec<Cursor>,
-    /// Numbers of the cursors that have not ended, sorted by their current entries. Of equal entries the newest is first.
-    order: Vec<usize>,
+    /// Ranks and numbers of the cursors that have not ended, sorted by their current entries. Of equal entries the newest is first.
+    order: Vec<(Rank, usize)>,
     /// So many of them stand at the key that was handed out last.
     done: usize,
 }
@@ -111,7 +110,7 @@ impl Merged {
     /// Of these runs, oldest first.
     pub(crate) fn new(runs: &[Arc<Run>]) -> Self {
         let cursors = runs.iter().map(|run| Cursor::new(Arc::clone(run))).collect();
-        Self { cursors, order: (0..runs.len()).collect(), done: runs.len() }
+        Self { cursors, order: (0..runs.len()).map(|number| (Rank(0), number)).collect(), done: runs.len() }
     }
 
     pub(crate) fn next(&mut self) -> Result<Option<Entry<'_>>, StateFileError> {
@@ -119,7 +118,7 @@ impl Merged {
             self.done = place;
             self.advance(place)?;
         }
-        let mut in_order = self.order.iter().filter_map(|number| self.cursors.get(*number));
+        let mut in_order = self.order.iter().filter_map(|(_, number)| self.cursors.get(*number));
         let Some(first) = in_order.next() else { return Ok(None) };
         self.done = 1 + in_order.take_while(|other| other.rank == first.rank && other.key() == first.key()).count();
         Ok(Some(first.entry()))
@@ -129,18 +128,24 @@ impl Merged {
     #[inline]
     fn advance(&mut self, mut place: usize) -> Result<(), StateFileError> {
         let Self { cursors, order, .. } = self;
-        let Some(&number) = order.get(place) else { return Ok(()) };
+        let Some(&(_, number)) = order.get(place) else { return Ok(()) };
         if !cursors.get_mut(number).map_or(Ok(false), Cursor::advance)? {
             order.remove(place);
             return Ok(());
         }
-        let is_before = |other: usize| {
-            let Some((theirs, mine)) = cursors.get(other).zip(cursors.get(number)) else { return false };
-            theirs.rank.cmp(&mine.rank).then_with(|| (theirs.key(), number).cmp(&(mine.key(), other))).is_lt()
+        let Some(mine) = cursors.get(number) else { return Ok(()) };
+        let is_before = |&(rank, other): &(Rank, usize)| {
+            let wins_tie = |theirs: &Cursor| (theirs.key(), number) < (mine.key(), other);
+            rank < mine.rank || (rank == mine.rank && cursors.get(other).is_some_and(wins_tie))
         };
-        while order.get(place + 1).is_some_and(|other| is_before(*other)) {
-            order.swap(place, place + 1);
+        while let Some([slot, next]) = order.get_mut(place..place + 2)
+            && is_before(next)
+        {
+            *slot = *next;
             place += 1;
+        }
+        if let Some(slot) = order.get_mut(place) {
+            *slot = (mine.rank, number);
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! A Bloom filter of the keys of a run: four bits of one word for each key, so a question touches one line of the cache.
 
 use super::Rank;
-use crate::memory::{MappedVec, Memory};
+use crate::memory::{MappedVec, Memory, prefetch};
 
 /// With so many bits for each key, two or three of a hundred strangers pass.
 const BITS_PER_KEY: u64 = 10;
@@ -36,6 +36,13 @@ impl Filter {
         8 * self.0.len() as u64
     }
 
+    /// Starts to load the word of a rank into the CPU's cache.
+    #[inline(always)]
+    pub(super) fn prefetch(&self, rank: Rank) {
+        prefetch(self.0.as_ptr().wrapping_add(self.place(rank).0));
+    }
+
+    #[inline]
     pub(super) fn add(&mut self, rank: Rank) {
         let (word, bits) = self.place(rank);
         if let Some(word) = self.0.get_mut(word) {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::{Located, Rank, Run};
+use super::{BlockReader, Rank, Run};
 use crate::StateFileError;
 
 /// Evenly spaced bytes that are examined. Entries are in the order of their hashes, so these are a random sample.
@@ -44,7 +44,7 @@ fn any_has(runs: &[Arc<Run>], rank: Rank, key: &[u8], buffer: &mut Vec<u8>) -> R
         let Some(block) = run.ranks.partition_point(|first| *first <= rank).checked_sub(1) else { continue };
         let extent = run.extent(block..block + 1);
         run.file.read(extent.clone(), buffer).map_err(StateFileError::Read)?;
-        if run.find(buffer, extent.start, key)?.is_some() {
+        if run.find(buffer, extent.start, rank, key, &mut BlockReader::default())? {
             return Ok(true);
         }
     }
@@ -67,14 +67,11 @@ impl Run {
         let block = self.offsets.partition_point(|start| *start <= offset).saturating_sub(1);
         let extent = self.extent(block..block + 1);
         self.file.read(extent.clone(), buffer).map_err(StateFileError::Read)?;
-        let entries = self.checked(buffer, extent.start)?;
-        let mut entry = Located::default();
-        while entry.end < entries.len() && entry.end as u64 <= offset - extent.start {
-            entry = Located::at(entries, entry.end)
-                .ok_or_else(|| self.damaged(extent.start, "a state entry is truncated"))?;
-        }
-        let key = entries.get(entry.key).unwrap_or_default();
+        let mut reader = BlockReader::default();
+        self.open_block(buffer, 0..buffer.len(), extent.start, &mut reader)?;
+        reader.seek_byte(buffer, (offset - extent.start) as usize).ok_or_else(|| self.malformed(extent.start))?;
+        let key = reader.key(buffer);
         let rank = self.ranks.get(block).map(|first| Rank::of(first.group(), key));
-        Ok(rank.zip(entry.value.map(|value| LiveEntry { key: key.to_vec(), value_bytes: value.len() })))
+        Ok(rank.zip(reader.value(buffer).map(|value| LiveEntry { key: key.to_vec(), value_bytes: value.len() })))
     }
 }

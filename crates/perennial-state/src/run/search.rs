@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use perennial_storage::concurrently;
 use perennial_types::KeyGroup;
 
-use super::{Rank, Run};
+use super::{BlockReader, Rank, Run};
 use crate::{StateFileError, StateMeter};
 
 /// A longer read has waited for a disk or a network.
@@ -38,6 +38,7 @@ pub(crate) struct Search {
     wanted: Vec<Wanted>,
     probes: Vec<Probe>,
     block: Vec<u8>,
+    reader: BlockReader,
 }
 
 struct Wanted {
@@ -85,7 +86,7 @@ impl Search {
     }
 
     fn look_in(&mut self, run: &Run, meter: &StateMeter, each: Each<'_>) -> Result<(), StateFileError> {
-        let Self { keys, wanted, probes, block } = self;
+        let Self { keys, wanted, probes, block, reader } = self;
         probes.clear();
         let passed = wanted.iter().enumerate().filter(|(_, wanted)| run.may_have(wanted.rank));
         probes.extend(passed.map(|(wanted, &Wanted { rank, .. })| Probe { wanted, rank, block: 0, extent: 0..0 }));
@@ -96,10 +97,9 @@ impl Search {
         meter.disk_reads.fetch_add(probes.len() as u64, Ordering::Relaxed);
         let mut search = |probe: &Probe, block: &[u8]| {
             let Some(wanted) = wanted.get_mut(probe.wanted) else { return Ok(()) };
-            let found = run.find(block, probe.extent.start, wanted.key(keys))?;
+            wanted.is_found = run.find(block, probe.extent.start, probe.rank, wanted.key(keys), reader)?;
             // An entry without a value says that the key is removed.
-            wanted.is_found = found.is_some();
-            found.flatten().map_or(Ok(()), |value| each(wanted.key(keys), value))
+            reader.value(block).filter(|_| wanted.is_found).map_or(Ok(()), |value| each(wanted.key(keys), value))
         };
         let (mut rest, mut has_batches) = (probes.as_slice(), true);
         while let Some(remote) = run.file.remote().filter(|_| !rest.is_empty()) {

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use perennial_types::key_group;
 
-use super::{Entry, Located, Rank, Run, RunShape, RunWriter, foreign_key};
+use super::block::Located;
+use super::{Entry, Rank, Run, RunShape, RunWriter, foreign_key};
 use crate::StateHome;
 use crate::entries::Entries;
 use crate::memory::{CACHE_LINE, prefetch};
@@ -44,14 +45,20 @@ pub(crate) fn sort(
     let mut count = 0;
     for (source, has_values) in [(removed, false), (entries, true)] {
         let layout = source.layout();
-        source.for_each(|entry| {
-            let (hash, key, value) = layout.split(entry).map_err(io::Error::other)?;
-            let group = key_group(hash, home.max_parallelism);
-            if !home.groups.contains(group) {
-                return Err(foreign_key());
+        source.for_each_batch(&mut |encoded| {
+            // In a loop of their own, the long computations of several ranks overlap.
+            let mut batch = Vec::with_capacity(encoded.len());
+            for entry in encoded {
+                let (hash, key, value) = layout.split(entry).map_err(io::Error::other)?;
+                let group = key_group(hash, home.max_parallelism);
+                if !home.groups.contains(group) {
+                    return Err(foreign_key());
+                }
+                batch.push(Entry { rank: Rank::of(group, key), key, value: has_values.then_some(value) });
             }
-            count += 1;
-            sorter.push(Entry { rank: Rank::of(group, key), key, value: has_values.then_some(value) });
+            count += batch.len() as u64;
+            batch.iter().for_each(|entry| sorter.prefetch(entry.rank));
+            batch.into_iter().for_each(|entry| sorter.push(entry));
             Ok(())
         })?;
     }
@@ -95,10 +102,26 @@ impl Sorter {
     }
 
     #[inline(always)]
+    fn partition_of(&self, Rank(rank): Rank) -> usize {
+        ((rank - self.lowest) >> self.shift) as usize
+    }
+
+    /// Prefetches the memory for an entry, because the CPU follows fewer streams than there are partitions.
+    #[inline(always)]
+    fn prefetch(&self, rank: Rank) {
+        if let Some(partition) = self.partitions.get(self.partition_of(rank)) {
+            let end = partition.open.as_ptr_range().end;
+            prefetch(end);
+            prefetch(end.wrapping_add(CACHE_LINE));
+        }
+    }
+
+    #[inline(always)]
     fn push(&mut self, entry: Entry<'_>) {
         let Rank(rank) = entry.rank;
+        let index = self.partition_of(entry.rank);
         #[expect(clippy::indexing_slicing, reason = "the partitions cover the sorter's ranks")]
-        let partition = &mut self.partitions[((rank - self.lowest) >> self.shift) as usize];
+        let partition = &mut self.partitions[index];
         // The rank and both lengths fit into three words.
         let bytes = 3 * size_of::<u64>() + entry.key.len() + entry.value.map_or(0, <[u8]>::len);
         if partition.open.len() + bytes > partition.open.capacity() {
@@ -111,8 +134,6 @@ impl Sorter {
         partition.highest = partition.highest.max(rank);
         partition.open.extend_from_slice(&rank.to_ne_bytes());
         entry.encode(&mut partition.open);
-        // The CPU follows fewer streams than there are partitions.
-        prefetch(partition.open.as_ptr_range().end.wrapping_add(CACHE_LINE));
         if bytes > self.chunk_bytes {
             partition.full.push(Held::new(std::mem::take(&mut partition.open), Some(&self.spool)));
         }
@@ -126,7 +147,7 @@ impl Sorter {
             if bytes > self.memory / 4 && lowest < highest {
                 let mut nested = Self::new(lowest..=highest, bytes, self.memory, Arc::clone(&self.spool));
                 for chunk in full {
-                    entries_of(&chunk.take()?).for_each(|(_, entry)| nested.push(entry));
+                    for_each_entry(&chunk.take()?, |_, entry| nested.push(entry));
                 }
                 nested.write(writer)?;
             } else if bytes > 0 {
@@ -152,12 +173,12 @@ fn write_sorted(
     let mask = (1 << OFFSET_BITS) - 1;
     let shift = ((ranks.end() - ranks.start()) | 1).leading_zeros();
     order.clear();
-    order.extend(entries_of(records).map(|(at, entry)| (entry.rank.0 - ranks.start()) << shift & !mask | at as u64));
+    for_each_entry(records, |at, entry| order.push((entry.rank.0 - ranks.start()) << shift & !mask | at as u64));
     sort_by_digit(order, scratch, OFFSET_BITS);
     sort_by_digit(scratch, order, OFFSET_BITS + DIGIT_BITS);
     let key = |word: &u64| entry_at(records, (word & mask) as usize).map(|(entry, _)| (entry.rank, entry.key));
     let are_tied = |one: &u64, next: &u64| one ^ next <= mask;
-    order.chunk_by_mut(are_tied).for_each(|tied| tied.sort_by_key(key));
+    order.chunk_by_mut(are_tied).filter(|tied| tied.len() > 1).for_each(|tied| tied.sort_by_key(key));
     for (index, word) in order.iter().enumerate() {
         if let Some(later) = order.get(index + PREFETCHED_RECORDS) {
             prefetch(records.as_ptr().wrapping_add((later & mask) as usize));
@@ -195,11 +216,14 @@ fn entry_at(records: &[u8], at: usize) -> Option<(Entry<'_>, usize)> {
     Some((Entry { rank, key: records.get(key)?, value: value.and_then(|value| records.get(value)) }, end))
 }
 
-/// The entries of all records, each with its offset.
+/// Hands out the entries of all records, each with its offset.
 #[inline(always)]
-fn entries_of(records: &[u8]) -> impl Iterator<Item = (usize, Entry<'_>)> {
+fn for_each_entry(records: &[u8], mut each: impl FnMut(usize, Entry<'_>)) {
     let mut at = 0;
-    std::iter::from_fn(move || entry_at(records, at).map(|(entry, end)| (std::mem::replace(&mut at, end), entry)))
+    while let Some((entry, end)) = entry_at(records, at) {
+        each(at, entry);
+        at = end;
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,9 @@ use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use perennial_storage::{ClusterFiles, LocalDirectory, StorageResolver};
+use perennial_test_seeds::seeded;
 use perennial_types::{CheckpointId, FileDigest, Location};
+use proptest::prelude::*;
 
 use super::*;
 use crate::{EntryBuffer, Frozen, StateHome, StateMeter, TimeQueue};
@@ -26,7 +28,10 @@ fn sample(keys: u16) -> Entries {
 }
 
 fn write(home: &StateHome, entries: &Entries) -> Run {
-    let shape = RunShape { block_bytes: 200, filter_bytes_max: 1 << 20, precise_filter_bytes: 0 };
+    write_as(home, entries, RunShape { block_bytes: 200, filter_bytes_max: 1 << 20, precise_filter_bytes: 0 })
+}
+
+fn write_as(home: &StateHome, entries: &Entries, shape: RunShape) -> Run {
     let mut writer = RunWriter::new(home, entries.len() as u64, shape).unwrap();
     for ((rank, key), value) in entries {
         writer.push(Entry { rank: *rank, key, value: value.as_deref() }).unwrap();
@@ -108,13 +113,26 @@ fn the_newest_run_that_has_a_key_decides_in_a_search_and_in_a_merge() {
     assert!(expected.next().is_none());
 }
 
-/// The bytes of this version are read for ever.
-#[test]
-fn version_1_is_its_fixture_and_foreign_key_groups_do_not_count() {
-    let (home, mut entries) = (StateHome::alone(0), sample(12));
+/// [`sample`], and a key group with entries that are worth packing.
+fn sample_with_counts() -> Entries {
+    let count = |number: u64| {
+        let key = (number * 1000).to_le_bytes().to_vec();
+        let value = (number % 7 != 3).then(|| (number % 5).to_le_bytes().to_vec());
+        ((Rank::of(KeyGroup(0), &key), key), value)
+    };
+    sample(12).into_iter().filter(|((rank, _), _)| rank.group().0 > 0).chain((0..60).map(count)).collect()
+}
+
+fn home_of_version(run_version: u32) -> StateHome {
+    StateHome { run_version, ..StateHome::alone(0) }
+}
+
+/// These bytes are read for ever. Key groups of other subtasks do not count.
+fn check_fixture(version: u32, mut entries: Entries) {
+    let home = home_of_version(version);
     let run = write(&home, &entries);
     let (written, file) = (fs::read(&run.file.place.path).unwrap(), run.as_file("a", CheckpointId(1), false));
-    let fixture = fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/run-v1.bin")).unwrap();
+    let fixture = fs::read(format!("{}/fixtures/run-v{version}.bin", env!("CARGO_MANIFEST_DIR"))).unwrap();
     assert_eq!((&written, file.crc), (&fixture, crc32fast::hash(&fixture)));
     assert_eq!(read(&home, &fixture, &file, home.groups).unwrap(), entries);
     entries.retain(|(rank, _), _| rank.group().0 == 1);
@@ -122,18 +140,81 @@ fn version_1_is_its_fixture_and_foreign_key_groups_do_not_count() {
 }
 
 #[test]
+fn version_1_is_its_fixture_and_foreign_key_groups_do_not_count() {
+    check_fixture(1, sample(12));
+}
+
+#[test]
+fn packed_runs_keep_their_bytes() {
+    check_fixture(2, sample_with_counts());
+}
+
+#[test]
 fn a_run_that_is_changed_or_cut_off_is_refused_wherever_that_is() {
-    let home = StateHome::alone(0);
-    let run = write(&home, &sample(12));
-    let (bytes, file) = (fs::read(&run.file.place.path).unwrap(), run.as_file("a", CheckpointId(1), false));
-    for at in 0..bytes.len() {
-        let mut changed = bytes.clone();
-        changed[at] ^= 1 << (at % 8);
-        assert!(read(&home, &changed, &file, home.groups).is_err(), "byte {at} is free");
-        for bytes_named in [at as u64, file.bytes] {
-            let file = StateFile { bytes: bytes_named, ..file.clone() };
-            assert!(read(&home, &bytes[..at], &file, home.groups).is_err(), "{at} bytes");
+    for version in 1..=Run::VERSION {
+        let home = home_of_version(version);
+        let run = write(&home, &sample_with_counts());
+        let (bytes, file) = (fs::read(&run.file.place.path).unwrap(), run.as_file("a", CheckpointId(1), false));
+        for at in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[at] ^= 1 << (at % 8);
+            assert!(read(&home, &changed, &file, home.groups).is_err(), "byte {at} is free");
+            for bytes_named in [at as u64, file.bytes] {
+                let file = StateFile { bytes: bytes_named, ..file.clone() };
+                assert!(read(&home, &bytes[..at], &file, home.groups).is_err(), "{at} bytes");
+            }
         }
+        let mut of_other_version = bytes;
+        of_other_version[4] ^= 3;
+        let error = read(&home, &of_other_version, &file, home.groups).unwrap_err();
+        assert!(error.to_string().contains("the checksum of the index is wrong"), "{error}");
+    }
+}
+
+/// Keys of up to 25 bits with counts of up to 3 bits.
+fn counts(keys: impl Iterator<Item = u64>, count: impl Fn(u64) -> Option<u64>) -> Entries {
+    let entry = |number: u64| {
+        let key = (number * 7919 % 30_000_001).to_le_bytes().to_vec();
+        let value = count(number).map(|count| (count % 8).to_le_bytes().to_vec());
+        ((Rank::of(KeyGroup(number as u16 % 3), &key), key), value)
+    };
+    keys.map(entry).collect()
+}
+
+#[test]
+fn an_integer_key_with_a_count_takes_about_five_bytes_and_blocks_keep_their_size() {
+    let home = StateHome::alone(u64::MAX);
+    let entries = counts(0..20_000, Some);
+    let shape = RunShape::for_restore(&home, 16 * 20_000);
+    let run = write_as(&home, &entries, shape);
+    assert!(run.bytes < 20_000 * 11 / 2, "{} bytes", run.bytes);
+    let block_bytes = run.extent(0..run.ranks.len()).end / run.ranks.len() as u64;
+    assert!(block_bytes.abs_diff(shape.block_bytes) < shape.block_bytes / 8, "{block_bytes} bytes");
+    let live = sample_live(&[Arc::new(run)]).unwrap();
+    assert_eq!(HashSet::<_>::from_iter(live.iter().map(|entry| &entry.key)).len(), SAMPLED_BYTES);
+}
+
+proptest! {
+    #![proptest_config(seeded(16))]
+
+    #[test]
+    fn runs_of_both_versions_are_searched_and_merged_together(
+        runs in prop::collection::vec((1..=Run::VERSION, 0..300_u64, 1..400_u64, 1..9_u64), 1..6),
+    ) {
+        let mut expected = Entries::new();
+        let mut written = Vec::new();
+        for (version, first, keys, step) in runs {
+            let entries = counts(first..first + keys, |key| (key % (step * step) != 1).then_some(key + step));
+            written.push(Arc::new(write(&home_of_version(version), &entries)));
+            expected.extend(entries);
+        }
+        let absent = counts(1000..1200, |_| None);
+        find_all(&written, &expected.clone().into_iter().chain(absent).collect(), &StateMeter::default()).unwrap();
+        let mut merged = Merged::new(&written);
+        for ((rank, key), value) in &expected {
+            prop_assert_eq!(merged.next().unwrap(), Some(Entry { rank: *rank, key, value: value.as_deref() }));
+        }
+        prop_assert_eq!(merged.next().unwrap(), None);
     }
 }
 
@@ -266,7 +347,8 @@ fn a_restored_run_keeps_no_file_open_and_waits_for_no_large_download() {
 fn the_snapshot_of_an_unsorted_store_names_its_queue_until_that_is_downloaded() {
     let home = StateHome::alone(u64::MAX);
     let entry = |key: u64| ((Rank(key), key.to_le_bytes().to_vec()), Some(key.to_le_bytes().to_vec()));
-    let written = write(&home, &(0..20_000).map(entry).collect());
+    let written = write(&home, &(0..100_000).map(entry).collect());
+    assert!(written.bytes > 256 << 10, "a smaller run would arrive at once");
     let (bytes, file) = (fs::read(&written.file.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
     let (gate, address) = (Arc::new(OnceLock::new()), Location::cluster().join(FileDigest::from_bytes([1; 32])));
     let resolver = StorageResolver::default().with_cluster(Slow(bytes, Arc::clone(&gate), Arc::default()));
@@ -328,7 +410,7 @@ fn a_run_of_a_newer_version_is_not_called_damaged() {
     let error =
         Run::restore(&StorageResolver::default(), &file, &path.to_str().unwrap().into(), &home.directory, home.groups)
             .unwrap_err();
-    assert!(matches!(error, StateFileError::Newer { version: 2, .. }), "{error:?}");
+    assert!(matches!(error, StateFileError::Newer { version: 3, .. }), "{error:?}");
 }
 
 #[test]

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use perennial_types::{KeyGroupRange, private};
 
+use super::block::BlockWriter;
 use super::file::Tail;
-use super::{END_MAGIC, Entry, Filter, MAGIC, ROW_BYTES, RUN_VERSION, Rank, Run, RunFile};
+use super::{END_MAGIC, Entry, Filter, MAGIC, ROW_BYTES, Rank, Run, RunFile, index_hasher};
 use crate::StateHome;
 use crate::memory::{MappedVec, Memory};
 use crate::spill_directory::SpillFile;
@@ -80,15 +81,17 @@ pub(crate) struct RunWriter {
     place: SpillFile,
     file: File,
     groups: KeyGroupRange,
-    block_bytes: usize,
+    version: u32,
+    block: BlockWriter,
     ranks: MappedVec<Rank>,
     offsets: MappedVec<u64>,
     filter: Filter,
+    /// The ranks of the open block. Each misses the cache in the filter, so it is added only after its prefetch.
+    unfiltered: Vec<Rank>,
     entries: u64,
     last: Rank,
-    /// What is not written yet, and where the open block begins in it.
+    /// Finished blocks that are not written yet.
     buffer: Vec<u8>,
-    block_at: Option<usize>,
     written: u64,
     synced: u64,
     synced_crc: u32,
@@ -105,14 +108,15 @@ impl RunWriter {
             place,
             file,
             groups: home.groups,
-            block_bytes: usize::try_from(shape.block_bytes).unwrap_or(usize::MAX),
+            version: home.run_version,
+            block: BlockWriter::new(home.run_version, usize::try_from(shape.block_bytes).unwrap_or(usize::MAX)),
             ranks: MappedVec::new_in(Memory),
             offsets: MappedVec::new_in(Memory),
             filter: Filter::new(shape.filter_bytes(entries_max)),
+            unfiltered: Vec::new(),
             entries: 0,
             last: Rank(0),
-            buffer: [MAGIC, RUN_VERSION.to_le_bytes()].concat(),
-            block_at: None,
+            buffer: [MAGIC, home.run_version.to_le_bytes()].concat(),
             written: 0,
             synced: 0,
             synced_crc: 0,
@@ -124,26 +128,28 @@ impl RunWriter {
     pub(crate) fn push(&mut self, entry: Entry<'_>) -> io::Result<()> {
         let rank = entry.rank;
         debug_assert!(self.last <= rank, "entries come in their order");
-        let is_full = self.block_at.is_some_and(|at| self.buffer.len() - at >= self.block_bytes);
-        if (is_full && rank != self.last) || rank.group() != self.last.group() {
+        if (self.block.is_full() && rank != self.last) || rank.group() != self.last.group() {
             self.end_block()?;
         }
-        if self.block_at.is_none() {
-            self.block_at = Some(self.buffer.len());
+        if self.block.is_empty() {
             self.ranks.push(rank);
             self.offsets.push(self.written + self.buffer.len() as u64);
         }
-        entry.encode(&mut self.buffer);
-        self.filter.add(rank);
+        self.block.push(entry);
+        self.filter.prefetch(rank);
+        self.unfiltered.push(rank);
         (self.entries, self.last) = (self.entries + 1, rank);
         Ok(())
     }
 
     #[inline(never)]
     fn end_block(&mut self) -> io::Result<()> {
-        if let Some(at) = self.block_at.take() {
+        if !self.block.is_empty() {
+            let at = self.buffer.len();
+            self.block.finish(&mut self.buffer);
             let crc = crc32fast::hash(self.buffer.get(at..).unwrap_or_default());
             self.buffer.extend_from_slice(&crc.to_le_bytes());
+            self.unfiltered.drain(..).for_each(|rank| self.filter.add(rank));
         }
         if self.buffer.len() >= WRITE_BYTES { self.write() } else { Ok(()) }
     }
@@ -167,7 +173,7 @@ impl RunWriter {
         let mut offsets = std::mem::replace(&mut self.offsets, MappedVec::new_in(Memory));
         let (filter, index_at) = (std::mem::replace(&mut self.filter, Filter::new(0)), self.written);
         let rows = ranks.iter().zip(&offsets).flat_map(|(rank, offset)| [rank.0, *offset]);
-        let mut crc = crc32fast::Hasher::new();
+        let mut crc = index_hasher(self.version);
         for word in rows.chain(filter.0.iter().copied()).chain([index_at, ranks.len() as u64, self.entries]) {
             self.buffer.extend_from_slice(&word.to_le_bytes());
             if self.buffer.len() >= WRITE_BYTES {
@@ -181,31 +187,11 @@ impl RunWriter {
         offsets.push(index_at);
         ranks.shrink_to_fit();
         offsets.shrink_to_fit();
-        let Self { place, groups, entries, written: bytes, crc, synced, synced_crc, .. } = self;
+        let Self { place, version, groups, entries, written: bytes, crc, synced, synced_crc, .. } = self;
         let (number, stored) = (place.number, Arc::default());
         let crc = crc.finalize();
         let tail = Tail { range: synced..bytes, crc_before: synced_crc, crc };
         let file = Arc::new(RunFile::new(place.into(), None).with_tail(Some(tail)));
-        Ok(Run { file, number, stored, groups, ranks, offsets, filter, entries, bytes, crc })
+        Ok(Run { file, number, version, stored, groups, ranks, offsets, filter, entries, bytes, crc })
     }
-}
-
-impl Entry<'_> {
-    /// Appends the entry as a block has it.
-    #[inline(always)]
-    pub(super) fn encode(self, out: &mut Vec<u8>) {
-        put_length(self.key.len(), out);
-        put_length(self.value.map_or(0, |value| value.len() + 1), out);
-        out.extend_from_slice(self.key);
-        out.extend_from_slice(self.value.unwrap_or_default());
-    }
-}
-
-#[inline]
-fn put_length(mut length: usize, out: &mut Vec<u8>) {
-    while length >= 0x80 {
-        out.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    out.push(length as u8);
 }

@@ -206,7 +206,7 @@ fn deployment(report: &CheckpointReport) -> Deploy {
     };
     let (slot, allocation) = (SlotIndex(0), AllocationId::from_bytes([0; 16]));
     let tasks = vec![TaskDeployment { attempt: ATTEMPT, slot, allocation, restore: Some(restore) }];
-    Deploy { tasks, placement: Vec::new(), executors: Vec::new(), vertices: Vec::new() }
+    Deploy { tasks, placement: Vec::new(), executors: Vec::new(), vertices: Vec::new(), run_version_max: 0 }
 }
 
 fn names_of(job: &JobTransfer) -> Vec<String> {

@@ -99,6 +99,7 @@ fn deploy(slots: &[u32]) -> Action {
         placement: vec![],
         executors: vec![],
         vertices: vec![],
+        run_version_max: 0,
     })
 }
 

@@ -11,9 +11,9 @@ use crate::taskmanager::{Deploy, TaskDeployment, TaskPlacement};
 use crate::wire::{WireError, pb};
 
 impl From<Deploy> for pb::Deploy {
-    fn from(Deploy { tasks, placement, executors, vertices }: Deploy) -> Self {
+    fn from(Deploy { tasks, placement, executors, vertices, run_version_max }: Deploy) -> Self {
         let (tasks, placement_runs) = (encode_tasks(tasks), encode_runs(&placement));
-        Self { tasks, placement_runs, executors: all(executors), vertices: all(vertices) }
+        Self { tasks, placement_runs, executors: all(executors), vertices: all(vertices), run_version_max }
     }
 }
 
@@ -40,6 +40,7 @@ impl TryFrom<pb::Deploy> for Deploy {
             placement,
             executors: all(deploy.executors),
             vertices: each(deploy.vertices)?,
+            run_version_max: deploy.run_version_max,
         })
     }
 }
@@ -154,6 +155,7 @@ mod tests {
                 2
             ],
             vertices: Vec::new(),
+            run_version_max: 0,
         }
     }
 

@@ -740,6 +740,8 @@ pub struct Deploy {
     pub vertices: ::prost::alloc::vec::Vec<VertexShape>,
     #[prost(message, repeated, tag = "5")]
     pub placement_runs: ::prost::alloc::vec::Vec<PlacementRun>,
+    #[prost(uint32, tag = "6")]
+    pub run_version_max: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlacementRun {
