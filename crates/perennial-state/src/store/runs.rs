@@ -20,6 +20,10 @@ const MERGED_MIN: usize = 4;
 const BUSY_MERGED_MIN: usize = 20;
 const BUSY_CHANGES_MIN: usize = 1 << 15;
 
+/// So many changes of a snapshot are sorted at the low priority of background work. Checkpoints of that size follow each other without
+/// a pause, so they would take half of the CPU from a busy task, however quick each one is.
+const LOW_PRIORITY_CHANGES_MIN: usize = 1 << 17;
+
 /// A run joins a merge when it has at most so many times the bytes of the newer runs. So sizes fall by two thirds from run to run, and an
 /// entry is written a few times in its life.
 pub(crate) const JOINS_TIMES: u64 = 2;
@@ -144,7 +148,7 @@ impl Runs {
         FrozenRuns { written, flushes: self.flushes.iter().cloned().collect() }
     }
 
-    /// Adds the changes of a snapshot, which have about so many bytes. Its upload thread sorts them.
+    /// Adds the changes of a snapshot, which have about so many bytes. They are sorted when its upload thread needs them.
     pub(super) fn add_snapshot(
         &mut self,
         Changes { entries, removed, count }: Changes,
@@ -161,8 +165,11 @@ impl Runs {
             within_budget(&entries, home);
             within_budget(&removed, home);
             let (shape, home) = (self.shape(&[], bytes, home, usage), home.clone());
+            let effort = if count >= LOW_PRIORITY_CHANGES_MIN { count } else { 0 };
             self.flushes.push_back(Flush::new(Box::new(move || {
-                Ok(Vec::from_iter(sort(removed, entries, bytes, &home, shape)?.map(|run| usage.prepare(run))))
+                let mut sorting = Background::start(effort, move || sort(removed, entries, bytes, &home, shape))?;
+                let run = sorting.take(Patience::Endless).ok_or(io::ErrorKind::Interrupted)??;
+                Ok(Vec::from_iter(run.map(|run| usage.prepare(run))))
             })));
         }
         Ok(())
