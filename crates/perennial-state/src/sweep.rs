@@ -201,6 +201,8 @@ impl Marks {
             true => Change::Unchanged,
         };
         self.writes(bucket, entry);
+        // An empty bucket adds nothing to a delta. With its mark, a table that grows would seem to have changed all its entries.
+        self.written.clear(bucket);
         self.born.clear(bucket);
         change
     }
@@ -226,7 +228,7 @@ impl Marks {
             let word = sweep.cursor;
             let mut left = !self.written.word(word);
             if let Some(wanted) = &sweep.wanted {
-                // All but those that were removed hold something.
+                // All but those whose entries have left hold something.
                 left &= wanted.word(word);
             } else if left != 0 {
                 // Which of them hold something is found out first, without a branch for each: half of the guesses would be wrong.

@@ -20,7 +20,7 @@ use crate::purge::release_freed;
 use crate::run::{Flush, FrozenRuns};
 use crate::store::decode;
 use crate::{Frozen, KeyedStore, Run, StateFileError, StateHome};
-use files::{Files, Keyspace, Writer};
+use files::{Files, Origin, Writer};
 
 /// Stale entries from which on a queue is worth making anew, if they are more than half of it.
 const STALE_MIN: usize = 1024;
@@ -67,6 +67,7 @@ pub struct TimeQueue<K> {
 struct Evicted {
     first: i64,
     bytes: u64,
+    origin: Origin,
     flush: Arc<Flush>,
     runs: Background<io::Result<Vec<Arc<Run>>>>,
 }
@@ -92,7 +93,7 @@ impl<K: Key> TimeQueue<K> {
         let mut queue = Self::new(name, home);
         for (run, consumed) in runs {
             queue.len += run.entries().saturating_sub(consumed) as usize;
-            queue.files.push(Arc::new(run), consumed, Keyspace::Any)?;
+            queue.files.push(Arc::new(run), consumed, Origin::Restore)?;
         }
         Ok(queue)
     }
@@ -216,7 +217,8 @@ impl<K: Key> TimeQueue<K> {
             let flush = Flush::new(Box::new(move || Ok(vec![write(keys, &home).inspect(|_| release_freed(bytes))?])));
             let (effort, writer) = (if is_full { self.in_memory } else { usize::MAX }, Arc::clone(&flush));
             let runs = Background::start(effort, move || writer.finish()).map_err(StateFileError::Write)?;
-            self.evicted = Some(Evicted { first, bytes, flush, runs });
+            let origin = if is_full { Origin::Spill } else { Origin::Snapshot };
+            self.evicted = Some(Evicted { first, bytes, origin, flush, runs });
             self.in_memory = 0;
         }
         self.next_look = self.in_memory + LOOK_EVERY;
@@ -224,9 +226,11 @@ impl<K: Key> TimeQueue<K> {
     }
 
     fn take_evicted(&mut self, patience: Patience) -> Result<(), StateFileError> {
-        let Some(runs) = self.evicted.as_mut().and_then(|evicted| evicted.runs.take(patience)) else { return Ok(()) };
+        let Some(Evicted { origin, runs, .. }) = &mut self.evicted else { return Ok(()) };
+        let Some(runs) = runs.take(patience) else { return Ok(()) };
+        let origin = *origin;
         self.evicted = None;
-        runs.map_err(StateFileError::Write)?.into_iter().try_for_each(|run| self.files.push(run, 0, Keyspace::Own))
+        runs.map_err(StateFileError::Write)?.into_iter().try_for_each(|run| self.files.push(run, 0, origin))
     }
 }
 

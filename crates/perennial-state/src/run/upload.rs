@@ -29,7 +29,7 @@ use large_files::SerialLargeFiles;
 /// A smaller run is uploaded with the checkpoint that first names it; in the cluster's store, as part of a pack.
 pub(super) const LARGE_BYTES_MIN: u64 = 256 << 10;
 
-/// With more inputs, uploads do not keep up with compactions, and a checkpoint waits for them.
+/// With more inputs of several compactions, uploads do not keep up, and a checkpoint stores the results of the earlier compactions.
 const INPUTS_MAX: usize = 64;
 
 /// A checkpoint that has to copy restored runs waits so long for them. Then it is declined, before it can expire and so fail the job.
@@ -80,6 +80,13 @@ pub(super) struct Stored {
     upload: Option<BackgroundUpload>,
 }
 
+impl Stored {
+    /// Whether an incremental checkpoint would have to write the run. A run that is restored from the cluster's store has only a digest.
+    fn is_new(&self) -> bool {
+        self.digest.is_none() && self.copy.as_ref().is_none_or(|copy| copy.named_by == 0)
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct StoredCopy {
     location: Location,
@@ -102,16 +109,19 @@ impl Run {
 
     /// Records the inputs of the compaction that wrote this run, if an incremental checkpoint would upload much less by naming those.
     pub(crate) fn replaces(&self, merged: &mut dyn Iterator<Item = (&Self, u64)>) {
+        let direct = Vec::from_iter(merged.map(|(run, consumed)| (Arc::new(run.without_index()), consumed)));
         let mut inputs = Vec::new();
-        for (run, consumed) in merged {
+        for (run, consumed) in &direct {
             match run.stored().inputs.as_slice() {
-                [] => inputs.push((Arc::new(run.without_index()), consumed)),
+                [] => inputs.push((Arc::clone(run), *consumed)),
                 earlier => inputs.extend_from_slice(earlier),
             }
         }
-        let is_new = |run: &Self| run.stored().copy.as_ref().is_none_or(|copy| copy.named_by == 0);
-        let new_bytes: u64 = inputs.iter().filter(|(run, _)| is_new(run)).map(|(run, _)| run.bytes).sum();
-        if self.bytes >= LARGE_BYTES_MIN && new_bytes < self.bytes / 2 && inputs.len() <= INPUTS_MAX {
+        if inputs.len() > INPUTS_MAX {
+            inputs = direct;
+        }
+        let new_bytes: u64 = inputs.iter().filter(|(run, _)| run.stored().is_new()).map(|(run, _)| run.bytes).sum();
+        if self.bytes >= LARGE_BYTES_MIN && new_bytes < self.bytes / 2 {
             self.stored().inputs = inputs;
         }
     }
@@ -308,5 +318,41 @@ impl<'a> RunUpload<'a> {
         })?;
         run.stored().copy = Some(self.new_copy(file));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_types::KeyGroup;
+
+    use super::*;
+    use crate::StateHome;
+    use crate::run::{Entry, Rank, RunShape, RunWriter};
+
+    /// Small runs pile up while restored ones are downloaded, and while a large compaction or its upload is under way.
+    #[test]
+    fn no_checkpoint_uploads_a_large_compaction_of_restored_runs_and_many_small_ones() {
+        let home = StateHome::alone(0);
+        let write = |bytes: u64| {
+            let mut writer = RunWriter::new(&home, 1, RunShape::for_restore(&home, 0)).unwrap();
+            let value = vec![0; bytes as usize];
+            writer.push(Entry { rank: Rank::of(KeyGroup(0), b"k"), key: b"k", value: Some(&value) }).unwrap();
+            writer.finish().unwrap()
+        };
+        let stored = |bytes| {
+            let run = write(bytes);
+            run.stored().digest = Some(FileDigest::from_bytes([1; 32]));
+            run
+        };
+        let compact = |inputs: &[Run], bytes| {
+            let run = write(bytes);
+            run.replaces(&mut inputs.iter().map(|input| (input, 0)));
+            run
+        };
+        let named_bytes = |run: &Run| Vec::from_iter(run.stored().inputs.iter().map(|(input, _)| input.bytes));
+        let pending = compact(&Vec::from_iter((0..=INPUTS_MAX).map(|_| stored(1))), LARGE_BYTES_MIN);
+        assert_eq!(named_bytes(&pending).len(), INPUTS_MAX + 1);
+        let inputs = [stored(4 * LARGE_BYTES_MIN), pending];
+        assert_eq!(named_bytes(&compact(&inputs, 5 * LARGE_BYTES_MIN)), inputs.each_ref().map(Run::bytes));
     }
 }

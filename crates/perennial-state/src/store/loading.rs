@@ -6,7 +6,7 @@
 use perennial_types::{Key, Record, key_group};
 
 use super::runs::Runs;
-use super::{KeyedStore, decode};
+use super::{Behind, KeyedStore, decode};
 use crate::background::drop_aside;
 use crate::entries::Entries;
 use crate::run::{Entry, Merged};
@@ -68,10 +68,21 @@ impl<K: Key, V: Record> KeyedStore<K, V> {
         !self.is_in_memory() && !self.runs.are_local()
     }
 
-    /// Loads some more entries, unless that would wait for a download. Returns whether it did. No key stays at hand.
+    /// Loads some more entries, unless that would wait for a download or delay a snapshot. Returns whether to call again soon. No key
+    /// stays at hand.
     #[inline(never)]
     pub fn continue_loading(&mut self) -> Result<bool, StateFileError> {
-        if self.loading.is_some() && self.runs.are_local() { self.load_step() } else { Ok(false) }
+        // A sweep gets a fixed time between two batches, so a checkpoint takes as many times longer as loading slows the batches.
+        if self.loading.is_none() || self.is_swept() || !self.runs.are_local() {
+            return Ok(false);
+        }
+        // Loading would use up the free entries of the table, and then records and barriers would wait for the allocation.
+        if let Behind::Larger(next) = &mut self.behind
+            && !next.is_ready()
+        {
+            return Ok(true);
+        }
+        self.load_step()
     }
 
     /// Loads all that is left, as far as it fits.

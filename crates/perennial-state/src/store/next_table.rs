@@ -32,6 +32,12 @@ impl<K: Key, V: Record> NextTable<K, V> {
         Ok(Self { table, progress, throttled_below: current.room() / 4 * 3 })
     }
 
+    /// Whether the allocation is over. Waits for a moment if it is not, so that a caller can ask in a loop.
+    pub(super) fn is_ready(&mut self) -> bool {
+        self.table.peek(Patience::For(POLL_INTERVAL));
+        self.table.is_finished()
+    }
+
     /// Returns the table if it is ready. Otherwise waits until the task may use `wanted` of the current table's `free` entries.
     pub(super) fn take(&mut self, free: usize, wanted: usize) -> Option<KeyedTable<K, V>> {
         let Some(left) = free.checked_sub(wanted) else { return self.table.take(Patience::Endless) };
@@ -50,6 +56,8 @@ mod tests {
     use std::sync::mpsc::channel;
 
     use super::*;
+    use crate::store::Behind;
+    use crate::store::tests::restored;
 
     #[test]
     fn a_task_waits_for_its_share_of_the_allocation_and_not_for_all_of_it() {
@@ -73,6 +81,23 @@ mod tests {
         });
         drop(finish);
         assert!(next.take(99, 100).is_some());
+    }
+
+    #[test]
+    fn a_restored_store_leaves_its_free_entries_to_records_while_the_next_table_is_allocated() {
+        let (finish, finished) = channel::<()>();
+        let allocate = move || {
+            _ = finished.recv();
+            KeyedTable::with_capacity(10_000)
+        };
+        let table = Background::start(usize::MAX, allocate).unwrap();
+        let mut store = restored(5000);
+        store.table.reserve(5000);
+        store.behind = Behind::Larger(NextTable { table, progress: Arc::default(), throttled_below: 0 });
+        assert!(store.continue_loading().unwrap() && store.table.is_empty());
+        drop(finish);
+        while store.continue_loading().unwrap() {}
+        assert_eq!(store.unspilled().unwrap().count(), 5000);
     }
 
     #[test]

@@ -241,6 +241,24 @@ mod tests {
         }
     }
 
+    /// The runs of a rescaled store count as garbage, so many changes would have the snapshot write all entries again.
+    #[test]
+    fn entries_that_move_to_a_larger_table_are_no_changes() {
+        let mut store = KeyedStore::<u64, u64>::new(&StateHome::alone(u64::MAX));
+        for key in 0.. {
+            store.set(key, Some(key)).unwrap();
+            if store.behind.smaller().is_some() {
+                break;
+            }
+        }
+        store.freeze(&mut Frozen::whole(EntryBuffer::new::<u64, u64>()), None, &mut budget(true, 0)).unwrap();
+        while store.sweep(std::time::Instant::now()) {}
+        let moved = store.table.len();
+        store.tidy().unwrap();
+        assert!(store.table.len() > moved + 1000 && store.behind.smaller().is_some());
+        assert_eq!(store.measure(false).changed, Some(0));
+    }
+
     #[test]
     fn small_panes_are_sorted_if_they_are_many_and_unchanged() {
         use Freeze::{Base, Delta, Whole};

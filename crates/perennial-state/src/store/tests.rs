@@ -272,6 +272,38 @@ fn a_store_that_has_adopted_a_run_takes_memory_only_for_its_keys_and_counts_it()
     assert!(home.budget.used() > 2_000_000, "the next table counts: {}", home.budget.used());
 }
 
+/// A store whose run is on the local disk, and of which nothing is loaded yet.
+pub(super) fn restored(keys: u64) -> KeyedStore<u64, u64> {
+    let home = StateHome::alone(u64::MAX);
+    let mut entries = EntryBuffer::new::<u64, u64>();
+    (0..keys).for_each(|key| entries.push(&key, &key));
+    let shape = crate::run::RunShape::for_restore(&home, 0);
+    let run = crate::run::sort(EntryBuffer::new::<u64, ()>().into(), entries.into(), 0, &home, shape).unwrap();
+    let mut store = KeyedStore::new(&home);
+    store.open(Vec::from_iter(run), Some(0));
+    store
+}
+
+#[test]
+fn a_restored_store_loads_no_entries_until_its_snapshot_is_swept() {
+    let mut store = restored(20_000);
+    while store.table.len() < 5000 {
+        assert!(store.continue_loading().unwrap());
+    }
+    store.set(7, Some(0)).unwrap();
+    let mut state = Frozen::whole(EntryBuffer::new::<u64, u64>());
+    store.freeze(&mut state, None, &mut UnsortedBudget::new(true)).unwrap();
+    let loaded = store.table.len();
+    while store.is_swept() {
+        store.begin(&[7; LOOK_EVERY], &ByOwned::new(|key: &u64| *key)).unwrap();
+        store.continue_loading().unwrap();
+        assert_eq!(store.table.len(), loaded);
+        store.sweep(Instant::now());
+    }
+    assert!(store.continue_loading().unwrap() && store.table.len() > loaded);
+    assert!(thaw(state) == (0..20_000).map(|key| (key, if key == 7 { 0 } else { key })).collect());
+}
+
 #[test]
 fn a_disk_that_takes_nothing_is_named_with_the_way_out() {
     let home = StateHome { directory: crate::SpillDirectory::below("/proc/nowhere"), ..StateHome::alone(0) };

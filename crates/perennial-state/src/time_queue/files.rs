@@ -26,6 +26,9 @@ const MERGED_MIN: usize = 16;
 /// With half as many files the task slows down for their merge, and with more it stands still.
 const FILES_MAX: usize = 128;
 
+/// So many files of snapshots and restores count as one. A task that waits makes no fewer of them, and only delays its checkpoints.
+const SNAPSHOT_FILES_PER_FILE: usize = 8;
+
 const SHAPE: RunShape = RunShape { block_bytes: 60 << 10, filter_bytes_max: 0, precise_filter_bytes: 0 };
 
 /// Writes keys with their times as values. They are ranked by their order.
@@ -46,12 +49,14 @@ impl Writer {
     }
 }
 
-/// Whose keys a file has.
+/// Why a queue has a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Keyspace {
-    Own,
+pub(super) enum Origin {
+    /// The memory was full, or the file is the result of a merge.
+    Spill,
+    Snapshot,
     /// The file is restored, perhaps after a rescale. Keys outside the groups of its run are skipped.
-    Any,
+    Restore,
 }
 
 /// A file at its next entry.
@@ -60,7 +65,7 @@ struct Reader {
     cursor: Cursor,
     /// The number of that entry.
     position: u64,
-    keyspace: Keyspace,
+    origin: Origin,
 }
 
 impl Reader {
@@ -92,9 +97,9 @@ impl Files {
     }
 
     /// Adds a file that is newer than the others, from the entry at `position` on.
-    pub(super) fn push(&mut self, run: Arc<Run>, position: u64, keyspace: Keyspace) -> Result<(), StateFileError> {
+    pub(super) fn push(&mut self, run: Arc<Run>, position: u64, origin: Origin) -> Result<(), StateFileError> {
         self.next_number += 1;
-        self.read_on(Box::new(Reader { cursor: Cursor::before(run, position)?, position, keyspace }), self.next_number)
+        self.read_on(Box::new(Reader { cursor: Cursor::before(run, position)?, position, origin }), self.next_number)
     }
 
     /// All files, oldest first.
@@ -138,7 +143,8 @@ impl Files {
     /// Takes the result of a merge that is over, and begins the next merge if it is time.
     pub(super) fn merge(&mut self, home: &StateHome) -> Result<(), StateFileError> {
         if let Some(Merge { numbers, taken, result }) = &mut self.merge {
-            let room = FILES_MAX.checked_sub(self.cursors.len());
+            let spilled = self.cursors.values().filter(|reader| reader.origin == Origin::Spill).count();
+            let room = FILES_MAX.checked_sub(spilled + (self.cursors.len() - spilled) / SNAPSHOT_FILES_PER_FILE);
             let patience = room.map_or(Patience::Endless, |room| Patience::with_room(room, FILES_MAX / 2));
             let Some(run) = result.take(patience).transpose()? else { return Ok(()) };
             let mut merged: Vec<_> = self.cursors.extract_if(.., |(_, number), _| numbers.contains(number)).collect();
@@ -146,7 +152,7 @@ impl Files {
             run.replaces(&mut merged.iter().map(|(_, reader)| (reader.run(), reader.position)));
             drop_aside(entries_of(merged.iter().map(|(_, reader)| reader.run())), merged);
             let (position, number) = (*taken, *numbers.end());
-            let reader = Reader { cursor: Cursor::before(Arc::new(run), position)?, position, keyspace: Keyspace::Own };
+            let reader = Reader { cursor: Cursor::before(Arc::new(run), position)?, position, origin: Origin::Spill };
             self.merge = None;
             self.read_on(Box::new(reader), number)?;
         }
@@ -183,7 +189,7 @@ impl Files {
         while reader.cursor.advance()? {
             let Entry { key, value, .. } = reader.cursor.entry();
             let group = || self.layout.key_group(key, self.max_parallelism).map_err(StateFileError::in_run::<(), i64>);
-            if reader.keyspace == Keyspace::Own || reader.run().groups().contains(group()?) {
+            if reader.origin != Origin::Restore || reader.run().groups().contains(group()?) {
                 self.cursors.insert((decode::<(), i64, i64>(value.unwrap_or_default())?, number), reader);
                 return Ok(());
             }
@@ -192,5 +198,33 @@ impl Files {
         // It takes long to remove a large file. A merge is of no use once all entries are taken.
         drop_aside(entries_of([reader.run()]), (reader, self.merge.take_if(|_| self.cursors.is_empty())));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn the_files_of_snapshots_do_not_make_the_task_wait_for_a_long_merge() {
+        let home = StateHome::alone(u64::MAX);
+        let mut files = Files::new(EntryLayout::of::<u64, ()>(), home.max_parallelism);
+        let (_finish, finished) = channel::<()>();
+        let long_merge = move || {
+            _ = finished.recv_timeout(Duration::from_secs(60));
+            Err(StateFileError::Write(io::Error::other("the task has waited for the merge")))
+        };
+        let result = Background::start(usize::MAX, long_merge).unwrap();
+        files.merge = Some(Merge { numbers: 0..=0, taken: 0, result });
+        for key in 0..2 * FILES_MAX as u64 {
+            let mut writer = Writer::new(&home).unwrap();
+            writer.push(0, &key.to_le_bytes()).unwrap();
+            files.push(Arc::new(writer.finish().unwrap()), 0, Origin::Snapshot).unwrap();
+            files.merge(&home).unwrap();
+        }
+        assert!(files.merge.is_some());
     }
 }
