@@ -4,8 +4,8 @@ cluster:
   options: {taskmanager.memory.managed.size: 1mb}
 load:
   # No key is read again, so lookups rarely find damage in a large run.
-  rate: 3000
-  keys: 1000000
+  rate: 9000
+  keys: 3000000
   every: 1
   clients: false
   options: {execution.checkpointing.incremental: false, restart-strategy.exponential-delay.max-backoff: 2s}

@@ -21,4 +21,5 @@ steps:
       - sleep 2s..5s
       - any: [kill leader for 0s..1500ms, kill machine for 0s..1500ms, kill executor]
   - heal
-  - until perennial job metrics $JOB | grep -E 'stateDiskBytes .* [1-9][0-9]{7}'
+  # Packed entries take about a quarter of their bytes.
+  - until perennial job metrics $JOB | grep -E 'stateDiskBytes .* ([2-9]|1[0-9])[0-9]{6}'

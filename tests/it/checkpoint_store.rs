@@ -12,7 +12,7 @@ use crate::checkpoints::{judge_keys, kill_executor, more, submit_with};
 use crate::storage::SmallDisk;
 use crate::{LIMIT, cluster};
 
-/// Their state takes some hundred kilobytes in each of two subtasks.
+/// Their state takes some hundred kilobytes of memory in each of two subtasks.
 const KEYS: u64 = 20_000;
 
 /// A job with checkpoints below a directory, of which it may lose any number.

@@ -9,6 +9,7 @@ use perennial_examples::{event_timers, window_count};
 use perennial_tests::{Cluster, Flow, Held, Submission, send_signal, verify_exactly_once, wait_for, write_atomically};
 use rustix::process::Signal;
 
+use crate::checkpoint_files::files;
 use crate::golden::sorted_lines;
 use crate::taskmanagers::subtasks;
 use crate::{LIMIT, cluster, fast_tier, stall_tolerant_cluster, sustainable_rate};
@@ -125,11 +126,12 @@ fn incremental_checkpoints_are_small_and_whole() -> Result<()> {
     let arguments = ["--keys", &KEYS.to_string(), "--rate", "4000", "--out", &out.display().to_string()];
     let job = cluster.submit_with("exactly_once", 2, &options, &arguments)?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
-    wait_for("checkpoints much smaller than others", LIMIT, || {
-        let bytes = logged(&mut cluster, " bytes=")?;
-        // A subtask's first run has a fifth of all keys or more, with 18 bytes each. The changes of both subtasks are less than half of that.
-        let after = bytes.iter().skip_while(|bytes| **bytes < KEYS / 5 * 18);
-        ensure!(after.clone().any(|bytes| *bytes < KEYS / 10 * 18), "{bytes:?}");
+    wait_for("checkpoints much smaller than the state", LIMIT, || {
+        let all = cluster.rest(&format!("/jobs/{}/checkpoints", job.job))?;
+        let history = all["history"].as_array().context("checkpoints have a history")?;
+        let completed = history.iter().filter(|it| it["status"] == "COMPLETED");
+        let mut sizes = completed.filter_map(|it| it["checkpointed_size"].as_u64().zip(it["state_size"].as_u64()));
+        ensure!(sizes.any(|(written, whole)| written < whole / 3), "{history:?}");
         Ok(())
     })?;
     kill_executor(&cluster)?;
@@ -191,7 +193,7 @@ fn state_larger_than_memory_loses_and_repeats_nothing() -> Result<()> {
 #[test]
 #[ignore = "slow: real processes"]
 fn state_on_disk_goes_on_at_another_machine() -> Result<()> {
-    const KEYS: u64 = 130_000;
+    const KEYS: u64 = 500_000;
     let mut cluster = cluster().taskmanagers(2, 2).config("taskmanager.memory.managed.size", "300 kb").start()?;
     // The spare starts only just before the loss, so that it prefetches nothing.
     cluster.take_taskmanager(1)?.kill()?;
@@ -203,12 +205,13 @@ fn state_on_disk_goes_on_at_another_machine() -> Result<()> {
     let options = ["-D", "execution.checkpointing.interval=200ms", "-D", "execution.checkpointing.incremental=true"];
     let job = submit_with(&cluster, &out, &options, KEYS)?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
-    wait_for("runs that are too large to be copied at once", LIMIT, || {
-        let bytes =
-            cluster.rest(&format!("/jobs/{}/checkpoints", job.job))?["latest"]["completed"]["state_size"].take();
-        ensure!(bytes.as_u64() > Some(2 << 20), "it has {bytes} bytes");
+    wait_for("a run that is too large to be copied at once", 3 * LIMIT, || {
+        let mut runs = files(&cluster.dir().join("tm-1/checkpoints"));
+        runs.retain(|path| path.to_string_lossy().contains("-run"));
+        ensure!(runs.iter().any(|path| path.metadata().is_ok_and(|file| file.len() > 256 << 10)), "{runs:?}");
         Ok(())
     })?;
+    more(&mut cluster, 2)?;
     cluster.start_taskmanager(1)?;
     cluster.wait_ready()?;
     cluster.kill_whole_taskmanager(0)?;

@@ -14,7 +14,7 @@ use crate::checkpoints::{judge_keys, kill_executor, more, submit_with};
 use crate::members::{index_of, leader};
 use crate::{LIMIT, cluster};
 
-/// The state of each of two subtasks takes some hundred kilobytes.
+/// The state of each of two subtasks takes some hundred kilobytes of memory.
 const KEYS: u64 = 20_000;
 
 const INTERVAL: [&str; 2] = ["-D", "execution.checkpointing.interval=200ms"];

@@ -129,7 +129,7 @@ mod large_state {
     use crate::programs::binary;
 
     /// With keys of 200 bytes, these take 4 MB of state.
-    const KEYS: usize = 20_000;
+    const KEYS: usize = 40_000;
 
     /// Adds an input file. The job writes the mark of each key that it has not seen before, unless the mark is negative.
     fn feed(directory: &Path, name: &str, rows: impl Iterator<Item = (usize, i64)>) -> Result<()> {

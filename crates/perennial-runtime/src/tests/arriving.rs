@@ -115,7 +115,9 @@ impl<T> Arriving<T> {
     fn new(record: fn(u64) -> T, build: impl Fn(StateContext, TaskClock, Results) -> Box<dyn Output<T>>) -> Self {
         let fresh =
             || StateContext { home: StateHome::alone(BUDGET), ..StateContext::fresh(OperatorId::of_uid("a"), "a") };
-        let (mut first, home) = (build(fresh(), TaskClock::new(), Results::default()), fresh().home);
+        // Packed runs would need five times the keys to stay behind the gate.
+        let home = StateHome { run_version: 1, ..fresh().home };
+        let mut first = build(StateContext { home: home.clone(), ..fresh() }, TaskClock::new(), Results::default());
         (0..KEYS).step_by(500).for_each(|key| first.push(&mut (key..key + 500).map(record).collect()).unwrap());
         let directory = tempfile::tempdir().unwrap();
         let location = directory.path().to_str().unwrap();

@@ -202,13 +202,18 @@ proptest! {
     }
 }
 
+/// A value that takes all its eight bytes in a packed run.
+fn scrambled(key: u64) -> u64 {
+    key.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
 /// A run is stored once, and again when somebody has removed it.
 #[test]
 fn runs_are_stored_once() {
     let directory = tempfile::tempdir().unwrap();
     let chk = directory.path().join("chk-1").display().to_string();
     let mut subtask = Subtask::of(context(0, 1, 20_000), 0, 1);
-    (0..4_000).for_each(|key| subtask.write(key, key));
+    (0..4_000).for_each(|key| subtask.write(key, scrambled(key)));
     let mut take = |checkpoint| {
         subtask.write(7, checkpoint);
         let taken = subtask.take(checkpoint, SnapshotKind::Checkpoint);
@@ -216,7 +221,7 @@ fn runs_are_stored_once() {
         upload(&Default::default(), taken, &Location::new(&chk)).unwrap()
     };
     let [first, second] = [take(1), take(2)];
-    assert!(first.bytes > 50_000 && second.bytes < first.bytes / 10, "{} and {} bytes", first.bytes, second.bytes);
+    assert!(first.bytes > 4_000 * 10 && second.bytes < first.bytes / 10, "{} and {} bytes", first.bytes, second.bytes);
     let run = second.operators[0].keyed.iter().find(|file| file.is_run()).unwrap();
     std::fs::remove_file(run.location(&Location::new(&chk)).as_str()).unwrap();
     assert_eq!(restored(&take(3).operators[0].keyed, &chk, 1).len(), 4_000);
@@ -261,7 +266,7 @@ fn bytes_follow_the_change() {
     let chk = directory.path().join("chk-1");
     let mut subtask = Subtask::new(0, 1);
     subtask.table.expect(100_000, 0);
-    (0..50_000).for_each(|key| subtask.write(key, key));
+    (0..50_000).for_each(|key| subtask.write(key, scrambled(key)));
     let (mut checkpoint, mut bytes, begun) = (0, Vec::new(), Instant::now());
     for round in 1..=40u64 {
         let mut written = 0;
@@ -286,6 +291,6 @@ fn bytes_follow_the_change() {
     let (whole, changes) = bytes.split_first().unwrap();
     assert!(changes[..2].iter().all(|bytes| *bytes < 500 * entry + frame), "{changes:?}");
     // Later checkpoints also write the results of compactions, but never all state.
-    assert!(*whole > 50_000 * 16 && changes.iter().all(|bytes| *bytes < whole / 2), "{bytes:?}");
+    assert!(*whole > 50_000 * 10 && changes.iter().all(|bytes| *bytes < whole / 2), "{bytes:?}");
     assert!(changes.iter().sum::<u64>() < 5 * 39 * (500 * entry + frame), "{changes:?}");
 }

@@ -103,7 +103,7 @@ impl Job<Timers<u64>> {
 fn restored_timers_are_not_written_again() {
     let mut job = Job::new(Timers::restore, Timers::control);
     (0..10_000).for_each(|key| assert!(job.timers(key).register(&key, Timer::event_time(key as i64))));
-    assert!(job.checkpoint() > 300_000);
+    assert!(job.checkpoint() > 50_000);
     for (round, parallelism) in (0..).zip([1, 3, 2]) {
         job.restart(parallelism, u64::MAX);
         assert_eq!(job.fire(round), [(round, round as u64)]);
@@ -197,7 +197,7 @@ fn a_checkpoint_writes_only_the_changes_of_large_panes_also_after_a_restore() {
     let mut counts = Counts::new();
     let sizes = [(-10, 15_000), (0, 20), (10, 15_000)];
     sizes.into_iter().for_each(|(pane, keys)| counts.count(pane, keys));
-    assert!(counts.job.checkpoint() + counts.job.checkpoint() > 500_000);
+    assert!(counts.job.checkpoint() + counts.job.checkpoint() > 100_000);
     for parallelism in [1, 3, 2] {
         sizes.into_iter().for_each(|(pane, _)| counts.count(pane, 10));
         assert!(counts.job.checkpoint() < 20_000);

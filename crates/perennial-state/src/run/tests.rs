@@ -114,13 +114,13 @@ fn the_newest_run_that_has_a_key_decides_in_a_search_and_in_a_merge() {
 }
 
 /// [`sample`], and a key group with entries that are worth packing.
-fn sample_with_counts() -> Entries {
+fn sample_with_counts(keys: u16, counts: u64) -> Entries {
     let count = |number: u64| {
         let key = (number * 1000).to_le_bytes().to_vec();
         let value = (number % 7 != 3).then(|| (number % 5).to_le_bytes().to_vec());
         ((Rank::of(KeyGroup(0), &key), key), value)
     };
-    sample(12).into_iter().filter(|((rank, _), _)| rank.group().0 > 0).chain((0..60).map(count)).collect()
+    sample(keys).into_iter().filter(|((rank, _), _)| rank.group().0 > 0).chain((0..counts).map(count)).collect()
 }
 
 fn home_of_version(run_version: u32) -> StateHome {
@@ -146,14 +146,14 @@ fn version_1_is_its_fixture_and_foreign_key_groups_do_not_count() {
 
 #[test]
 fn packed_runs_keep_their_bytes() {
-    check_fixture(2, sample_with_counts());
+    check_fixture(2, sample_with_counts(12, 60));
 }
 
 #[test]
 fn a_run_that_is_changed_or_cut_off_is_refused_wherever_that_is() {
     for version in 1..=Run::VERSION {
         let home = home_of_version(version);
-        let run = write(&home, &sample_with_counts());
+        let run = write(&home, &sample_with_counts(12, 60));
         let (bytes, file) = (fs::read(&run.file.place.path).unwrap(), run.as_file("a", CheckpointId(1), false));
         for at in 0..bytes.len() {
             let mut changed = bytes.clone();
@@ -257,7 +257,7 @@ impl ClusterFiles for Slow {
 
 #[test]
 fn keys_are_found_before_the_file_is_here_and_a_checkpoint_waits_for_it() {
-    let (home, entries, next) = (StateHome::alone(0), sample(5000), tempfile::tempdir().unwrap());
+    let (home, entries, next) = (StateHome::alone(0), sample_with_counts(5000, 10_000), tempfile::tempdir().unwrap());
     let written = write(&home, &entries);
     let (bytes, file) = (fs::read(&written.file.place.path).unwrap(), written.as_file("a", CheckpointId(1), false));
     let address = Location::cluster().join(FileDigest::from_bytes([1; 32]));
