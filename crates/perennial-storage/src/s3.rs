@@ -1,14 +1,10 @@
-//! Files in a bucket of S3, or of a server that speaks like it.
-//!
-//! Whoever calls waits, as with a disk. What is larger than a part goes up in parts, a few at a time, and is there
-//! when the last one is: so a file is whole or not there, as the trait wants it. Directories are only names: one that holds nothing
-//! is none.
+//! Storage in a bucket of S3 or a compatible server. Directories are only key prefixes, so an empty one does not exist.
 
 mod bucket;
+mod multipart;
 mod objects;
 mod settings;
 
-use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,24 +12,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
-use object_store::{GetOptions, GetRange, MultipartUpload, ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{GetOptions, GetRange, ObjectStore, ObjectStoreExt};
 
 use crate::storage::{not_inside, out_of_range};
 use crate::{Location, Storage};
-use bucket::Answer;
 
 pub use bucket::{Bucket, S3Error};
 pub use objects::{Object, Pending, Upload};
 pub use settings::S3Settings;
 
-/// Size of all parts but the last. S3 takes no smaller ones than 5 MiB, and 10,000 of them: files of up to 80 GB.
-const PART_BYTES: usize = 8 << 20;
-
 /// The largest object that S3 copies by one request.
 const COPY_BYTES_MAX: u64 = 5 << 30;
-
-/// Parts on their way at a time: what a file takes of memory beside its state, while the line is kept busy.
-const PARTS_MAX: usize = 4;
 
 /// Opens the directory with this key.
 pub(crate) fn open(bucket: &str, key: &str, settings: &S3Settings) -> io::Result<Directory> {
@@ -63,87 +52,11 @@ impl Directory {
         let below = below.ok_or_else(|| not_inside(path))?;
         Ok(self.root.parts().chain(below.parts()).collect())
     }
-
-    /// Sends a file that has more than one part. When that fails nothing is left of it.
-    fn put_parts(&self, at: &Path, parts: impl Iterator<Item = PutPayload>) -> object_store::Result<()> {
-        let key = at.clone();
-        let mut upload = self.bucket.ask(|store| async move { store.put_multipart(&key).await }).wait()?;
-        let sent = self.send(&mut *upload, parts);
-        let done = self.bucket.ask(|_| async move {
-            let done = match sent {
-                Ok(()) => upload.complete().await.map(drop),
-                Err(error) => Err(error),
-            };
-            if done.is_err() {
-                // The error is the news. What cannot be removed now is what the bucket's rules are for.
-                _ = upload.abort().await;
-            }
-            done
-        });
-        done.wait()
-    }
-
-    /// Sends parts, a few at a time. None is on its way any more when it returns.
-    fn send(
-        &self,
-        upload: &mut dyn MultipartUpload,
-        parts: impl Iterator<Item = PutPayload>,
-    ) -> object_store::Result<()> {
-        let mut sent = VecDeque::new();
-        let mut result = Ok(());
-        for part in parts {
-            let part = upload.put_part(part);
-            sent.push_back(self.bucket.ask(|_| part));
-            if sent.len() >= PARTS_MAX {
-                result = sent.pop_front().map_or(Ok(()), Answer::wait);
-            }
-            if result.is_err() {
-                break;
-            }
-        }
-        sent.into_iter().map(Answer::wait).fold(result, Result::and)
-    }
-}
-
-/// Cuts what is written into parts of one size, without copying it.
-struct Parts<'a> {
-    pieces: &'a mut dyn Iterator<Item = Vec<u8>>,
-    rest: Bytes,
-}
-
-impl Iterator for Parts<'_> {
-    type Item = PutPayload;
-
-    fn next(&mut self) -> Option<PutPayload> {
-        let (mut part, mut bytes) = (Vec::new(), 0);
-        while bytes < PART_BYTES {
-            if self.rest.is_empty() {
-                match self.pieces.next() {
-                    Some(piece) => self.rest = piece.into(),
-                    None => break,
-                }
-            }
-            let taken = self.rest.split_to(self.rest.len().min(PART_BYTES - bytes));
-            bytes += taken.len();
-            part.push(taken);
-        }
-        (bytes > 0).then(|| part.into_iter().collect())
-    }
 }
 
 impl Storage for Directory {
     fn put(&self, path: &str, pieces: &mut dyn Iterator<Item = Vec<u8>>) -> io::Result<()> {
-        let at = self.resolve(path)?;
-        let mut parts = Parts { pieces, rest: Bytes::new() };
-        let first = parts.next().unwrap_or_default();
-        let put = match parts.next() {
-            Some(second) => self.put_parts(&at, [first, second].into_iter().chain(parts)),
-            None => {
-                let key = at.clone();
-                self.bucket.ask(|store| async move { store.put(&key, first).await.map(drop) }).wait()
-            }
-        };
-        put.map_err(|error| self.bucket.failed("write", &at, &error))
+        self.bucket.write(self.resolve(path)?.as_ref(), pieces)
     }
 
     fn get(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Vec<u8>> {

@@ -112,8 +112,9 @@ impl Bucket {
     }
 
     /// Writes a small object.
-    pub fn put(self: &Arc<Self>, key: &str, bytes: Vec<u8>) -> Pending<()> {
-        self.request("write", key, |store, at| async move { store.put(&at?, bytes.into()).await.map(drop) })
+    pub fn put(self: &Arc<Self>, key: &str, bytes: impl Into<PutPayload>) -> Pending<()> {
+        let payload = bytes.into();
+        self.request("write", key, |store, at| async move { store.put(&at?, payload).await.map(drop) })
     }
 
     /// Writes a small object, or fails with `AlreadyExists`. The server must support conditional writes.
@@ -143,10 +144,11 @@ impl Bucket {
     }
 
     /// Sends a part: the `index`-th, from 0. All but the last have 5 MiB or more. The answer names the part.
-    pub fn send(self: &Arc<Self>, upload: &Upload, index: usize, bytes: Vec<u8>) -> Pending<String> {
+    pub fn send(self: &Arc<Self>, upload: &Upload, index: usize, bytes: impl Into<PutPayload>) -> Pending<String> {
+        let payload = bytes.into();
         let id = upload.id.clone();
         self.request("write", &upload.key, |store, at| async move {
-            Ok(store.put_part(&at?, &id, index, PutPayload::from(bytes)).await?.content_id)
+            Ok(store.put_part(&at?, &id, index, payload).await?.content_id)
         })
     }
 

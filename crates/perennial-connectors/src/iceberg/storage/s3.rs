@@ -14,9 +14,6 @@ const DELEGATION_HEADER: &str = "header.X-Iceberg-Access-Delegation";
 
 const SESSION_TOKEN: &str = "s3.session-token";
 
-/// Larger files are uploaded in parts, so that each request meets its deadline.
-const PART_BYTES: usize = 8 << 20;
-
 pub(super) struct S3 {
     /// The settings for the locations with each prefix. The empty prefix is among them.
     settings: BTreeMap<String, S3Settings>,
@@ -87,17 +84,7 @@ fn merge(process: &Properties, layers: &[&Properties]) -> S3Settings {
 impl FileSystem for S3 {
     fn write(&self, location: &str, bytes: Vec<u8>) -> io::Result<()> {
         let (bucket, key) = self.locate(location)?;
-        if bytes.len() <= PART_BYTES {
-            return bucket.put(key, bytes).wait();
-        }
-        let upload = bucket.begin(key).wait()?;
-        let sent = Vec::from_iter(
-            bytes.chunks(PART_BYTES).enumerate().map(|(index, part)| bucket.send(&upload, index, part.to_vec())),
-        );
-        let parts: io::Result<Vec<String>> = sent.into_iter().map(|part| part.wait()).collect();
-        parts
-            .and_then(|parts| bucket.complete(&upload, &parts).wait())
-            .inspect_err(|_| _ = bucket.abort(&upload).wait())
+        bucket.write(key, &mut std::iter::once(bytes))
     }
 
     fn create(&self, location: &str, bytes: Vec<u8>) -> io::Result<()> {
