@@ -84,13 +84,12 @@ impl StorageResolver {
                 "files cannot be written directly to the JobManagers' built-in checkpoint storage",
             ));
         }
+        #[cfg(feature = "s3")]
         if let Some((bucket, key)) = location.bucket_and_key() {
-            #[cfg(feature = "s3")]
             return Ok(Arc::new(crate::s3::open(bucket, key, &self.s3)?));
-            #[cfg(not(feature = "s3"))]
-            return Err(unsupported(&format!(
-                "this program was built without the feature `s3`, which is needed for {bucket}/{key}"
-            )));
+        }
+        if location.bucket_and_key().is_some() {
+            return Err(unsupported("this program was built without the feature `s3`"));
         }
         let path = local_path(location.as_str()).map_err(|scheme| {
             unsupported(&format!("unsupported storage scheme `{scheme}`; use `file:///path` or `s3://bucket/path`"))
@@ -105,5 +104,27 @@ impl StorageResolver {
             Some(kept) => Arc::new(kept),
             None => Arc::new(LocalDirectory::new(path)),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use perennial_types::error_chain;
+
+    use super::*;
+    use crate::read_metadata;
+
+    #[test]
+    fn errors_mask_the_secrets_in_a_location() {
+        for text in [
+            "hdfs://user:hunter2@host/a",
+            "S3://key:hunter2@bucket/a",
+            "gs://bucket/a?X-Goog-Signature=hunter2",
+            "s3:///a?secret-key=hunter2",
+            "s3a:///a?region=b&token=hunter2",
+        ] {
+            let shown = error_chain(&read_metadata(&StorageResolver::default(), &text.into()).unwrap_err());
+            assert!(shown.contains("******") && !shown.contains("hunter2"), "{shown}");
+        }
     }
 }
