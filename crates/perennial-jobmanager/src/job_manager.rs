@@ -144,7 +144,7 @@ impl JobManager {
             let peers = BlobPeers::of_cluster(cluster.clone());
             let blobs =
                 BlobHandle::new(MetaLog(meta.clone()), blobs::roster(meta.clone()), Arc::new(blobs), peers.clone());
-            let settings = Arc::new(Settings::new(config, &data_dir, meta.state(), blobs.clone(), provisioning));
+            let settings = Arc::new(Settings::new(config, meta.state(), blobs.clone(), provisioning));
             let artifact_dir = data_dir.join("artifacts");
             let artifacts_lock = ArtifactStore::lock(&artifact_dir)
                 .map_err(|source| StartError::Files { path: artifact_dir.clone(), source })?;

@@ -189,9 +189,6 @@ impl JobMaster {
                 return self.delete_checkpoints().await;
             }
             events = self.next_events().await;
-            if let Some(moved) = self.hand_to_cluster() {
-                events.insert(0, moved);
-            }
         }
     }
 

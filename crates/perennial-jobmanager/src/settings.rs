@@ -3,7 +3,6 @@
 pub(crate) mod job_defaults;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 use perennial_blobs::BlobHandle;
@@ -68,8 +67,6 @@ pub(crate) struct Settings {
     /// Checkpoints of a job that are shown after their end.
     pub(crate) checkpoints_shown: u32,
     pub(crate) artifact_bytes_max: u64,
-    /// Where checkpoints are when nobody says it: below this JobManager's data directory.
-    pub(crate) checkpoint_dir: String,
     /// What was set for the cluster and concerns jobs: they see it below their own options.
     pub(crate) cluster_options: BTreeMap<String, String>,
     /// Whether a deployment retains only the last checkpoint that no job has continued from.
@@ -83,15 +80,12 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) fn new(
         config: &Configuration,
-        data_dir: &Path,
         state: StateReader,
         blobs: BlobHandle,
         provisioning: Option<Provisioning>,
     ) -> Self {
         let heartbeat_timeout = config.get(&options::HEARTBEAT_TIMEOUT);
         let is_drill = config.get(&options::JOBMANAGER_BACKUP_DRILL);
-        // Other processes take it for the same place.
-        let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
         Self {
             patience: Patience {
                 slots: config.get(&options::SLOT_REQUEST_TIMEOUT),
@@ -111,7 +105,6 @@ impl Settings {
             exceptions_kept: config.get(&options::WEB_EXCEPTION_HISTORY_SIZE).get(),
             checkpoints_shown: config.get(&options::WEB_CHECKPOINTS_HISTORY),
             artifact_bytes_max: config.get(&options::REST_MAX_CONTENT_LENGTH).0,
-            checkpoint_dir: format!("file://{}", data_dir.join("checkpoints").display()),
             cluster_options: cluster_options(config),
             prunes_deployment_checkpoints: config.get(&options::DEPLOYMENTS_PRUNE_CHECKPOINTS),
             resolver: StorageResolver::new(config).with_cluster(InCluster::new(state, blobs.clone())),
@@ -160,7 +153,7 @@ impl Settings {
 
     /// How a job with these options takes checkpoints.
     pub(crate) fn checkpointing(&self, plan: &PlanRequest, graph: &JobGraph) -> Checkpointing {
-        checkpointing(&self.effective_config(plan, graph), &self.checkpoint_dir)
+        checkpointing(&self.effective_config(plan, graph))
     }
 }
 
@@ -229,15 +222,15 @@ pub(crate) struct Checkpointing {
     pub(crate) savepoint_directory: Option<String>,
 }
 
-/// What a job's options say of checkpoints; `default` is the directory when they say none.
-pub(crate) fn checkpointing(job: &BTreeMap<String, String>, default: &str) -> Checkpointing {
+/// What a job's options say of checkpoints. Without a directory, they go to the cluster's store.
+pub(crate) fn checkpointing(job: &BTreeMap<String, String>) -> Checkpointing {
     let config = options_of(job, "execution.checkpointing.");
     Checkpointing {
         when: checkpoint::Settings::new(&config),
         mode: config.get(&options::CHECKPOINTING_MODE),
         retained: config.get(&options::CHECKPOINTING_RETAINED).get(),
         externalized: config.get(&options::CHECKPOINTING_EXTERNALIZED),
-        directory: config.get(&options::CHECKPOINTING_DIR).unwrap_or_else(|| default.to_owned()).into(),
+        directory: config.get(&options::CHECKPOINTING_DIR).map_or_else(Location::cluster, Location::new),
         savepoint_directory: config.get(&options::SAVEPOINT_DIR),
     }
 }
@@ -384,9 +377,9 @@ mod tests {
 
     #[test]
     fn checkpoints_are_taken_when_an_interval_is_set_and_are_where_the_job_says() {
-        let none = checkpointing(&BTreeMap::new(), "file:///data/checkpoints");
+        let none = checkpointing(&BTreeMap::new());
         assert_eq!((none.when.interval, none.retained), (None, 1));
-        assert_eq!(none.directory.as_str(), "file:///data/checkpoints");
+        assert_eq!(none.directory, Location::cluster());
         let options = [
             ("execution.checkpointing.interval", "2 s"),
             ("execution.checkpointing.min-pause", "1 s"),
@@ -397,7 +390,7 @@ mod tests {
             ("execution.checkpointing.externalized-checkpoint-retention", "RETAIN_ON_CANCELLATION"),
         ];
         let options = options.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-        let some = checkpointing(&options, "file:///data/checkpoints");
+        let some = checkpointing(&options);
         let (interval, min_pause) = (Some(Duration::from_secs(2)), Duration::from_secs(1));
         let failures_tolerated = 4;
         assert_eq!(

@@ -8,7 +8,6 @@ use perennial_base::unix_ms;
 use perennial_coordination::slot::Priority;
 use perennial_meta::{ReadError, StateReader};
 use perennial_rpc::taskmanager::Action;
-use perennial_types::config::options;
 use perennial_types::deployment::record::Version;
 use perennial_types::{JobId, JobStatus, TaskManagerId};
 use tokio::sync::watch;
@@ -17,7 +16,7 @@ use super::Deployments;
 use crate::job_master::wire;
 use crate::resource_manager::Offer;
 use crate::resource_manager::session::Call;
-use crate::settings::{Settings, checkpointing, default_to_incremental};
+use crate::settings::{Settings, default_to_incremental};
 
 /// Attempts to start the executors. One may fail because a JobManager dies during the download.
 const START_ATTEMPTS: u32 = 3;
@@ -129,8 +128,6 @@ fn start_executor(state: &StateReader, settings: &Settings, version: &Version) -
     settings.drop_cluster_directory(&mut request);
     let mut config = settings.effective_config(&request, &spec.graph);
     default_to_incremental(&mut config);
-    let directory = checkpointing(&config, &settings.checkpoint_dir).directory;
-    config.insert(options::CHECKPOINTING_DIR.key.to_owned(), directory.into());
     Ok(state
         .job_artifact(spec.artifact)?
         .map(|artifact| wire::start_executor(&artifact, &request, &spec.graph, &config)))

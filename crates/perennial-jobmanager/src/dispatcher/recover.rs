@@ -165,19 +165,13 @@ impl Dispatcher {
             rescale,
             index,
         };
-        let mut checkpointing = checkpointing(&config, &self.settings.checkpoint_dir);
-        let is_named = config.contains_key(options::CHECKPOINTING_DIR.key);
+        let checkpointing = checkpointing(&config);
         default_to_incremental(&mut config);
-        let moves_from = match recorded {
-            // Without the option every leader uses the directory that the first one has chosen.
-            Some(recorded) if !is_named => {
-                checkpointing.directory = recorded;
-                None
-            }
-            recorded => recorded.filter(|recorded| *recorded != checkpointing.directory.trimmed()),
-        };
-        // Executors write below it and have a directory of their own by default.
-        config.insert(options::CHECKPOINTING_DIR.key.to_owned(), checkpointing.directory.to_string());
+        let moves_from = recorded.filter(|recorded| *recorded != checkpointing.directory.trimmed());
+        if let Some(previous) = &moves_from {
+            // Tasks may still restore from it, and an executor gets the credentials of S3 only if an option names a bucket.
+            config.entry(options::CHECKPOINTING_DIR.key.to_owned()).or_insert_with(|| previous.to_string());
+        }
         let seed = u64::from_le_bytes(*job_id.as_bytes().first_chunk().unwrap_or(&[0; 8]));
         let policy = restart_policy(&config, checkpointing.when.interval.is_some());
         let strategy = RestartStrategy::new(policy, exceptions.memory, seed)
@@ -205,7 +199,6 @@ impl Dispatcher {
             resolver: self.settings.resolver.clone(),
             blobs: self.settings.blobs.clone(),
             moves_from,
-            has_directory: is_named,
             checkpoints_shown: self.settings.checkpoints_shown,
             is_found: !is_new,
             in_use: Arc::clone(&self.in_use),

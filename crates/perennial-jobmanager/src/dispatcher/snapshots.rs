@@ -119,7 +119,7 @@ impl Dispatcher {
             return Err(RequestSnapshotError::InvalidDirectory { reason });
         }
         let configured = || master.about.checkpointing.savepoint_directory.clone();
-        let is_kept = !master.about.has_directory;
+        let is_kept = master.about.checkpointing.directory.is_cluster();
         let in_cluster = || is_kept.then(Location::cluster);
         let directory = wanted
             .or_else(configured)

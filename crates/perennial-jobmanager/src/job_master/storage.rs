@@ -70,11 +70,6 @@ impl Claim {
         Self { directory, next, ..Self::default() }
     }
 
-    /// Whether nobody looks at the directory, or is to look at it again.
-    fn is_settled(&self) -> bool {
-        !self.is_sought && !self.is_taken && self.claiming.is_empty() && self.next.is_none()
-    }
-
     /// Waits for news. Cancel-safe.
     pub(super) async fn news(&mut self) -> News {
         let due = self.due;
@@ -143,25 +138,6 @@ impl JobMaster {
             };
             self.claim.claiming.spawn(boxed(claiming.run()));
         }
-    }
-
-    /// Has the cluster keep the next checkpoint itself, as soon as it can.
-    pub(super) fn hand_to_cluster(&mut self) -> Option<Event> {
-        let is_free = self.claim.is_settled()
-            && self.awaited_takeover.is_none()
-            && self.job.checkpoints().pending().next().is_none();
-        if self.claim.directory.is_cluster() || !is_free || self.about.has_directory {
-            return None;
-        }
-        let has_begun = self.job.checkpoints().counter() > CheckpointId(0);
-        self.claim.left = has_begun.then(|| self.job_directory());
-        // A job that starts from another one's checkpoint continues its numbers, but has no files in the directory.
-        let may_have_files = has_begun && (self.about.is_found || self.claim.held.is_some());
-        (self.claim.directory, self.claim.held) = (Location::cluster(), None);
-        may_have_files.then(|| {
-            info!("the cluster keeps the next checkpoint itself");
-            Event::Directory(Directory::Moved)
-        })
     }
 
     /// A TaskManager was told of this checkpoint. If no leader here has given the number, the log went back in time.
