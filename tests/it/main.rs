@@ -68,6 +68,7 @@ mod safe_actions;
 mod savepoints;
 mod security;
 mod sessions;
+mod single_jobmanager;
 #[cfg(feature = "sql")]
 mod sql;
 #[cfg(feature = "sql")]

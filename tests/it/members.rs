@@ -55,7 +55,7 @@ pub(crate) fn belongs_to(dir: &Path, user: u32) -> Result<()> {
 }
 
 /// Adds a JobManager, starts it and gives it a vote.
-fn take_in(cluster: &mut Cluster) -> Result<usize> {
+pub(crate) fn take_in(cluster: &mut Cluster) -> Result<usize> {
     let index = cluster.newcomer()?;
     let name = format!("jm-{}", index + 1);
     cluster.start_joining(index)?;

@@ -30,6 +30,7 @@ mod sql_bounded;
 #[cfg(feature = "sql")]
 mod sql_job;
 mod takeover;
+mod unshared;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

@@ -3,10 +3,10 @@
 mod allocator;
 mod archivist;
 mod certificate;
-mod checkpoints;
 mod history_server;
 mod jobmanager;
 mod listener;
+mod migrate;
 mod open_files;
 mod probes;
 mod reporter;

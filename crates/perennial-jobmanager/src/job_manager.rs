@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use perennial_base::{BoxFuture, OnError, TaskFailure, TaskGroup, Threads, unix_ms};
 use perennial_blobs::{BlobHandle, BlobStore, Repair};
-use perennial_meta::{Command, ConfigError, LeadershipView, MetaConfig, MetaStore, OpenError, rpc_port};
+use perennial_meta::{Command, ConfigError, LeadershipView, MetaConfig, MetaStore, OpenError, StateReader, rpc_port};
 use perennial_rpc::artifact::ArtifactServer;
 use perennial_rpc::attendance::AttendanceServer;
 use perennial_rpc::blob::{BlobPeers, BlobServer};
@@ -461,6 +461,11 @@ impl JobManagerHandle {
     /// The store of files, for the same.
     pub fn blobs(&self) -> BlobHandle {
         self.blobs.clone()
+    }
+
+    /// This member's copy of the metadata.
+    pub fn state(&self) -> StateReader {
+        self.meta.state()
     }
 
     /// What is measured of it.

@@ -61,9 +61,6 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Data ports tried from a fixed first one, for the executors of as many jobs on one TaskManager.
 const DATA_PORTS: u16 = 128;
 
-/// The variable by which a TaskManager tells the host and REST port of a JobManager that keeps the checkpoints, as released ones do.
-const KEEPER_VARIABLE: &str = "PERENNIAL_CHECKPOINT_KEEPER";
-
 /// Why an executor ended otherwise than by being told to.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecutorError {
@@ -156,7 +153,7 @@ pub fn run(spec: &ExecutorSpec, job: &ExecutableJob) -> Result<(), ExecutorError
     let config = configuration(&spec.config).map_err(ExecutorError::Config)?;
     let settings = TaskSettings::new(&config);
     let leadership = Leadership::default();
-    let mut resolver = StorageResolver::new(&config).with_keeper(std::env::var(KEEPER_VARIABLE).ok());
+    let mut resolver = StorageResolver::new(&config);
     let mut uploader = None;
     if let Some(socket) = spec.relay.clone() {
         let retries = Retries::new(Arc::clone(&leadership.is_awaited));

@@ -228,7 +228,7 @@ fn find_mark(resolver: &StorageResolver, directory: &Location) -> io::Result<()>
 #[error(
     "the checkpoint directory {directory} is not the same directory on this machine as on the JobManager's (the \
      marker file `{CLUSTER_MARK}…` is missing here); set execution.checkpointing.dir to a location that all machines \
-     share, such as a network file system or a bucket"
+     share, such as a network file system or a bucket, or remove the option to store checkpoints in the cluster"
 )]
 struct NotShared {
     directory: Location,

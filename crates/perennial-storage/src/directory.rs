@@ -26,7 +26,7 @@ const UNSYNCED_BYTES: usize = 2 << 20;
 const PAUSE_PART: u32 = 4;
 
 /// Pieces smaller than this are gathered; others are written from where they are.
-pub(crate) const GATHER_BYTES: usize = 64 << 10;
+const GATHER_BYTES: usize = 64 << 10;
 
 /// A directory of this machine, or one that is mounted on it.
 pub struct LocalDirectory {

@@ -8,7 +8,6 @@ mod concurrently;
 mod copy;
 mod directory;
 mod gc;
-mod jobmanager;
 mod metadata;
 mod resolver;
 #[cfg(feature = "s3")]
@@ -21,7 +20,6 @@ pub use concurrently::concurrently;
 pub use copy::{as_savepoint, copy_as_savepoint, copy_file, copy_files, read_checked, self_contained, verify_file};
 pub use directory::{LocalDirectory, is_remote};
 pub use gc::{RetainedFiles, delete_checkpoint, marker_owner, shared_names};
-pub use jobmanager::{AtJobManager, CHECKPOINTS_PATH, marked_directory};
 pub use metadata::{
     EncodedMetadata, METADATA_FILE, MetadataError, checkpoint_directory, encode_metadata, read_metadata, record_output,
     write_metadata,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use perennial_types::{Configuration, Location, local_path};
 
-use crate::{AtJobManager, BlobUploader, ClusterFiles, LocalDirectory, Storage};
+use crate::{BlobUploader, ClusterFiles, LocalDirectory, Storage};
 
 /// Opens the storages that a process reaches. Each process makes one from its options. Cheap to clone.
 #[derive(Clone, Default)]
@@ -14,7 +14,6 @@ pub struct StorageResolver {
     #[cfg(feature = "s3")]
     s3: Arc<crate::s3::S3Settings>,
     cluster: Option<Arc<dyn ClusterFiles>>,
-    keeper: Option<Arc<str>>,
     staging: Option<Arc<Path>>,
     uploader: Option<BlobUploader>,
 }
@@ -38,12 +37,6 @@ impl StorageResolver {
     /// Also reaches the cluster's own store.
     pub fn with_cluster(self, files: impl ClusterFiles + 'static) -> Self {
         Self { cluster: Some(Arc::new(files)), ..self }
-    }
-
-    /// The same for an executor whose JobManager has its REST port at this address. The JobManager keeps the directories of checkpoints that this
-    /// machine does not have.
-    pub fn with_keeper(self, address: Option<String>) -> Self {
-        Self { keeper: address.map(Arc::from), ..self }
     }
 
     /// For an executor whose TaskManager transfers the files below this directory to and from the cluster's store. They are not synced,
@@ -75,7 +68,7 @@ impl StorageResolver {
     /// Opens an external directory.
     ///
     /// Fails with `Unsupported` for other schemes, and with `InvalidInput` for a relative path, which other processes would resolve
-    /// differently. Touches no disk and asks no server, but for an executor that looks whether its JobManager keeps the directory.
+    /// differently. Touches no disk and asks no server.
     pub fn open(&self, location: &Location) -> io::Result<Arc<dyn Storage>> {
         let unsupported = |why: &str| io::Error::new(io::ErrorKind::Unsupported, format!("`{location}`: {why}"));
         if location.is_cluster() {
@@ -100,10 +93,7 @@ impl StorageResolver {
         if self.is_staged(location) {
             return Ok(Arc::new(LocalDirectory::unsynced(path)));
         }
-        Ok(match self.keeper.as_ref().and_then(|keeper| AtJobManager::instead_of(keeper, path)) {
-            Some(kept) => Arc::new(kept),
-            None => Arc::new(LocalDirectory::new(path)),
-        })
+        Ok(Arc::new(LocalDirectory::new(path)))
     }
 }
 

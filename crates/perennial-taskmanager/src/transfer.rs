@@ -15,6 +15,7 @@ mod damage;
 mod disk;
 mod download;
 mod job;
+pub(crate) mod migrate;
 mod pack;
 mod prefetch;
 mod relay;

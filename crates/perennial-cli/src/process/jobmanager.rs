@@ -24,7 +24,7 @@ use tracing::{info, warn};
 use super::reporter;
 use super::service::Service;
 use super::standalone_job::{self, Application};
-use super::{archivist, checkpoints, listener};
+use super::{archivist, listener, migrate};
 
 /// Time the REST listener has to end its requests, beyond what it gives them itself.
 const LISTENER_GRACE: Duration = Duration::from_secs(2);
@@ -146,8 +146,8 @@ pub(crate) async fn run(
     let (dispatcher, group) = (Arc::new(jobmanager.dispatcher()), Arc::new(jobmanager.group()));
     let ui = perennial_ui::router(dispatcher, group, rest_routes.clone(), config);
     let mut routes = rest_routes.merge(ui).merge(routes);
-    if checkpoints::are_kept(config) {
-        routes = routes.merge(checkpoints::routes());
+    if migrate::is_served(config) {
+        routes = routes.merge(migrate::routes(jobmanager.state()));
     }
     let tokens = Tokens::new(config).map_err(Failure::of_token_file)?.map(|tokens| tokens.with_own(transport::token()));
     let routes = perennial_web::guard(routes, config, tokens, Server::JobManager(Arc::new(jobmanager.dispatcher())));

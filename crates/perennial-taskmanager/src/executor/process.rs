@@ -13,12 +13,13 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use perennial_types::config::options;
-use perennial_types::{bucket_and_key, private, with_port};
+use perennial_types::{bucket_and_key, private};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
+
+use crate::transfer::migrate;
 
 /// Variables of the TaskManager that executors see. Everything else might be a secret that is none of theirs.
 const ENVIRONMENT: [&str; 9] = [
@@ -37,14 +38,8 @@ const ENVIRONMENT: [&str; 9] = [
 /// What the variables begin with that say how an object store is reached, for executors that write their checkpoints there.
 const STORE_VARIABLES: [&str; 5] = ["AWS_", "HTTPS_PROXY", "NO_PROXY", "https_proxy", "no_proxy"];
 
-/// The variable by which an executor knows the REST port of a JobManager that keeps its checkpoints, if they share no directory.
-const KEEPER_VARIABLE: &str = "PERENNIAL_CHECKPOINT_KEEPER";
-
-/// The value of [`KEEPER_VARIABLE`] for a job with these options.
-fn keeper_address(config: &BTreeMap<String, String>) -> Option<String> {
-    let port = config.get(options::REST_PORT.key).map_or(options::REST_PORT.default, String::as_str);
-    config.get(options::JOBMANAGER_RPC_ADDRESS.key).map(|host| with_port(host, port))
-}
+/// Executors of 0.1.4 and 0.1.5 reach a checkpoint directory that this machine lacks at this REST address.
+const REST_ADDRESS_VARIABLE: &str = "PERENNIAL_CHECKPOINT_KEEPER";
 
 fn uses_s3(config: &BTreeMap<String, String>) -> bool {
     config.values().any(|value| bucket_and_key(value).is_some())
@@ -63,9 +58,9 @@ pub(crate) fn environment(config: &BTreeMap<String, String>) -> Vec<(OsString, O
     // A panic shows its trace. Errors have none unless that is asked for: one costs more than many a record.
     let traces =
         [("RUST_BACKTRACE", "1"), ("RUST_LIB_BACKTRACE", "0")].map(|(name, value)| (name.into(), value.into()));
-    let keeper = keeper_address(config).map(|address| (KEEPER_VARIABLE.into(), address.into()));
+    let rest = migrate::rest_address(config).map(|address| (REST_ADDRESS_VARIABLE.into(), address.into()));
     // Of two with one name the last one counts.
-    traces.into_iter().chain(own).chain(keeper).collect()
+    traces.into_iter().chain(own).chain(rest).collect()
 }
 
 /// A file that some process is just writing cannot be executed. A fork elsewhere in this process may hold a freshly

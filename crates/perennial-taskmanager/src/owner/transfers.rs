@@ -15,7 +15,7 @@ use super::commands::ReplyTo;
 use super::executors::Stage;
 use super::{Event, Owner};
 use crate::executor::Order;
-use crate::transfer::{DownloadError, Relay, needs_download};
+use crate::transfer::{DownloadError, Relay, migrate, needs_download};
 
 /// Commands that wait for one deployment. A leader sends a handful.
 const QUEUED_MAX: usize = 256;
@@ -194,15 +194,24 @@ impl Owner {
         let executor = self.executors.get(&job).filter(|executor| matches!(executor.stage, Stage::Ready));
         if let (Action::Deploy(deploy), Some(executor), Some(cluster)) =
             (&command.action, executor, self.registrar.cluster())
-            && needs_download(deploy)
+            && (needs_download(deploy) || migrate::may_be_unshared(deploy))
         {
             self.update_jobmanagers();
             let transfer = self.transfer.job(job);
-            let deploy = deploy.clone();
+            let mut deploy = deploy.clone();
+            let spec = self.files(job).spec();
             let uses_relay = self.has_relay && executor.uses_relay;
             let events = self.events.clone();
             let task = AbortOnDropHandle::new(perennial_base::spawn(async move {
-                let deploy = transfer.download(cluster, deploy, uses_relay).await.map(Box::new);
+                let deploy = if needs_download(&deploy) {
+                    transfer.download(cluster, deploy, uses_relay).await.map(Box::new)
+                } else {
+                    // The tasks report the files that are still missing.
+                    if let Err(error) = transfer.download_unshared(&spec, &mut deploy).await {
+                        warn!(%job, %error, "cannot download a state file that this machine lacks from the JobManager");
+                    }
+                    Ok(Box::new(deploy))
+                };
                 events.tell(Event::Downloaded { job, task: task::id(), deploy }).await;
             }));
             self.pending.downloads.insert(job, Download { task, stream, command, queued: Vec::new() });

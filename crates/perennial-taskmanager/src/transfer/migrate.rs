@@ -1,0 +1,70 @@
+//! Restores from a checkpoint directory that only a single JobManager has. Jobs of 0.1.1 to 0.1.5 could write to one through its REST port.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use perennial_base::spawn_blocking;
+use perennial_rpc::executor::ExecutorSpec;
+use perennial_rpc::taskmanager::Deploy;
+use perennial_types::config::options;
+use perennial_types::{Location, with_port};
+use tokio::fs::{self, File};
+use tokio::io::AsyncWriteExt;
+use ureq::Agent;
+
+use super::disk::{self, Checksum};
+use super::job::JobTransfer;
+
+/// The size of one request's range, and its deadline.
+const RANGE_BYTES: u64 = 4 << 20;
+const RANGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The JobManager's REST port, for a job with these options.
+pub(crate) fn rest_address(config: &BTreeMap<String, String>) -> Option<String> {
+    let port = config.get(options::REST_PORT.key).map_or(options::REST_PORT.default, String::as_str);
+    config.get(options::JOBMANAGER_RPC_ADDRESS.key).map(|host| with_port(host, port))
+}
+
+/// Whether tasks start from a directory that their job has not written. An executor can read its own checkpoints.
+pub(crate) fn may_be_unshared(deploy: &Deploy) -> bool {
+    let restores = deploy.tasks.iter().flat_map(|task| &task.restore).filter(|restore| restore.origin.is_some());
+    let mut files = restores.flat_map(|restore| &restore.operators).flat_map(|operator| &operator.keyed);
+    files.any(|(location, _)| location.local_path().is_some())
+}
+
+impl JobTransfer {
+    /// Downloads the files that this machine lacks, and replaces their locations. `spec` is the file with the executor's options.
+    pub(crate) async fn download_unshared(&self, spec: &Path, deploy: &mut Deploy) -> io::Result<()> {
+        let spec: ExecutorSpec = serde_json::from_slice(&fs::read(spec).await?)?;
+        let Some(address) = rest_address(&spec.config) else { return Ok(()) };
+        for restore in deploy.tasks.iter_mut().flat_map(|task| &mut task.restore) {
+            for (location, file) in restore.operators.iter_mut().flat_map(|operator| &mut operator.keyed) {
+                let Some(source) = location.local_path().filter(|_| file.inline.is_none()) else { continue };
+                if fs::metadata(source).await.is_ok() {
+                    continue;
+                }
+                let path = self.checkpoint_dir(restore.checkpoint).join(location.name());
+                if Checksum::of_file(&path).await.ok() != Some(Checksum::reported(file)) {
+                    download(&format!("http://{address}/v1/checkpoints{source}"), file.bytes, &path).await?;
+                }
+                *location = Location::new(path.to_string_lossy());
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn download(url: &str, bytes: u64, path: &Path) -> io::Result<()> {
+    let agent = Agent::from(Agent::config_builder().proxy(None).timeout_global(Some(RANGE_TIMEOUT)).build());
+    let partial = disk::partial(path)?;
+    let mut file = File::create(&partial).await?;
+    for start in (0..bytes).step_by(RANGE_BYTES as usize) {
+        let request = agent.get(format!("{url}?{start}-{}", bytes.min(start + RANGE_BYTES)));
+        let range = spawn_blocking(move || request.call()?.body_mut().read_to_vec()).await?;
+        file.write_all(&range.map_err(ureq::Error::into_io)?).await?;
+    }
+    file.flush().await?;
+    fs::rename(partial, path).await
+}
