@@ -255,20 +255,21 @@
 # Takes a string.
 # jobmanager.bind-host: ~
 
-# Directory where a JobManager keeps the files of checkpoints that the cluster stores itself. By default `blobs` below
-# `jobmanager.data-dir`. On a disk of its own, large checkpoints do not compete with the metadata log.
+# Directory where a JobManager keeps the job executables and the files of checkpoints that the cluster stores itself. By
+# default `blobs` below `jobmanager.data-dir`. On a disk of its own, large checkpoints do not compete with the metadata
+# log.
 # Takes a string.
 # jobmanager.blobs.dir: ~
 
-# Free space that a JobManager leaves on the disk of `jobmanager.blobs.dir`. With less it accepts no checkpoint files:
-# they go to the other JobManagers. By default 1 gb, or 5 % of a disk of less than 20 gb.
+# Free space that a JobManager leaves on the disk of `jobmanager.blobs.dir`. With less it accepts no files: they go to
+# the other JobManagers. By default 1 gb, or 5 % of a disk of less than 20 gb.
 # Takes a size such as `32 kb`, `64 mb`, `1 g`.
 # jobmanager.blobs.min-free-space: ~
 
-# Directory of the cluster's metadata (the Raft log and its state) and the uploaded job executables. By default,
-# `jobmanager-PORT` below `process.working-dir` or `io.tmp.dirs` if one of them is set, else below
-# `$XDG_STATE_HOME/perennial` (`~/.local/state/perennial`, or `/var/lib/perennial` for root). Metadata that is already
-# in `/tmp/perennial` stays in use.
+# Directory of the cluster's metadata (the Raft log and its state). By default, `jobmanager-PORT` below
+# `process.working-dir` or `io.tmp.dirs` if one of them is set, else below `$XDG_STATE_HOME/perennial`
+# (`~/.local/state/perennial`, or `/var/lib/perennial` for root). Metadata that is already in `/tmp/perennial` stays in
+# use.
 # Takes a string.
 # jobmanager.data-dir: ~
 

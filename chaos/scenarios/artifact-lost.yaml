@@ -4,7 +4,7 @@ needs: [processes]
 steps:
   - sh cp bin/perennial other; echo >>other; perennial run -d -D execution.checkpointing.interval=1s -c keyed_count other -- --rate 100
   - kill machines
-  - sh rm -f {jm-*/*,tm-*}/artifacts/$(sha256sum other | cut -c 1-64)*
+  - sh rm -f {jm-*/*/{artifacts,blobs/*},tm-*/artifacts}/$(sha256sum other | cut -c 1-64)*
   - heal
   - until perennial job exceptions keyed_count | grep 'could not start'
   - kill executor

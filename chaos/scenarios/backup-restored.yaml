@@ -5,7 +5,7 @@ cluster:
 load: {clients: false}
 steps:
   - let leader = leader
-  - sh perennial snapshot save backup && cp -r $leader/jobmanager-*/artifacts .
+  - sh perennial snapshot save backup && cp -r $leader/jobmanager-*/blobs . && rm blobs/owner
   - wait 8 checkpoints
   - kill all
   - |
@@ -14,7 +14,7 @@ steps:
       data=$(echo "$DIR"/$name/jobmanager-*)
       rm -r "$data"
       perennial snapshot restore backup --data-dir "$data" --name $name --peers "$PEERS"
-      cp -r artifacts "$data/"
+      cp -r blobs "$data/"
     done
   - heal
   - kill executor

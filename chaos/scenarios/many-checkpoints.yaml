@@ -8,7 +8,8 @@ cluster:
     cat >functions <<'END'
     sums() { perennial run -p 2 -c running_sums "${@:3}" bin/perennial -- --keys 10000 --every 10 --out "$1.out" $2; }
     completed() { grep -h "checkpoint completed.*$(cat "$1")" jm-*.log | sort | grep -o 'checkpoint=[0-9]*' | cut -d = -f 2; }
-    bytes() { { find jm-* -path "*/$1/*" -type f -printf '%s\n' || true; } | awk '{ sum += $1 } END { print sum + 0 }'; }
+    artifact() { sha256sum bin/perennial | cut -c 1-64; }
+    bytes() { { find jm-* -path "*/$1/*" -type f ! -name "$(artifact)*" -printf '%s\n' || true; } | awk '{ sum += $1 } END { print sum + 0 }'; }
     END
 # The state of this job rides in the metadata, so it has no files in the cluster.
 load: {rate: 1000, keys: 12, clients: false}

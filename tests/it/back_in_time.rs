@@ -48,7 +48,8 @@ fn restore(cluster: &Cluster, backup: &Path, artifacts: &Path) -> Result<()> {
     let peers = format!("jm-1={}", cluster.rpc_address(0)?);
     let to = data.display().to_string();
     cluster.run_cli(&["snapshot", "restore", &file, "--data-dir", &to, "--name", "jm-1", "--peers", &peers])?;
-    copy(artifacts, &data.join("artifacts"))
+    copy(artifacts, &data.join("blobs"))?;
+    Ok(fs::remove_file(data.join("blobs/owner"))?)
 }
 
 /// Waits until the job completes checkpoints, and fails if that takes longer than it may.
@@ -85,7 +86,7 @@ fn a_restored_backup_goes_on_from_the_newest_checkpoint() -> Result<()> {
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     more(&mut cluster, 2)?;
     cluster.run_cli(&["snapshot", "save", &backup.display().to_string()])?;
-    copy(&data_of(&cluster, 0)?.join("artifacts"), &artifacts)?;
+    copy(&data_of(&cluster, 0)?.join("blobs"), &artifacts)?;
     more(&mut cluster, 5)?;
     cluster.kill_whole_taskmanager(0)?;
     cluster.jobmanager(0)?.kill()?;
@@ -114,7 +115,7 @@ fn a_backup_that_is_tried_out_leaves_production_alone() -> Result<()> {
     production.wait_state(&job, "RUNNING", LIMIT)?;
     more(&mut production, 2)?;
     production.run_cli(&["snapshot", "save", &backup.display().to_string()])?;
-    let artifacts = data_of(&production, 0)?.join("artifacts");
+    let artifacts = data_of(&production, 0)?.join("blobs");
 
     let mut copied = with_checkpoints_at(&checkpoints).prepare()?;
     restore(&copied, &backup, &artifacts)?;

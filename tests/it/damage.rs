@@ -9,7 +9,9 @@ use perennial_chaos::Random;
 use perennial_rpc::blob::BlobClient;
 use perennial_rpc::blob_bytes;
 use perennial_test_seeds::{runs_or, seed_or};
-use perennial_tests::{Cluster, Endpoint, Submission, free_ports, send_signal, verify_exactly_once, wait_for};
+use perennial_tests::{
+    Cluster, Endpoint, Submission, free_ports, is_artifact, send_signal, verify_exactly_once, wait_for,
+};
 use perennial_types::FileDigest;
 use rustix::process::Signal;
 use sha2::{Digest, Sha256};
@@ -68,7 +70,7 @@ impl Scene {
     fn blob_with(&self, file: &Stored) -> Result<Blob> {
         let mut found = Vec::new();
         let all = (1..=JOBMANAGERS).flat_map(|number| files(&self.cluster.dir().join(format!("jm-{number}"))));
-        for path in all.filter(|path| path.iter().any(|name| name == "blobs")) {
+        for path in all.filter(|path| path.iter().any(|name| name == "blobs") && !is_artifact(path)) {
             // Garbage may be deleted meanwhile.
             let Ok(written) = fs::metadata(&path).and_then(|found| found.modified()) else { continue };
             let Ok(content) = fs::read(&path) else { continue };

@@ -91,7 +91,7 @@ fn an_uploaded_artifact_survives_the_leader_and_is_run_by_any_member() -> Result
     for member in [asked, other] {
         for entry in std::fs::read_dir(cluster.dir().join(format!("jm-{}", member + 1)))? {
             let data = entry?.path();
-            if data.join("artifacts").is_dir() {
+            if data.join("blobs").is_dir() {
                 let left = std::fs::read_dir(data.join("uploads"))?.count();
                 ensure!(left == 0, "{} has {left} uploads", data.display());
             }

@@ -5,7 +5,9 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, Submission, needs, remove_directory, send_signal, verify_exactly_once, wait_for};
+use perennial_tests::{
+    Cluster, Submission, is_artifact, needs, remove_directory, send_signal, verify_exactly_once, wait_for,
+};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -262,7 +264,8 @@ fn a_jobmanager_without_its_data_directory_deletes_no_savepoint() -> Result<()> 
     let job = submit_with(&cluster, &cluster.dir().join("out"), &INTERVAL, KEYS)?;
     cluster.wait_state(&job, "RUNNING", LIMIT)?;
     wait_for("state that needs a file", LIMIT, || {
-        ensure!(files(disk.path()).iter().any(|path| path.file_name().is_some_and(|name| name.len() == 64)));
+        let mut state = files(disk.path()).into_iter().filter(|path| !is_artifact(path));
+        ensure!(state.any(|path| path.file_name().is_some_and(|name| name.len() == 64)));
         Ok(())
     })?;
     let savepoint = place(&cluster.run_cli(&["stop", &job.job])?)?;
@@ -274,7 +277,7 @@ fn a_jobmanager_without_its_data_directory_deletes_no_savepoint() -> Result<()> 
         cluster.start_jobmanager(0)?;
         let mut refused = cluster.take_jobmanager(0)?;
         ensure!(!refused.wait(LIMIT)?.success());
-        ensure!(refused.log().contains("has checkpoint files of"), "{}", refused.log());
+        ensure!(refused.log().contains("has files of"), "{}", refused.log());
     }
     _ = fs::remove_dir_all(&home);
     fs::rename(&away, &home)?;

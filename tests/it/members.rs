@@ -6,9 +6,10 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, Submission, restarts_in, wait_for};
+use perennial_tests::{Cluster, Submission, is_artifact, restarts_in, wait_for};
 use serde_json::Value;
 
+use crate::checkpoint_files::files;
 use crate::{LIMIT, cluster};
 
 /// What `member list -o json` shows.
@@ -223,9 +224,9 @@ fn a_jobmanager_whose_disk_is_lost_comes_back_by_one_command() -> Result<()> {
     let status = cluster.run_cli(&["status", "--wait-healthy", "60s"])?;
     assert!(status.contains(&name) && !status.contains("jm-4"), "member 4 has kept its name: {status}");
     let port = cluster.rpc_address(lost)?.rsplit(':').next().context("a port")?.to_owned();
-    let artifacts = cluster.dir().join(&name).join(format!("jobmanager-{port}/artifacts"));
+    let artifacts = cluster.dir().join(&name).join(format!("jobmanager-{port}/blobs"));
     wait_for("its artifacts to be there", LIMIT, || {
-        ensure!(fs::read_dir(&artifacts)?.next().is_some());
+        ensure!(files(&artifacts).iter().any(|path| path.extension().is_none() && is_artifact(path)));
         Ok(())
     })?;
     assert_eq!(life_of(&cluster, &job)?, before);

@@ -9,7 +9,7 @@ use crate::scenario::CHECKPOINT_POINTS;
 
 /// Deletes every copy of the artifact of the neighbour job, if there is one.
 const LOSE_ARTIFACT: &str = "do # lose the artifact of the neighbour job\ntest -f neighbour || exit 0\n\
-                             digest=$(sha256sum neighbour | cut -c 1-64)\nrm -f {jm-*/*,tm-*}/artifacts/$digest*";
+                             digest=$(sha256sum neighbour | cut -c 1-64)\nrm -f {jm-*/*/{artifacts,blobs/*},tm-*/artifacts}/$digest*";
 
 /// Replaces the data of all JobManagers with the backup.
 const RESTORE: &str = "do # restore the backup\nfor data in jm-*/jobmanager-*; do\n  rm -r \"$data\"\n  \

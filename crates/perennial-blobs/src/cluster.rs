@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use perennial_rpc::blob::{BlobGateway, BlobPeers};
+use perennial_rpc::artifact::{ArtifactClient, ArtifactGateway};
+use perennial_rpc::blob::{Blob, BlobGateway, BlobPeers};
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{CheckpointId, JobId, JobManagerId, JobStatus, Location, SnapshotKind};
 use tokio::sync::watch;
@@ -20,6 +21,19 @@ pub trait Log: Send + Sync {
     fn checkpoint_head(&self, job: JobId) -> Result<Option<CheckpointHead>, ReadError>;
     /// A job's retained checkpoints and savepoints, oldest first.
     fn checkpoints(&self, job: JobId) -> Result<Vec<CompletedCheckpoint>, ReadError>;
+    /// The recorded artifacts.
+    fn artifacts(&self) -> Result<Vec<Artifact>, ReadError>;
+    /// Whether the feature gate is open, so that no member runs the previous release again.
+    fn is_upgraded(&self) -> bool;
+}
+
+/// An artifact that the log names.
+#[derive(Debug, Clone)]
+pub struct Artifact {
+    /// Its blob.
+    pub file: Blob,
+    /// The members at which 0.1.5 looks for it.
+    pub holders: Vec<JobManagerId>,
 }
 
 /// Why the log could not be read.
@@ -67,6 +81,7 @@ pub struct Member {
 /// The other members, by address. See [`BlobPeers`].
 pub(super) trait Peers: Send + Sync {
     fn client(&self, address: &str) -> Result<Arc<dyn BlobGateway>, Unavailable>;
+    fn artifacts(&self, address: &str) -> Result<Arc<dyn ArtifactGateway>, Unavailable>;
     fn mark_silent(&self, address: &str);
     fn is_silent(&self, address: &str) -> bool;
 
@@ -79,6 +94,10 @@ pub(super) trait Peers: Send + Sync {
 impl Peers for BlobPeers {
     fn client(&self, address: &str) -> Result<Arc<dyn BlobGateway>, Unavailable> {
         Ok(Arc::new(BlobPeers::client(self, address)?))
+    }
+
+    fn artifacts(&self, address: &str) -> Result<Arc<dyn ArtifactGateway>, Unavailable> {
+        Ok(Arc::new(ArtifactClient::new(self.channel(address)?, address)))
     }
 
     fn mark_silent(&self, address: &str) {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::time::SystemTime;
 
 use perennial_base::{DiskGate, spawn_blocking};
 
@@ -57,6 +58,15 @@ impl Disk {
             Self::Real(gate) => gate.piece_bytes(is_first),
             #[cfg(test)]
             Self::Simulated(_) => super::sim::Disk::PIECE_BYTES,
+        }
+    }
+
+    /// The clock of modification times.
+    pub(super) fn now(&self) -> SystemTime {
+        match self {
+            Self::Real(_) => SystemTime::now(),
+            #[cfg(test)]
+            Self::Simulated(disk) => disk.now(),
         }
     }
 

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use perennial_base::DiskGate;
 use perennial_rpc::artifact::{ArtifactBytes, CHUNK_BYTES_MAX};
 use perennial_types::sync_directory;
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::disk::Disk;
@@ -21,14 +21,16 @@ use super::renames::Renames;
 /// Ending of files that are being written.
 pub const UNFINISHED: &str = ".part";
 
+/// What the copy of an existing file leaves free. The disk may hold the log, which ends the process if it cannot be written.
+const COPY_RESERVE_BYTES: u64 = 64 << 20;
+
 /// Chunks read ahead of who takes them.
 const READ_AHEAD: usize = 2;
 
 /// A directory of files that are there whole and durable, or not at all.
 #[derive(Debug)]
-pub struct Files {
-    /// The path that was opened.
-    pub dir: PathBuf,
+pub(crate) struct Files {
+    pub(crate) dir: PathBuf,
     pub(super) disk: Disk,
     /// Directories whose names are durable.
     durable: Arc<Mutex<HashSet<PathBuf>>>,
@@ -38,11 +40,7 @@ pub struct Files {
 
 impl Files {
     /// Opens the directory, making it if needed. What was not finished is removed.
-    pub fn open(dir: PathBuf, gate: DiskGate) -> io::Result<Self> {
-        Self::open_on(dir, gate.into())
-    }
-
-    pub(crate) fn open_on(dir: PathBuf, disk: Disk) -> io::Result<Self> {
+    pub(crate) fn open(dir: PathBuf, disk: Disk) -> io::Result<Self> {
         // Job state and artifacts may contain secrets.
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         // What a killed process has renamed but not synced is built upon from now on, and so is the directory's own name.
@@ -66,14 +64,14 @@ impl Files {
     }
 
     /// Whether a file is here durably. Waits for a writer that has renamed it, whose sync may still fail.
-    pub async fn is_durable(&self, path: PathBuf) -> io::Result<bool> {
+    pub(crate) async fn is_durable(&self, path: PathBuf) -> io::Result<bool> {
         let renames = Arc::clone(&self.renames);
         self.disk.run(move || Ok(renames.is_durable(&path))).await
     }
 
     /// Bytes of a file from a place on, read as they are taken. A short range needs one blocking call, because restores ask for
     /// thousands of single blocks.
-    pub async fn read(&self, path: &Path, from: u64, length: u64) -> io::Result<ArtifactBytes> {
+    pub(crate) async fn read(&self, path: &Path, from: u64, length: u64) -> io::Result<ArtifactBytes> {
         let path = path.to_owned();
         let disk = self.disk.clone();
         let first = disk.run(move || {
@@ -99,8 +97,39 @@ impl Files {
         Ok(Box::pin(ReceiverStream::new(receiver)))
     }
 
+    /// Gives a file of the same disk a durable name in here. Fails if the name is taken.
+    pub(crate) async fn link(&self, from: PathBuf, to: PathBuf) -> io::Result<()> {
+        let durable = Arc::clone(&self.durable);
+        let link = move || {
+            let above = to.parent().unwrap_or(Path::new("/"));
+            File::open(&from)?.sync_all()?;
+            make_directory(above, &mut durable.lock().unwrap_or_else(PoisonError::into_inner))?;
+            std::fs::hard_link(from, &to)?;
+            sync_directory(above)
+        };
+        self.disk.run(link).await
+    }
+
+    /// Reads a file that is to be copied here, unless that would fill the disk.
+    pub(crate) async fn read_to_copy(&self, from: &Path) -> io::Result<ArtifactBytes> {
+        if self.disk.space(&self.dir)?.free_bytes < from.metadata()?.len() + COPY_RESERVE_BYTES {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.read(from, 0, u64::MAX).await
+    }
+
+    /// Copies a file to a durable name in here.
+    pub(crate) async fn copy(&self, from: &Path, to: PathBuf) -> io::Result<()> {
+        let mut bytes = self.read_to_copy(from).await?;
+        let mut draft = self.begin()?;
+        while let Some(chunk) = bytes.next().await {
+            draft.write(chunk?).await?;
+        }
+        draft.keep(to).await
+    }
+
     /// Begins a file. It is gone again unless it is kept.
-    pub fn begin(&self) -> io::Result<Draft> {
+    pub(crate) fn begin(&self) -> io::Result<Draft> {
         let path = self.unused_name();
         // For nobody else to read: there may be files of a job behind its program, and secrets in its state.
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
@@ -120,7 +149,7 @@ impl Files {
 }
 
 /// A file that is being written.
-pub struct Draft {
+pub(crate) struct Draft {
     path: PathBuf,
     file: Arc<OpenFile>,
     disk: Disk,
@@ -134,7 +163,7 @@ pub struct Draft {
 
 impl Draft {
     /// Adds bytes.
-    pub async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
+    pub(crate) async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
         self.waiting_bytes += bytes.len();
         self.waiting.push(bytes);
         if self.waiting_bytes < self.disk.piece_bytes(!self.is_begun) {
@@ -145,7 +174,7 @@ impl Draft {
     }
 
     /// Makes the file durable under this path, in a directory that is made if needed.
-    pub async fn keep(mut self, to: PathBuf) -> io::Result<()> {
+    pub(crate) async fn keep(mut self, to: PathBuf) -> io::Result<()> {
         let (from, above) = (self.path.clone(), to.parent().unwrap_or(Path::new("/")).to_owned());
         let (durable, renames) = (Arc::clone(&self.durable), Arc::clone(&self.renames));
         let settle = move |file: &File| {

@@ -1,4 +1,4 @@
-//! The cluster's store of files: the state of checkpoints, on a majority of the JobManagers before the entry that names it.
+//! The cluster's store of files: checkpoint files and artifacts, each on a majority of the JobManagers before the entry that names it.
 //!
 //! ```text
 //! TaskManager ──> any JobManager ──> every voter: DIR/ab/ab12…, synced <── the leader's repair, in the background
@@ -9,6 +9,7 @@
 //! The crate knows neither Raft nor the content of state files. A JobManager supplies a [`Log`] and a [`Roster`], and drives [`Repair`]
 //! while it leads. Start reading at [`BlobHandle`], then `store.rs` and `spread.rs`.
 
+mod artifacts;
 mod checksums;
 mod cluster;
 mod disk;
@@ -17,11 +18,12 @@ mod files;
 mod lagging;
 mod late_calls;
 mod metadata;
+mod migrate;
 mod open_file;
 mod packed;
 mod renames;
 mod repair;
-pub mod scrub;
+mod scrub;
 #[cfg(test)]
 mod sim;
 mod spread;
@@ -30,6 +32,7 @@ mod wanted;
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -46,11 +49,13 @@ use tokio::time::Instant;
 use tokio_stream::StreamExt;
 use tracing::{debug, warn};
 
+pub use artifacts::StoredArtifact;
 use cluster::Peers;
-pub use cluster::{CheckpointHead, CompletedCheckpoint, Log, Member, ReadError};
-pub use files::{Draft, Files, UNFINISHED};
+pub use cluster::{Artifact, CheckpointHead, CompletedCheckpoint, Log, Member, ReadError};
+pub use files::UNFINISHED;
 pub use lagging::Lagging;
 pub use metadata::{hide_packs, stored_files};
+pub use open_file::OpenFile;
 use packed::PackIndex;
 pub use repair::{Count, Repair};
 pub use scrub::spawn_scrub;
@@ -116,6 +121,14 @@ enum Priority {
     Background,
 }
 
+/// Which replicas a member lists.
+#[derive(Clone, Copy)]
+enum Listing {
+    InUse,
+    /// Also those that it does not serve.
+    All,
+}
+
 /// The store as one member offers it. Cheap to clone.
 #[derive(Clone)]
 pub struct BlobHandle {
@@ -135,6 +148,11 @@ pub struct BlobHandle {
     repaired_count: Arc<AtomicU64>,
     /// None without a log.
     packs: Option<Arc<PackIndex>>,
+    /// Shared by the artifacts that are stored and about to be recorded.
+    recording: Arc<tokio::sync::RwLock<()>>,
+    migration: Option<Arc<migrate::Migration>>,
+    /// The artifact that this clone stores, which the log may not name yet.
+    upload: Option<Blob>,
 }
 
 impl std::fmt::Debug for BlobHandle {
@@ -175,6 +193,9 @@ impl BlobHandle {
             late_calls: Arc::default(),
             repaired_count: Arc::default(),
             packs: None,
+            recording: Arc::default(),
+            migration: None,
+            upload: None,
         }
     }
 
@@ -183,8 +204,9 @@ impl BlobHandle {
         Self { late_calls: Arc::default(), ..self.clone() }
     }
 
-    fn client(&self, member: &Member) -> Result<Arc<dyn BlobGateway>, Unavailable> {
-        self.peers.client(&member.address)
+    /// Where this member stores its replica of a file. It may have none.
+    pub fn local_path(&self, digest: FileDigest) -> PathBuf {
+        self.store.path(digest)
     }
 
     /// These members with the silent ones last, and otherwise in the same order.
@@ -234,8 +256,8 @@ impl BlobHandle {
         bytes: ArtifactBytes,
     ) -> Result<(), PutBlobError> {
         match member.id == (self.roster)().this {
-            true => self.store.write(file, keep, bytes).await,
-            false => self.write_peers.client(&member.address)?.put(file, keep, PutScope::LocalOnly, bytes).await,
+            true => self.write_here(file, keep, bytes).await,
+            false => self.client(&*self.write_peers, member)?.put(file, keep, PutScope::LocalOnly, bytes).await,
         }
     }
 
@@ -248,7 +270,7 @@ impl BlobHandle {
     ) -> Result<BlobContent, GetBlobError> {
         match member.id == (self.roster)().this {
             true => self.get_from_here(digest, range).await,
-            false => self.client(member)?.get_from_here(digest, range).await,
+            false => self.client(&*self.peers, member)?.get_from_here(digest, range).await,
         }
     }
 
@@ -272,16 +294,21 @@ impl BlobHandle {
     }
 
     /// What each of these members has; an error for those that do not say it.
-    async fn lists(&self, members: &[Member]) -> HashMap<JobManagerId, Result<Vec<Blob>, String>> {
+    async fn lists(&self, members: &[Member], listing: Listing) -> HashMap<JobManagerId, Result<Vec<Blob>, String>> {
         let this = (self.roster)().this;
         let mut asked = JoinSet::new();
         for member in members.iter().cloned() {
             let handle = self.clone();
             asked.spawn(boxed(async move {
                 let list = async {
-                    match member.id == this {
-                        true => handle.list().await,
-                        false => handle.client(&member)?.list().await,
+                    let store: Arc<dyn BlobGateway> = if member.id == this {
+                        Arc::new(handle.clone())
+                    } else {
+                        handle.client(&*handle.peers, &member)?
+                    };
+                    match listing {
+                        Listing::InUse => store.list().await,
+                        Listing::All => store.list_all().await,
                     }
                 };
                 let list = match Patience::new(MEMBER_DEADLINE, handle.peers.progress(&member.address)).wait(list).await
@@ -320,7 +347,7 @@ impl BlobHandle {
                 }
                 let is_optional = answering >= needed && handle.peers.is_silent(&member.address);
                 let deadline = if is_optional { SILENT_MEMBER_DEADLINE } else { replica_timeout(MEMBER_DEADLINE) };
-                let client = handle.client(&member)?;
+                let client = handle.client(&*handle.peers, &member)?;
                 let claimed = tokio::time::timeout(deadline, client.claim(files, keep, PutScope::LocalOnly)).await;
                 let claimed = claimed.unwrap_or_else(|_| {
                     handle.peers.mark_silent(&member.address);
@@ -350,23 +377,28 @@ impl BlobHandle {
     /// because repair knows them. The others need a majority of the current voters. They lack it only if the voters have changed since
     /// the upload, or a holder was lost while another voter had missed the file.
     pub async fn secure(&self, files: &[Blob], inherited: &HashSet<Blob>) -> Result<(), String> {
+        self.secure_for(Duration::ZERO, files, inherited).await
+    }
+
+    /// The same with a lease.
+    async fn secure_for(&self, keep: Duration, files: &[Blob], inherited: &HashSet<Blob>) -> Result<(), String> {
         if files.is_empty() {
             return Ok(());
         }
-        let secured = self.claim_on_voters(files, Duration::ZERO, |file| !inherited.contains(file)).await;
+        let secured = self.claim_on_voters(files, keep, |file| !inherited.contains(file)).await;
         for (&file, is_secured) in files.iter().zip(secured) {
             if is_secured {
                 continue;
             }
             let content = self.get_stored(file.digest, None).await.map_err(|error| error.to_string())?;
-            let spread = self.spread(file, Duration::ZERO, content.bytes).await;
+            let spread = self.spread(file, keep, content.bytes).await;
             spread.map_err(|error| format!("file {}: {error}", file.digest))?;
         }
         Ok(())
     }
 
     /// Reads a file that is stored under this digest, whoever has it.
-    async fn get_stored(&self, digest: FileDigest, range: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {
+    pub async fn get_stored(&self, digest: FileDigest, range: Option<Range<u64>>) -> Result<BlobContent, GetBlobError> {
         if let Some(content) = self.store.read(digest, range.clone()).await {
             return Ok(content);
         }
@@ -420,7 +452,7 @@ impl BlobGateway for BlobHandle {
             PutScope::LocalOnly => self.store.write(file, keep, bytes).await,
             PutScope::Replicated => {
                 self.check_forwarding()?;
-                self.spread(file, keep, bytes).await
+                self.spread(file, keep, bytes).await.map(drop)
             }
         }
     }
@@ -448,6 +480,14 @@ impl BlobGateway for BlobHandle {
         let listed = self.store.disk().run(move || Ok(store.list())).await;
         listed.map_err(|error| Unavailable::Store { reason: error.to_string() })
     }
+
+    async fn list_all(&self) -> Result<Vec<Blob>, Unavailable> {
+        let old = self.migration.as_ref().map_or(Ok(Vec::new()), |migration| migration.old_copies());
+        let mut files = old.map_err(|error| Unavailable::Store { reason: error.to_string() })?;
+        let here = self.store.replicas().into_iter().filter(|replica| self.store.contains(replica.digest));
+        files.extend(here.map(|replica| Blob { digest: replica.digest, bytes: replica.bytes }));
+        Ok(files)
+    }
 }
 
 /// Removes what this member need not keep, until the group of tasks stops.
@@ -467,8 +507,9 @@ pub fn spawn_sweep(
             tokio::time::sleep((std::mem::take(&mut took) * SWEEP_PART).max(SWEEP_PAUSE)).await;
             _ = tokio::time::timeout(SWEEP_PERIOD, changes.changed()).await;
             let began = Instant::now();
+            let has_other_files = handle.store.mark_artifacts(&log.artifacts().unwrap_or_default());
             // The log may have entries that this member does not know, and that name its files.
-            let Some(staleness) = log.staleness().filter(|_| handle.counts().files > 0) else { continue };
+            let Some(staleness) = log.staleness().filter(|_| has_other_files) else { continue };
             let Some(heard) = Instant::now().checked_sub(staleness + LATENCY_MAX) else { continue };
             let applied = *changes.borrow();
             let wanted = match known.take().filter(|(at, _)| *at == applied) {

@@ -12,14 +12,16 @@ use tokio::runtime::Handle;
 const LARGE_BYTES_MIN: u64 = 4 << 20;
 
 /// An open file that async code may drop. It is empty only while it is dropped.
-pub(super) struct OpenFile(Option<File>);
+pub struct OpenFile(Option<File>);
 
 impl OpenFile {
-    pub(super) fn new(file: File) -> Self {
+    /// Takes the file.
+    pub fn new(file: File) -> Self {
         Self(Some(file))
     }
 
-    pub(super) fn get(&self) -> io::Result<&File> {
+    /// The file.
+    pub fn get(&self) -> io::Result<&File> {
         self.0.as_ref().ok_or_else(|| io::ErrorKind::NotConnected.into())
     }
 }

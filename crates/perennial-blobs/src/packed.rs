@@ -133,7 +133,7 @@ async fn ask_leader(store: &BlobHandle, digest: FileDigest, range: Option<Range<
     if leader.id == roster.this || store.peers.is_silent(&leader.address) {
         return None;
     }
-    store.client(leader).ok()?.get(digest, range).await.ok()
+    store.peers.client(&leader.address).ok()?.get(digest, range).await.ok()
 }
 
 #[cfg(test)]
@@ -169,6 +169,14 @@ mod tests {
             watch::channel(0).1
         }
 
+        fn artifacts(&self) -> Result<Vec<crate::Artifact>, ReadError> {
+            Ok(Vec::new())
+        }
+
+        fn is_upgraded(&self) -> bool {
+            true
+        }
+
         fn staleness(&self) -> Option<Duration> {
             None
         }
@@ -196,6 +204,10 @@ mod tests {
     struct Only(BlobHandle);
 
     impl Peers for Only {
+        fn artifacts(&self, _: &str) -> Result<Arc<dyn perennial_rpc::artifact::ArtifactGateway>, Unavailable> {
+            unreachable!("nothing is migrated")
+        }
+
         fn client(&self, _: &str) -> Result<Arc<dyn BlobGateway>, Unavailable> {
             Ok(Arc::new(self.0.clone()))
         }

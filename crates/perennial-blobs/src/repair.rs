@@ -5,7 +5,7 @@
 mod copier;
 mod verify;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use tracing::{info, warn};
 use self::copier::{Copied, Copier, copy_to};
 use self::verify::Verifier;
 use super::wanted::{Named, Reader, Unreadable, Wanted};
-use super::{BlobHandle, Log, Member, Priority, ReadError, Roster};
+use super::{BlobHandle, Listing, Log, Member, Priority, ReadError, Roster};
 
 /// How often the copies are counted, at least and at most. Operators see what the last count has found.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -53,8 +53,10 @@ pub struct Repair {
 /// What this member has found last as a leader.
 #[derive(Clone, Default)]
 pub struct Count {
-    /// `None` when it does not lead, or has not looked yet.
+    /// The checkpoint files. `None` when it does not lead, or has not looked yet.
     pub stored: Option<StoredFiles>,
+    /// For each artifact that is on no majority of the voters, the number of its replicas.
+    pub short_artifacts: Vec<usize>,
     /// The voters that were replaced or promoted or have returned, and how many files each of them still lacks.
     pub backlogs: BTreeMap<JobManagerId, usize>,
 }
@@ -104,9 +106,9 @@ struct Lists {
 }
 
 impl Lists {
-    async fn of(handle: &BlobHandle, members: &[Member]) -> Self {
+    async fn of(handle: &BlobHandle, members: &[Member], listing: Listing) -> Self {
         let mut lists = Self::default();
-        for (id, answer) in handle.lists(members).await {
+        for (id, answer) in handle.lists(members, listing).await {
             match answer {
                 Ok(files) => lists.add(id, files),
                 Err(_) => lists.silent.push(id),
@@ -173,6 +175,8 @@ struct Repaired {
     unreadable: Vec<Unreadable>,
     /// Files of a leaving voter of which no remaining replica could be read.
     unverified: usize,
+    /// Files of which the leaving member has a replica that it does not serve, while no member has one in use.
+    stranded: Vec<FileDigest>,
 }
 
 impl Repaired {
@@ -183,19 +187,26 @@ impl Repaired {
         }
         if let count @ 1.. = self.unverified {
             return Err(format!(
-                "checkpoint files could not be verified on the remaining JobManagers (affected files: {count}); try \
-                 again"
+                "stored files could not be verified on the remaining JobManagers (affected files: {count}); try again"
+            ));
+        }
+        if let Some(first) = self.stranded.first() {
+            return Err(format!(
+                "this JobManager has a quarantined replica of files that have no good one (affected files: {}, such as \
+                 {first}); upload the executable again or delete the snapshot that has such a file, or give the files up by \
+                 stopping the JobManager before you remove it, which needs three voters",
+                self.stranded.len()
             ));
         }
         let unseen = self.short.iter().filter(|short| short.from.is_empty()).count();
         if let left @ 1.. = self.short.len() - unseen {
             let reasons = self.reasons.join("; ");
-            return Err(format!("checkpoint files have too few copies (affected files: {left}): {reasons}; try again"));
+            return Err(format!("stored files have too few copies (affected files: {left}): {reasons}; try again"));
         }
         // A file is lost, and no reason to refuse, only if every remaining voter says that it lacks the file.
         match roster.voters().find(|voter| unseen > 0 && self.silent.contains(&voter.id)) {
             Some(Member { name, .. }) => Err(format!(
-                "checkpoint files are not on any reachable JobManager (affected files: {unseen}), and {name} may have \
+                "stored files are not on any reachable JobManager (affected files: {unseen}), and {name} may have \
                  them; start or replace {name}, and try again"
             )),
             None => Ok(()),
@@ -236,23 +247,38 @@ impl Repair {
         let mut roster = (self.handle.roster)();
         let leaving: Vec<Member> = roster.voters().filter(|voter| !voters.contains(&voter.id)).cloned().collect();
         roster.members.iter_mut().for_each(|member| member.voter = voters.contains(&member.id));
+        self.prepare(roster, leaving).await
+    }
+
+    /// Saves the files of a learner that is about to be removed. A promotion that failed may have left it the last replica.
+    pub async fn drain_learner(&self, id: JobManagerId) -> Result<(), String> {
+        let roster = (self.handle.roster)();
+        let leaving = Vec::from_iter(roster.members.iter().filter(|member| member.id == id).cloned());
+        let is_empty = Lists::of(&self.handle, &leaving, Listing::All).await.files.values().all(HashMap::is_empty);
+        if is_empty { Ok(()) } else { self.prepare(roster, leaving).await }
+    }
+
+    /// `roster` has the future voters.
+    async fn prepare(&self, roster: Roster, leaving: Vec<Member>) -> Result<(), String> {
         let mut first_answers = HashMap::new();
         let repair = async {
             if !leaving.is_empty() {
                 let waiting = tokio::time::timeout(IN_FLIGHT_WAIT_MAX, self.wait_for_checkpoints());
-                (first_answers, _) = tokio::join!(self.handle.lists(&leaving), waiting);
+                (first_answers, _) = tokio::join!(self.handle.lists(&leaving, Listing::InUse), waiting);
+                // Repair does not know an artifact before its record either.
+                drop(self.handle.recording.write().await);
             }
             self.repair_now(&roster, &leaving).await
         };
         let Ok(repaired) = tokio::time::timeout(BRING_MAX, repair).await else {
-            return Err("checkpoint files are still being copied between the JobManagers; try again".to_owned());
+            return Err("stored files are still being copied between the JobManagers; try again".to_owned());
         };
         let repaired = repaired.map_err(|error| error.to_string())?;
         // Only a member that was unreachable from the start is given up with its replicas.
         let has_answered = |member: &&Member| first_answers.get(&member.id).is_some_and(Result::is_ok);
         match leaving.iter().filter(has_answered).find(|member| repaired.silent.contains(&member.id)) {
             Some(Member { name, .. }) => {
-                Err(format!("{name} stopped answering before its checkpoint files were verified; try again"))
+                Err(format!("{name} stopped answering before its files were verified; try again"))
             }
             None => repaired.allows_change(&roster),
         }
@@ -279,7 +305,7 @@ impl Repair {
     /// Lists the members' files. Returns the lists, and the files that were needed both `before` and after, so that no member had a
     /// reason to lack them.
     async fn survey(&self, members: &[Member], before: &Named) -> Result<(Named, Lists), ReadError> {
-        let lists = Lists::of(&self.handle, members).await;
+        let lists = Lists::of(&self.handle, members, Listing::InUse).await;
         let mut named = self.wanted().await?.named;
         named.retain(|file, _| before.contains_key(file));
         Ok((named, lists))
@@ -304,7 +330,7 @@ impl Repair {
         }
         if std::mem::replace(reported, short.len()) != short.len() && !short.is_empty() {
             let bytes = ByteSize(short.iter().map(|gap| gap.file.bytes).sum());
-            warn!(files = short.len(), %bytes, ?reasons, "checkpoint files have too few copies");
+            warn!(files = short.len(), %bytes, ?reasons, "stored files have too few copies");
         } else if short.is_empty() && !is_complete {
             info!(?reasons, "the repair of a JobManager is incomplete, and is retried");
         }
@@ -320,10 +346,14 @@ impl Repair {
         }
         self.known.lock().await.change.resume(roster);
         let (named, mut lists) = self.survey(&roster.members, &before).await?;
+        let answering = Vec::from_iter(leaving.iter().filter(|member| lists.files.contains_key(&member.id)).cloned());
+        let of_leaving = Lists::of(&self.handle, &answering, Listing::All).await;
+        lists.silent.extend(of_leaving.silent);
+        let at_risk: HashSet<FileDigest> = of_leaving.files.into_values().flat_map(HashMap::into_keys).collect();
         let mut preserved = named.clone();
         if unreadable.iter().any(|checkpoint| checkpoint.file.is_some()) {
             // Quarantined metadata may become readable again, and may name any file of a leaving voter.
-            for file in leaving.iter().filter_map(|member| lists.files.get(&member.id)).flat_map(HashMap::keys) {
+            for file in &at_risk {
                 preserved.entry(*file).or_default();
             }
         }
@@ -332,7 +362,8 @@ impl Repair {
         if !known.change.voters.iter().copied().eq(roster.voters().map(|voter| voter.id)) {
             known.change.resume(roster);
         }
-        let unverified = known.verifier.verify_remaining(&self.handle, roster, &preserved, &mut lists).await;
+        let unverified =
+            known.verifier.verify_remaining(&self.handle, roster, &preserved, at_risk.clone(), &mut lists).await;
         self.publish(&mut known.copier, &named, &lists);
         let (mut short, mut inherited) = (find_short(&preserved, &lists, roster), known.change.targets.clone());
         for to in roster.voters() {
@@ -367,22 +398,32 @@ impl Repair {
         // Metadata that no member lists may stay unreadable, and must not hold up other checkpoints.
         let is_listed = |file: FileDigest| lists.files.values().any(|files| files.contains_key(&file));
         unreadable.retain(|checkpoint| checkpoint.file.is_some_and(is_listed));
-        Ok(Repaired { short, silent: lists.silent, reasons, unreadable, unverified })
+        let unserved = short.iter().filter(|gap| gap.from.is_empty()).map(|gap| gap.file.digest);
+        let stranded = unserved.filter(|digest| at_risk.contains(digest)).collect();
+        Ok(Repaired { short, silent: lists.silent, reasons, unreadable, unverified, stranded })
     }
 
     /// Publishes the count among the current voters, and returns their gaps.
     fn publish(&self, copier: &mut Copier, named: &Named, lists: &Lists) -> Vec<Gap> {
         let roster = (self.handle.roster)();
         let gaps = find_gaps(named, lists, &roster);
-        let mut short = BTreeMap::new();
+        let artifacts = self.log.artifacts().unwrap_or_default();
+        let artifacts: HashSet<FileDigest> = artifacts.iter().map(|artifact| artifact.file.digest).collect();
+        let needed = named.keys().filter(|digest| !artifacts.contains(digest)).count() as u64;
+        let mut stored = StoredFiles { needed, ..StoredFiles::default() };
+        let mut short_artifacts = Vec::new();
         for gap in gaps.iter().filter(|gap| gap.copies < roster.needed()) {
-            *short.entry(gap.copies as u64).or_default() += 1;
+            match artifacts.contains(&gap.file.digest) {
+                true => short_artifacts.push(gap.copies),
+                false => *stored.short.entry(gap.copies as u64).or_default() += 1,
+            }
         }
-        let members = lists.files.iter();
-        let members =
-            members.map(|(id, files)| StoredAt { id: *id, files: files.len() as u64, bytes: files.values().sum() });
-        let stored = Some(StoredFiles { needed: named.len() as u64, short, members: members.collect() });
-        self.count.send_replace(Count { stored, backlogs: copier.update(&roster, lists, &gaps) });
+        for (id, files) in &lists.files {
+            let lengths = || files.iter().filter(|(digest, _)| !artifacts.contains(digest)).map(|(_, bytes)| bytes);
+            stored.members.push(StoredAt { id: *id, files: lengths().count() as u64, bytes: lengths().sum() });
+        }
+        let backlogs = copier.update(&roster, lists, &gaps);
+        self.count.send_replace(Count { stored: Some(stored), short_artifacts, backlogs });
         gaps
     }
 }

@@ -15,19 +15,19 @@ const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 /// The pause after a pass is so many times as long as the pass, within the bounds below. Small stores are thus verified often.
 const PAUSE_FACTOR: u32 = 20;
 /// The shortest pause between passes over all files.
-pub const PAUSE_MIN: Duration = Duration::from_secs(60);
+const PAUSE_MIN: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The shortest pause between passes over suspect and missing replicas, which may be the last copies. Also the time before any first pass.
 const SUSPECT_PAUSE_MIN: Duration = Duration::from_secs(5);
 
 /// The pause that limits the read rate of a pass.
-pub fn pause_after_read(bytes: u64) -> Duration {
+fn pause_after_read(bytes: u64) -> Duration {
     Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND)
 }
 
 /// The pause until the next pass, which grows with the duration of the last one.
-pub fn pause_after_pass(took: Duration, min: Duration) -> Duration {
+pub(super) fn pause_after_pass(took: Duration, min: Duration) -> Duration {
     (took * PAUSE_FACTOR).clamp(min, PAUSE_MAX)
 }
 

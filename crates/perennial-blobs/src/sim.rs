@@ -1,15 +1,17 @@
 //! A deterministic simulation of the store: several members in one thread, from one seed.
 //!
-//! Real: the store with its files, replication, repair, scrubbing, garbage collection, and the check before a membership change.
-//! Modelled: the log (`perennial-meta` simulates Raft), jobs, the network, time, and the speed and errors of disks.
+//! Real: the store with its files, replication, repair, scrubbing, garbage collection, the check before a membership change, and the
+//! migration of artifacts.
+//! Modelled: the log (`perennial-meta` simulates Raft), jobs, members of 0.1.5, the network, time, and the speed and errors of disks.
 //!
 //! A seed injects faults for a while, but never destroys the last good copy of a needed file. Then everything heals. It checks that:
 //!
-//! - every file of a retained checkpoint or savepoint always has a good copy on a member;
+//! - every artifact, and every file of a retained checkpoint or savepoint, always has a good copy on a member;
 //! - each such file has a majority of good copies, less those that faults took, so it survives the loss of any minority;
 //! - a read returns the right bytes, and succeeds whenever a healthy member has a good copy in use;
-//! - after healing, every such file is on all voters, all garbage is gone, and every member accepts writes.
+//! - after healing, every such file is on all voters, all garbage and old copies are gone, and every member accepts writes.
 
+mod artifacts;
 mod checker;
 mod disk;
 mod faults;
@@ -106,12 +108,25 @@ impl World {
     }
 
     async fn run(self: &Arc<Self>) {
-        for _ in 0..self.random.pick([2, 3, 3, 3, 5]).unwrap() {
+        let members = self.random.pick([2, 3, 3, 3, 5]).unwrap();
+        if self.random.one_in(2) {
+            self.commit(|state| state.is_upgraded = true);
+        }
+        self.store_old_artifact(members);
+        for _ in 0..members {
             self.add_member(true);
         }
         let world = Arc::clone(self);
         let elections = perennial_base::spawn(async move { world.hold_elections().await });
-        tokio::join!(self.run_jobs(), self.run_jobs(), self.inject_faults(), self.operate(), self.check_reads());
+        tokio::join!(
+            self.run_jobs(),
+            self.run_jobs(),
+            self.inject_faults(),
+            self.operate(),
+            self.check_reads(),
+            self.change_artifacts(),
+            self.upgrade()
+        );
         // All faults are over, so the next leader stays. Timers are most of a seed's cost.
         while self.leader().is_none() {
             sleep(Duration::from_secs(1)).await;

@@ -26,13 +26,13 @@ const CHUNK_DEADLINE: Duration = Duration::from_secs(20);
 const OVERLOADED_DELAY: Duration = Duration::from_secs(1);
 
 impl BlobHandle {
-    /// Stores a file on a majority of the voters. Its bytes are read only when a majority is ready for them.
+    /// Stores a file on a majority of the voters. Its bytes are read only when a majority is ready for them. Returns that majority.
     pub(super) async fn spread(
         &self,
         file: Blob,
         keep: Duration,
         mut bytes: ArtifactBytes,
-    ) -> Result<(), PutBlobError> {
+    ) -> Result<Vec<JobManagerId>, PutBlobError> {
         let roster = (self.roster)();
         let mut upload = Upload {
             handle: self,
@@ -53,11 +53,14 @@ impl BlobHandle {
         }
         upload.wait_while_progressing(replica_timeout(MEMBER_DEADLINE)).await?;
         while !upload.is_stored() {
-            let Some(chunk) = next_chunk(&mut bytes, CHUNK_DEADLINE).await? else { return upload.finish().await };
+            let Some(chunk) = next_chunk(&mut bytes, CHUNK_DEADLINE).await? else {
+                upload.finish().await?;
+                break;
+            };
             upload.wait_while_progressing(replica_timeout(CHUNK_DEADLINE)).await?;
             upload.feeds.values().for_each(|feed| self.feeds.push(feed, chunk.clone()));
         }
-        Ok(())
+        Ok(upload.holders.iter().map(|holder| holder.id).collect())
     }
 }
 

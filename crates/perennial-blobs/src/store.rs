@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,11 +30,12 @@ use tracing::warn;
 
 use self::integrity::{CHECKSUMS, Checked, QUARANTINE, VERIFY_FIRST_BYTES_MAX};
 pub(super) use self::integrity::{Condition, Replica};
+use super::artifacts::LEASE;
 use super::checksums::{Hashed, Hasher};
 use super::disk::{Disk, Space};
 use super::files::{Draft, Files};
-use super::next_chunk;
 use super::wanted::Wanted;
+use super::{Artifact, next_chunk};
 
 /// A file that is claimed for a time has the end of this time as that of its last change, so the next process knows of the claim. That process
 /// believes no more than this of it: the clock may have been set back.
@@ -62,9 +64,10 @@ pub struct BlobStore {
     verifying: tokio::sync::Mutex<()>,
     commits: Arc<Semaphore>,
     damaged_count: AtomicU64,
+    damaged_artifact_count: AtomicU64,
 }
 
-/// What a member keeps, and what it has found since it started.
+/// The checkpoint files that a member keeps, and what it has found since it started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreCounts {
     /// Replicas, quarantined ones included.
@@ -75,6 +78,8 @@ pub struct StoreCounts {
     pub quarantined: u64,
     /// Replicas that were found damaged or missing.
     pub damaged: u64,
+    /// The same for artifacts, which the other numbers omit.
+    pub damaged_artifacts: u64,
 }
 
 /// A file that is here.
@@ -87,6 +92,8 @@ struct Held {
     /// The newest checkpoint in flight when it was last claimed or named; it is wanted until that one and all before it are over. `None` until
     /// this member knows all checkpoints that were in flight at the last claim.
     wanted_by: Option<u64>,
+    /// Whether the log has named it as an artifact. Only the counts depend on it.
+    is_artifact: bool,
 }
 
 impl Held {
@@ -97,13 +104,14 @@ impl Held {
             claimed: now,
             until: now + keep,
             wanted_by: None,
+            is_artifact: false,
         }
     }
 
     /// A file that an earlier process has left.
-    fn found(digest: FileDigest, path: &Path, condition: Condition) -> io::Result<Self> {
+    fn found(digest: FileDigest, path: &Path, condition: Condition, now: SystemTime) -> io::Result<Self> {
         let found = std::fs::metadata(path)?;
-        let keep = found.modified()?.duration_since(SystemTime::now()).unwrap_or_default();
+        let keep = found.modified()?.duration_since(now).unwrap_or_default();
         Ok(Self::new(Blob { digest, bytes: found.len() }, condition, keep.min(KEEP_FOUND_MAX)))
     }
 
@@ -120,18 +128,20 @@ impl BlobStore {
     }
 
     pub(crate) fn open_on(dir: PathBuf, name: String, min_free: Option<ByteSize>, disk: Disk) -> io::Result<Self> {
-        let files = Files::open_on(dir, disk)?;
+        let files = Files::open(dir, disk)?;
         let mut held = BTreeMap::new();
         for shelf in shelves(&files.dir)? {
             for (digest, path) in digests_in(&shelf)? {
-                held.insert(digest, Held::found(digest, &path, Condition::Intact)?);
+                held.insert(digest, Held::found(digest, &path, Condition::Intact, files.disk.now())?);
             }
             // Like the directory above it: what a killed process has renamed may not be durable.
             sync_directory(&shelf)?;
         }
         for (digest, path) in digests_in(&files.dir.join(QUARANTINE.0))? {
             match held.entry(digest) {
-                Entry::Vacant(entry) => _ = entry.insert(Held::found(digest, &path, Condition::Suspect)?),
+                Entry::Vacant(entry) => {
+                    _ = entry.insert(Held::found(digest, &path, Condition::Suspect, files.disk.now())?)
+                }
                 // A good replica was written since.
                 Entry::Occupied(_) => _ = std::fs::remove_file(path),
             }
@@ -148,6 +158,7 @@ impl BlobStore {
             verifying: tokio::sync::Mutex::default(),
             commits: Arc::new(Semaphore::new(COMMITS_MAX)),
             damaged_count: AtomicU64::new(0),
+            damaged_artifact_count: AtomicU64::new(0),
         })
     }
 
@@ -155,8 +166,32 @@ impl BlobStore {
         &self.files.disk
     }
 
-    fn replica(&self, digest: FileDigest) -> Option<Replica> {
+    pub(super) fn replica(&self, digest: FileDigest) -> Option<Replica> {
         self.held().get(&digest).map(|held| held.replica)
+    }
+
+    /// Whether a replica is on the disk, quarantined or not.
+    pub(super) fn contains(&self, digest: FileDigest) -> bool {
+        self.replica(digest).is_some_and(|replica| replica.condition != Condition::Missing)
+    }
+
+    /// Notes which files are artifacts, and renews their leases. Returns whether the store has any other file.
+    pub(super) fn mark_artifacts(&self, artifacts: &[Artifact]) -> bool {
+        let mut held = self.held();
+        let mut others = held.len();
+        for artifact in artifacts {
+            if let Some(known) = held.get_mut(&artifact.file.digest) {
+                known.is_artifact = true;
+                known.until = known.until.max(Instant::now() + LEASE);
+                others -= 1;
+            }
+        }
+        others > 0
+    }
+
+    fn count_damage(&self, of: &Held) {
+        let count = if of.is_artifact { &self.damaged_artifact_count } else { &self.damaged_count };
+        count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// All replicas, quarantined ones included.
@@ -180,7 +215,7 @@ impl BlobStore {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn path(&self, digest: FileDigest) -> PathBuf {
+    pub(super) fn path(&self, digest: FileDigest) -> PathBuf {
         let name = digest.to_string();
         self.files.dir.join(name.get(..2).unwrap_or_default()).join(name)
     }
@@ -205,7 +240,7 @@ impl BlobStore {
 
     /// Notes on a file for how long it is claimed. Where that fails, a restart ends the claim.
     fn note_claim(&self, digest: FileDigest, keep: Duration) {
-        if let Some(until) = SystemTime::now().checked_add(keep).filter(|_| !keep.is_zero()) {
+        if let Some(until) = self.disk().now().checked_add(keep).filter(|_| !keep.is_zero()) {
             _ = std::fs::File::open(self.path(digest)).and_then(|file| file.set_modified(until));
         }
     }
@@ -215,22 +250,26 @@ impl BlobStore {
         self: &Arc<Self>,
         file: Blob,
         keep: Duration,
+        bytes: ArtifactBytes,
+    ) -> Result<(), PutBlobError> {
+        self.write_if(file, keep, bytes, |bytes| self.check_room(bytes)).await
+    }
+
+    async fn write_if(
+        self: &Arc<Self>,
+        file: Blob,
+        keep: Duration,
         mut bytes: ArtifactBytes,
+        check_space: impl Fn(u64) -> Result<(), PutBlobError>,
     ) -> Result<(), PutBlobError> {
         if self.claim(&[file], keep) == [true] {
             return Ok(());
         }
         let failed = |error: io::Error| {
             let dir = self.files.dir.display();
-            Unavailable::Store {
-                reason: format!(
-                    "{}: a checkpoint file cannot be written to {dir}: \
-                {error}",
-                    self.name
-                ),
-            }
+            Unavailable::Store { reason: format!("{}: a file cannot be written to {dir}: {error}", self.name) }
         };
-        self.check_room(file.bytes)?;
+        check_space(file.bytes)?;
         let (mut draft, mut hash, mut length) = (self.files.begin().map_err(failed)?, Hasher::default(), 0);
         while let Some(chunk) = next_chunk(&mut bytes, SENDER_DEADLINE).await? {
             length += chunk.len() as u64;
@@ -239,7 +278,7 @@ impl BlobStore {
                 return Err(Unavailable::Unreachable { reason }.into());
             }
             // Others write meanwhile.
-            self.check_room(0)?;
+            check_space(0)?;
             hash.update(&chunk);
             draft.write(chunk).await.map_err(failed)?;
         }
@@ -257,6 +296,26 @@ impl BlobStore {
             commit.await
         });
         Ok(committed.await.map_err(io::Error::other).flatten().map_err(failed)?)
+    }
+
+    /// Takes a file of the same disk into use, as a hard link. The scrub verifies it later.
+    pub(super) async fn link(&self, file: Blob, keep: Duration, from: PathBuf) -> io::Result<()> {
+        self.files.link(from, self.path(file.digest)).await?;
+        self.admit(file, keep).map(drop)
+    }
+
+    /// Stores a copy of a file that this member already has. It may use the reserve, which is there to refuse new files.
+    pub(super) async fn copy(self: &Arc<Self>, file: Blob, keep: Duration, from: &Path) -> Result<(), PutBlobError> {
+        let bytes = self.files.read_to_copy(from).await;
+        let bytes = bytes.map_err(|error| Unavailable::Store { reason: error.to_string() })?;
+        self.write_if(file, keep, bytes, |_| Ok(())).await
+    }
+
+    /// Whether a replica is quarantined, and `other` is not a hard link to it.
+    pub(super) fn may_be_repaired_from(&self, digest: FileDigest, other: &Path) -> bool {
+        let inode = |path: &Path| path.metadata().map(|file| (file.dev(), file.ino())).ok();
+        let quarantined = self.replica(digest).filter(|replica| replica.condition != Condition::Intact);
+        quarantined.is_some_and(|replica| inode(&self.location(replica)) != inode(other))
     }
 
     /// Makes a verified file durable, and takes it into use.
@@ -286,7 +345,9 @@ impl BlobStore {
         let known = held.entry(file.digest).or_insert(Held::new(file, Condition::Intact, keep));
         let was_quarantined = known.replica.condition != Condition::Intact;
         let was_truncated = !was_quarantined && known.replica.bytes != file.bytes;
-        self.damaged_count.fetch_add(u64::from(was_truncated), Ordering::Relaxed);
+        if was_truncated {
+            self.count_damage(known);
+        }
         if was_quarantined || was_truncated {
             known.replica.change(file.bytes, Condition::Intact);
         }
@@ -296,13 +357,13 @@ impl BlobStore {
 
     /// Refuses what leaves too little room. A disk that cannot be asked is taken to have room: the first write finds out what is wrong with
     /// it.
-    fn check_room(&self, bytes: u64) -> Result<(), PutBlobError> {
+    pub(super) fn check_room(&self, bytes: u64) -> Result<(), PutBlobError> {
         let Ok(Space { free_bytes: free, total_bytes }) = self.disk().space(&self.files.dir) else { return Ok(()) };
         let keeps = self.min_free.unwrap_or(ByteSize((total_bytes / 20).min(MIN_FREE_MAX)));
         let has_room = free >= keeps.0.saturating_add(bytes);
         if self.has_room.swap(has_room, Ordering::Relaxed) && !has_room {
             let (dir, free) = (self.files.dir.display(), ByteSize(free));
-            warn!(%dir, %free, %keeps, "low disk space on this JobManager, so new checkpoint files are stored only \
+            warn!(%dir, %free, %keeps, "low disk space on this JobManager, so new files are stored only \
                 on other JobManagers");
         }
         match has_room {
@@ -343,12 +404,14 @@ impl BlobStore {
 
     pub(crate) fn counts(&self) -> StoreCounts {
         let held = self.held();
-        let here = || held.values().map(|held| held.replica).filter(|replica| replica.condition != Condition::Missing);
+        let replicas = || held.values().filter(|held| !held.is_artifact).map(|held| held.replica);
+        let here = || replicas().filter(|replica| replica.condition != Condition::Missing);
         StoreCounts {
             files: here().count() as u64,
             bytes: here().map(|replica| replica.bytes).sum(),
             quarantined: here().filter(|replica| replica.condition != Condition::Intact).count() as u64,
             damaged: self.damaged_count.load(Ordering::Relaxed),
+            damaged_artifacts: self.damaged_artifact_count.load(Ordering::Relaxed),
         }
     }
 
@@ -366,7 +429,8 @@ impl BlobStore {
         let (now, mut over) = (Instant::now(), Vec::new());
         self.held().retain(|digest, held| {
             let is_named = wanted.named.contains_key(digest);
-            if is_named {
+            // An artifact's lease outlasts its record, and may be for a new upload of it.
+            if is_named && !wanted.artifacts.contains(digest) {
                 // What it was claimed for has happened.
                 held.until = now;
             }
@@ -384,7 +448,7 @@ impl BlobStore {
                 Ok(aside) => over.push(aside),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
-                    warn!(%digest, %error, "cannot delete an unused checkpoint file");
+                    warn!(%digest, %error, "cannot delete an unused file");
                     return true;
                 }
             }
@@ -400,6 +464,12 @@ impl BlobStore {
         let aside = self.files.unused_name();
         std::fs::rename(path, &aside)?;
         Ok(aside)
+    }
+
+    /// As after a read error.
+    #[cfg(test)]
+    pub(super) fn quarantine_as_suspect(&self, digest: FileDigest) {
+        self.quarantine(self.replica(digest).unwrap(), Condition::Suspect, "a read error");
     }
 
     /// Changes the bytes of a file behind its back.
@@ -431,12 +501,15 @@ fn is_shelf(path: &Path) -> bool {
 }
 
 /// The files in a directory that are named after a digest.
-fn digests_in(directory: &Path) -> io::Result<Vec<(FileDigest, PathBuf)>> {
+pub(super) fn digests_in(directory: &Path) -> io::Result<Vec<(FileDigest, PathBuf)>> {
     let digest = |path: &Path| {
         let name = if is_shelf(directory) { path.file_name() } else { path.file_stem() };
         name?.to_str()?.parse().ok()
     };
-    Ok(entries(directory)?.into_iter().filter_map(|path| Some((digest(&path)?, path))).collect())
+    let mut found = Vec::from_iter(entries(directory)?.into_iter().filter_map(|path| Some((digest(&path)?, path))));
+    // The simulation needs a fixed order.
+    found.sort();
+    Ok(found)
 }
 
 /// Nothing if the directory does not exist.

@@ -441,6 +441,10 @@ async fn a_write_waits_for_a_member_while_it_takes_chunks_of_other_files() {
     }
 
     impl Peers for SlowMember {
+        fn artifacts(&self, _: &str) -> Result<Arc<dyn perennial_rpc::artifact::ArtifactGateway>, Unavailable> {
+            unreachable!("nothing is migrated")
+        }
+
         fn client(&self, _: &str) -> Result<Arc<dyn BlobGateway>, Unavailable> {
             Ok(Arc::new(self.clone()))
         }
@@ -458,7 +462,7 @@ async fn a_write_waits_for_a_member_while_it_takes_chunks_of_other_files() {
         let chunks = content.chunks(1).map(|chunk| Ok(Bytes::from_static(chunk)));
         handle.spread(blob(content), Duration::ZERO, Box::pin(tokio_stream::iter(chunks)))
     };
-    assert_eq!(tokio::join!(put(&CONTENT[..30]), put(&CONTENT[..31])), (Ok(()), Ok(())));
+    tokio::try_join!(put(&CONTENT[..30]), put(&CONTENT[..31])).unwrap();
 }
 
 #[tokio::test]

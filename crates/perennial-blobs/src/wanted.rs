@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use perennial_types::{CheckpointId, CheckpointMetadata, FileDigest, JobId, JobStatus, Location};
 
-use super::{BlobHandle, CompletedCheckpoint, Log, ReadError, stored_files};
+use super::{Artifact, BlobHandle, CompletedCheckpoint, Log, ReadError, stored_files};
 
 /// Files by digest, with their length where that is known.
 pub(super) type Named = BTreeMap<FileDigest, Option<u64>>;
@@ -13,8 +13,9 @@ pub(super) type Named = BTreeMap<FileDigest, Option<u64>>;
 /// What is needed now.
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
-    /// What completed checkpoints name, with its length where that is known.
+    /// The files of completed checkpoints and the artifacts, with their lengths where those are known.
     pub(super) named: Named,
+    pub(super) artifacts: BTreeSet<FileDigest>,
     /// Numbers of the oldest checkpoint in flight, if there is any, and of the newest that was ever seen.
     pub(super) oldest: Option<u64>,
     pub(super) newest: u64,
@@ -82,6 +83,10 @@ impl Reader {
             if jobs.is_empty() {
                 jobs.extend(log.jobs()?.into_iter().filter(|(job, _)| seen.insert(*job)));
             }
+        }
+        for Artifact { file, .. } in log.artifacts()? {
+            wanted.named.insert(file.digest, Some(file.bytes));
+            wanted.artifacts.insert(file.digest);
         }
         (self.read, self.in_flight) = (read, in_flight);
         Ok(Wanted { oldest: self.in_flight.values().min().copied(), newest: self.newest, ..wanted })
@@ -198,6 +203,14 @@ mod tests {
     impl Log for Upgrading {
         fn applied(&self) -> watch::Receiver<u64> {
             self.0.subscribe()
+        }
+
+        fn artifacts(&self) -> Result<Vec<crate::Artifact>, ReadError> {
+            Ok(Vec::new())
+        }
+
+        fn is_upgraded(&self) -> bool {
+            true
         }
 
         fn staleness(&self) -> Option<Duration> {

@@ -1,9 +1,12 @@
 //! Jobs as a user submits and follows them.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use perennial_types::ATTACHMENTS_MAGIC;
 use serde_json::Value;
 
 use crate::{Cluster, restarts_in, wait_for};
@@ -96,4 +99,11 @@ impl Cluster {
         }
         Ok(())
     }
+}
+
+/// Whether a file begins like a program or its attachments. JobManagers store both among the files of checkpoints.
+pub fn is_artifact(path: &Path) -> bool {
+    let mut magic = [0; ATTACHMENTS_MAGIC.len()];
+    File::open(path).and_then(|mut file| file.read_exact(&mut magic)).is_ok()
+        && (magic.starts_with(b"\x7fELF") || magic == ATTACHMENTS_MAGIC)
 }

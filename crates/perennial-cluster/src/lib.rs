@@ -30,7 +30,7 @@ pub use dns::{Dns, DnsFault};
 pub use endpoint::Endpoint;
 pub use exact::{Difference, Parts, verify_exact};
 pub use faults::{MemberView, Placed, placed_in, restarts_in};
-pub use job::Submission;
+pub use job::{Submission, is_artifact};
 pub use process::{Process, Usage, descendants, runs, send_signal, usage_of};
 pub use proxy::{Flow, Held, Proxy};
 pub use socket::Socket;

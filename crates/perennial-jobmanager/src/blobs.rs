@@ -1,16 +1,18 @@
-//! Connects the store of checkpoint files ([`perennial_blobs`]) to this member's metadata and role.
+//! Connects the blob store ([`perennial_blobs`]) to this member's metadata and role.
 
 pub(crate) mod owner;
 
 use std::time::Duration;
 
 use perennial_base::TaskGroup;
-use perennial_blobs::{CheckpointHead, CompletedCheckpoint, Log, Member, ReadError, Repair, Roster};
+use perennial_blobs::{Artifact, CheckpointHead, CompletedCheckpoint, Log, Member, ReadError, Repair, Roster};
 use perennial_meta::{MembershipWatch, MetaStore};
-use perennial_types::{JobId, JobStatus};
+use perennial_rpc::blob::Blob;
+use perennial_types::{ArtifactDigest, FileDigest, JobId, JobStatus};
 use tokio::sync::watch;
 
 use crate::role::{Role, RoleWatch};
+use crate::upgrade::is_upgraded;
 
 /// The metadata as the store reads it.
 pub(crate) struct MetaLog(pub(crate) MetaStore);
@@ -41,6 +43,20 @@ impl Log for MetaLog {
         let checkpoints = self.0.state().checkpoints(job).map_err(read_error)?;
         Ok(checkpoints.into_iter().map(store_view).collect())
     }
+
+    fn artifacts(&self) -> Result<Vec<Artifact>, ReadError> {
+        let records = self.0.state().artifacts().map_err(read_error)?;
+        Ok(records.into_iter().map(|it| Artifact { file: blob(it.digest, it.size), holders: it.holders }).collect())
+    }
+
+    fn is_upgraded(&self) -> bool {
+        is_upgraded(&self.0)
+    }
+}
+
+/// The blob of an artifact.
+pub(crate) fn blob(digest: ArtifactDigest, bytes: u64) -> Blob {
+    Blob { digest: FileDigest::from_bytes(*digest.as_bytes()), bytes }
 }
 
 fn read_error(error: perennial_meta::ReadError) -> ReadError {

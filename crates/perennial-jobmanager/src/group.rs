@@ -21,7 +21,6 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::artifacts::ArtifactHandle;
 use crate::backup::Leases;
 use crate::maintenance::{self, Maintenance};
 use crate::role::{Role, RoleWatch, Route, at_leader, route_for};
@@ -34,7 +33,6 @@ const LEASE_STEP_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct GroupHandle {
     meta: MetaStore,
-    artifacts: ArtifactHandle,
     repair: Repair,
     role: RoleWatch,
     /// Whether what belongs to the leader is passed on to it.
@@ -56,7 +54,6 @@ impl GroupHandle {
     /// The group for clients.
     pub(crate) fn new(
         meta: MetaStore,
-        artifacts: ArtifactHandle,
         repair: Repair,
         role: RoleWatch,
         maintenance: Maintenance,
@@ -64,7 +61,7 @@ impl GroupHandle {
         leases: Leases,
     ) -> Self {
         let told_to_end = CancellationToken::new();
-        Self { meta, artifacts, repair, role, forwards: true, told_to_end, maintenance, blobs, leases }
+        Self { meta, repair, role, forwards: true, told_to_end, maintenance, blobs, leases }
     }
 
     /// The same for other members.
@@ -82,12 +79,14 @@ impl GroupHandle {
         match change {
             MemberChange::Add { name, address } => self.meta.add_member(&name, &address).await,
             MemberChange::Promote(who) => {
-                self.bring_artifacts(&who).await?;
                 self.bring_files(&who, true).await?;
                 self.meta.promote_member(&who).await
             }
             MemberChange::Remove(who) => {
-                self.bring_files(&who, false).await?;
+                match self.meta.member(&who).filter(|member| !member.voter) {
+                    Some(learner) => self.repair.drain_learner(learner.id).await.map_err(GroupError::Refused)?,
+                    None => self.bring_files(&who, false).await?,
+                }
                 self.meta.remove_member(&who).await
             }
             MemberChange::Replace(who) => {
@@ -133,7 +132,7 @@ impl GroupHandle {
         Ok(())
     }
 
-    /// Has enough copies of the files of checkpoints at the members that vote when this one does or does not any more. Else the group could
+    /// Has enough copies of the stored files at the members that vote when this one does or does not any more. Else the group could
     /// lose another member, live on, and miss files.
     async fn bring_files(&self, who: &str, will_vote: bool) -> Result<(), GroupError> {
         // Whoever is meant, the store says what is wrong.
@@ -142,15 +141,6 @@ impl GroupHandle {
         let voters: Vec<_> =
             self.meta.members().iter().filter(|member| votes(member)).map(|member| member.id).collect();
         self.repair.bring(&voters).await.map_err(GroupError::Refused)
-    }
-
-    /// Copies to a learner what it will answer for as a voter: members that held an artifact may be removed afterwards.
-    async fn bring_artifacts(&self, who: &str) -> Result<(), GroupError> {
-        match self.meta.member(who).filter(|member| !member.voter) {
-            Some(member) => self.artifacts.bring_all(&member).await.map_err(GroupError::Refused),
-            // Whoever is meant, the store says what is wrong.
-            None => Ok(()),
-        }
     }
 }
 

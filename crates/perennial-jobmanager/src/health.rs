@@ -21,7 +21,6 @@ use perennial_rpc::transport;
 use perennial_types::{JobManagerId, lock};
 use tokio::task::JoinSet;
 
-use crate::artifacts::replicas_below_majority;
 use crate::dispatcher::Local;
 use crate::error::unreadable;
 use crate::lag::LagMonitor;
@@ -209,7 +208,7 @@ pub(crate) async fn assess(local: &Local, leader: &Leader, mut replies: Replies)
     let mut verdict = with_rollouts(verdict, &rollouts.collect::<Vec<_>>(), now_ms);
     verdict = with_blocked_rollouts(verdict, &leader.deployments.blocked_rollouts()?);
     verdict = with_storage(verdict, &lock(&local.peers.state).disks, &count.backlogs);
-    verdict = with_artifacts(verdict, &replicas_below_majority(&local.meta));
+    verdict = with_artifacts(verdict, &count.short_artifacts);
     verdict = with_outages(verdict, &local.meta.state().outages().map_err(unreadable)?, &jobs, now_ms);
     verdict = leader.taskmanagers.links.monitor().add_reasons(verdict);
     let mut requested = None;

@@ -26,7 +26,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::{InterceptorLayer, Routes, RoutesBuilder};
 use tracing::{error, info, warn};
 
-use crate::artifacts::{self, ArtifactHandle, ArtifactStore};
+use crate::artifacts::{ArtifactHandle, Staging};
 use crate::backup::{Leases, Schedule, ScheduleStatus};
 use crate::blobs::owner::{self, Owner, OwnerError};
 use crate::blobs::{self, MetaLog};
@@ -130,6 +130,7 @@ impl JobManager {
             let (name, data_dir) = (meta_config.name.clone(), meta_config.data_dir.clone());
             let blob_dir = config.get(&options::JOBMANAGER_BLOBS_DIR);
             let blob_dir = blob_dir.map_or_else(|| data_dir.join("blobs"), PathBuf::from);
+            owner::check_moved(&blob_dir, &data_dir.join("blobs"))?;
             owner::check_founder(&blob_dir, &meta_config)?;
             let meta = MetaStore::open(meta_config).await?;
             let (this, address) = (meta.this(), meta.address());
@@ -144,13 +145,13 @@ impl JobManager {
             let peers = BlobPeers::of_cluster(cluster.clone());
             let blobs =
                 BlobHandle::new(MetaLog(meta.clone()), blobs::roster(meta.clone()), Arc::new(blobs), peers.clone());
-            let settings = Arc::new(Settings::new(config, meta.state(), blobs.clone(), provisioning));
             let artifact_dir = data_dir.join("artifacts");
-            let artifacts_lock = ArtifactStore::lock(&artifact_dir)
-                .map_err(|source| StartError::Files { path: artifact_dir.clone(), source })?;
-            let store = ArtifactStore::open(artifact_dir.clone(), settings.artifact_bytes_max, meta.gate())
+            let artifacts_lock = owner::lock(&artifact_dir)?;
+            let blobs = blobs
+                .with_old_artifacts(MetaLog(meta.clone()), artifact_dir.clone())
                 .map_err(|source| StartError::Files { path: artifact_dir, source })?;
-            let store = Arc::new(store);
+            blobs.import_old_artifacts().await;
+            let settings = Arc::new(Settings::new(config, meta.state(), blobs.clone(), provisioning));
             let repair = Repair::new(MetaLog(meta.clone()), blobs.clone());
 
             let request_threads = Threads::start("requests", REQUEST_THREADS).map_err(StartError::Threads)?;
@@ -161,15 +162,9 @@ impl JobManager {
             let room = Room::watch(&tasks, data_dir.clone(), min_free, meta.clone());
             let maintenance = Maintenance::default();
             let (backup_status, backups) = watch::channel(ScheduleStatus::default());
-            let artifacts = ArtifactHandle::new(
-                this,
-                meta.clone(),
-                watched.clone(),
-                Arc::clone(&store),
-                room.clone(),
-                peers,
-                blobs.lagging(),
-            );
+            let staging = Staging::spawn(&tasks, data_dir.clone(), settings.artifact_bytes_max);
+            let artifacts =
+                ArtifactHandle::new(meta.clone(), watched.clone(), blobs.clone(), staging, room.clone(), peers);
             let contacts = Contacts::spawn(&tasks, &data_dir, meta.clone());
             let local = Local {
                 this,
@@ -197,7 +192,6 @@ impl JobManager {
             let leases = Leases::default();
             let group = GroupHandle::new(
                 meta.clone(),
-                artifacts.clone(),
                 repair.clone(),
                 watched.clone(),
                 maintenance.clone(),
@@ -219,9 +213,7 @@ impl JobManager {
             AttendanceServer::new(StatusService { detector: detector.clone(), meta: meta.clone() }).add_to(&mut routes);
             let server = transport::serve(listener, Port::Members, routes.routes(), tasks.token().clone());
             tasks.spawn("rpc-server", OnError::StopProcess, server);
-            artifacts::spawn_sweep(&tasks, meta.clone(), Arc::clone(&store));
-            artifacts::spawn_scrub(&tasks, artifacts.clone());
-            artifacts::spawn_completion(&tasks, artifacts.clone());
+            blobs.spawn_migration(&tasks);
             owner::spawn_marking(&tasks, blob_dir, meta.clone(), name.clone());
             let leased = move || leases.files(tokio::time::Instant::now().into_std());
             perennial_blobs::spawn_sweep(&tasks, MetaLog(meta.clone()), blobs.clone(), leased);
@@ -244,14 +236,7 @@ impl JobManager {
             let backups = while_leading(watched.clone(), move |_| Arc::clone(&schedule).run());
             tasks.spawn_until_stopped("backup-schedule", backups);
             let process = metrics::measure_process(&tasks);
-            let metrics = JobManagerMetrics {
-                meta: meta.clone(),
-                role: watched,
-                process,
-                blobs: blobs.clone(),
-                artifacts: store,
-                local,
-            };
+            let metrics = JobManagerMetrics { meta: meta.clone(), role: watched, process, blobs: blobs.clone(), local };
             info!(jobmanager = %this, name, %rpc_address, data_dir = %data_dir.display(), "JobManager started");
             tasks.spawn_until_stopped("ended-jobs", ended.follow(meta.clone(), Arc::new(dispatcher.clone())));
             Ok(JobManagerHandle {
@@ -395,7 +380,7 @@ pub struct JobManagerHandle {
     data_dir: PathBuf,
     /// Nobody removes old files in there.
     _held: Option<File>,
-    /// No other JobManager uses the directories of checkpoint files and artifacts.
+    /// No other JobManager uses the blob store, or the directory in which 0.1.5 kept artifacts.
     _locks: [File; 2],
     meta: MetaStore,
     dispatcher: DispatcherHandle,

@@ -1,7 +1,6 @@
 //! What a JobManager shows Prometheus: its process, its place in the Raft group, and the cluster while it leads.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use perennial_base::exposition::{Exposition, Kind, Labels};
@@ -14,7 +13,6 @@ use perennial_types::{MetricValue, ProcessMetrics};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use crate::artifacts::ArtifactStore;
 use crate::backup::ScheduleStatus;
 use crate::dispatcher::Local;
 use crate::health;
@@ -46,7 +44,6 @@ pub struct JobManagerMetrics {
     pub(crate) role: RoleWatch,
     pub(crate) process: watch::Receiver<ProcessMetrics>,
     pub(crate) blobs: BlobHandle,
-    pub(crate) artifacts: Arc<ArtifactStore>,
     pub(crate) local: Local,
 }
 
@@ -82,15 +79,14 @@ impl JobManagerMetrics {
     /// The files of checkpoints that this JobManager keeps, and what lacks copies while it leads.
     fn show_files(&self, all: &mut Exposition) {
         let none = Labels::default();
-        let StoreCounts { files, bytes, quarantined, damaged } = self.blobs.counts();
+        let StoreCounts { files, bytes, quarantined, damaged, damaged_artifacts } = self.blobs.counts();
         let help = "Replicas of checkpoint files that this JobManager has found damaged or missing.";
         all.add_own("stored_files_damaged_total", help, Kind::Counter, &none, MetricValue::count(damaged));
-        let help = "Replicas of checkpoint files that this JobManager has re-replicated as the leader.";
+        let help = "Replicas of checkpoint files and artifacts that this JobManager has re-replicated as the leader.";
         let repaired = MetricValue::count(self.local.repair.repaired_count());
         all.add_own("stored_files_repaired_total", help, Kind::Counter, &none, repaired);
         let help = "Artifacts that this JobManager has found damaged or missing.";
-        let damaged = MetricValue::count(self.artifacts.damaged_count());
-        all.add_own("artifacts_damaged_total", help, Kind::Counter, &none, damaged);
+        all.add_own("artifacts_damaged_total", help, Kind::Counter, &none, MetricValue::count(damaged_artifacts));
         let stored = self.local.repair.copies().map(|stored| stored.short.values().sum());
         let gauges = [
             ("stored_files", "Checkpoint files that this JobManager stores.", Some(files)),

@@ -58,6 +58,11 @@ pub trait BlobGateway: Send + Sync + 'static {
 
     /// What the asked member itself has.
     async fn list(&self) -> Result<Vec<Blob>, Unavailable>;
+
+    /// The same with the replicas that the member does not serve, such as quarantined ones. A member of 0.1.5 omits those.
+    async fn list_all(&self) -> Result<Vec<Blob>, Unavailable> {
+        self.list().await
+    }
 }
 
 /// What is read.

@@ -316,7 +316,11 @@ impl StatementRunner for Runner {
             if job.job.as_deref() != Some(JOB) {
                 return Err(refused("the cluster knows the database's password only for SQL jobs"));
             }
-            let input = serde_json::to_vec(&(job, self.artifacts.local_path(artifact), dropped)).map_err(refused)?;
+            // The leader may have no replica, as when its disk is nearly full.
+            let local = self.artifacts.local_path(artifact);
+            let copy =
+                if local.exists() { None } else { Some(self.artifacts.download(artifact).await.map_err(refused)?) };
+            let input = serde_json::to_vec(&(job, copy.as_deref().unwrap_or(&local), dropped)).map_err(refused)?;
             let ended = timeout(self.plan_timeout, run_child(Command::new(executable()).arg(slots::ROLE), input)).await;
             let ended = ended.map_err(|_| refused("the database has not answered in time"))?.map_err(refused)?;
             let slots: Result<_, String> = serde_json::from_slice(&ended.stdout).map_err(|_| {

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use perennial_cluster::{SyncFault, SyncFaultGuard, SyncInterceptor, wait_for};
+use perennial_cluster::{SyncFault, SyncFaultGuard, SyncInterceptor, is_artifact, wait_for};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
@@ -94,7 +94,10 @@ pub(super) fn damage(home: &Path, random: &mut Random) -> usize {
     // Missing bytes are noticed at once, which would hide the flipped bits beside them.
     let kinds = if random.within(0..3) == 0 { 3 } else { 1 };
     let damaged = files(home).into_iter().filter(|path| {
-        is_below(path, home, is_state) && !path.ends_with("owner") && damage_file(path, kinds, random).is_ok()
+        is_below(path, home, is_state)
+            && !path.ends_with("owner")
+            && !is_artifact(path)
+            && damage_file(path, kinds, random).is_ok()
     });
     damaged.count()
 }
@@ -114,7 +117,11 @@ fn damage_file(path: &Path, kinds: u64, random: &mut Random) -> io::Result<()> {
 
 /// Bytes of the files below a machine's directory. Artifacts are left out, because their size depends on the build.
 pub(super) fn used_bytes(home: &Path) -> u64 {
-    let counted = files(home).into_iter().filter(|path| !is_below(path, home, |directory| directory == "artifacts"));
+    let is_left_out = |path: &Path| {
+        is_below(path, home, |directory| directory == "artifacts")
+            || (is_below(path, home, |directory| directory == "blobs") && is_artifact(path))
+    };
+    let counted = files(home).into_iter().filter(|path| !is_left_out(path));
     counted.filter_map(|path| fs::metadata(path).ok()).map(|file| file.len()).sum()
 }
 
@@ -152,10 +159,13 @@ mod tests {
                 fs::create_dir_all(path.parent().context("a directory")?)?;
                 fs::write(path, "intact")?;
             }
+            let program = home.path().join("jm/blobs/ab/ab34");
+            fs::write(&program, b"\x7fELF and the rest of a program")?;
             assert_eq!(used_bytes(home.path()), 30);
             assert_eq!(damage(home.path(), &mut Random::new(seed)), 3);
             let is_intact = |name| fs::read(home.path().join(name)).is_ok_and(|bytes| bytes == b"intact");
             assert_eq!((state.map(is_intact), others.map(is_intact)), ([false; 3], [true; 3]));
+            assert_eq!(fs::read(program)?, b"\x7fELF and the rest of a program");
         }
         Ok(())
     }

@@ -129,7 +129,10 @@ pub(super) fn copy_to(
                 };
                 copied.failure.get_or_insert_with(|| error.to_string());
                 match error {
-                    CopyError::Write(_, PutBlobError::NoRoom { .. }) => copied.is_full = true,
+                    CopyError::Write(
+                        _,
+                        PutBlobError::NoRoom { .. } | PutBlobError::Unavailable(Unavailable::NoRoom { .. }),
+                    ) => copied.is_full = true,
                     CopyError::Write(_, PutBlobError::Unavailable(Unavailable::Store { .. })) => is_failing = true,
                     // The source may be damaged.
                     _ => continue,
@@ -139,7 +142,7 @@ pub(super) fn copy_to(
         }
         if !copied.files.is_empty() {
             let bytes = ByteSize(copied.files.iter().map(|file| file.bytes).sum());
-            info!(jobmanager = to.name, copies = copied.files.len(), %bytes, "checkpoint files were copied to a JobManager");
+            info!(jobmanager = to.name, copies = copied.files.len(), %bytes, "stored files were copied to a JobManager");
         }
         copied
     }))

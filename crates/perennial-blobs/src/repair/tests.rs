@@ -15,6 +15,14 @@ impl Log for Checkpoint {
         watch::channel(0).1
     }
 
+    fn artifacts(&self) -> Result<Vec<crate::Artifact>, ReadError> {
+        Ok(Vec::new())
+    }
+
+    fn is_upgraded(&self) -> bool {
+        true
+    }
+
     fn staleness(&self) -> Option<Duration> {
         None
     }
@@ -46,7 +54,7 @@ fn repair(group: &Group, files: &[Blob]) -> Repair {
 /// The under-replicated files by their copies, and the backlogs by member, after a round.
 async fn round(repair: &Repair) -> String {
     repair.round(&mut 0).await;
-    let Count { stored, backlogs } = repair.count();
+    let Count { stored, backlogs, .. } = repair.count();
     format!("{:?} {:?}", stored.unwrap().short, BTreeMap::from_iter(backlogs.iter().map(|(id, files)| (id.0, files))))
 }
 
@@ -151,10 +159,49 @@ async fn all_files_of_a_leaving_voter_are_preserved_while_metadata_is_unreadable
 }
 
 #[tokio::test]
+async fn a_member_is_not_removed_with_the_last_replica_even_if_that_is_quarantined() {
+    // The damage of the other replicas is found only by the removal.
+    for others in [&[][..], &[1, 2]] {
+        let group = Group::start(3, &[]).await;
+        let file = group.put_only_at(&[others, &[3]].concat(), b"state").await;
+        others.iter().for_each(|number| group.handles[number - 1].store.damage(file.digest));
+        let store = &group.handles[2].store;
+        store.quarantine_as_suspect(file.digest);
+        let (repair, voters) = (repair(&group, &[file]), [1, 2].map(JobManagerId));
+        let refusal = repair.bring(&voters).await.unwrap_err();
+        assert!(refusal.contains("quarantined replica"), "{refusal}");
+        super::super::scrub::pass(store, |_| true).await;
+        repair.bring(&voters).await.unwrap();
+        assert_eq!(group.holders(file), [1, 2, 3]);
+    }
+}
+
+#[tokio::test]
+async fn a_stopped_member_is_given_up_with_its_quarantine() {
+    let group = Group::start(3, &[]).await;
+    let file = group.put_only_at(&[3], b"state").await;
+    group.handles[2].store.quarantine_as_suspect(file.digest);
+    group.stop_and_wait(3).await;
+    repair(&group, &[file]).bring(&[1, 2].map(JobManagerId)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_learner_hands_over_the_last_replica() {
+    let group = Group::start(3, &[]).await;
+    let file = group.put_only_at(&[3], b"state").await;
+    let mut members = group.members.clone();
+    members[2].voter = false;
+    let roster = move || Roster { this: JobManagerId(1), leader: Some(JobManagerId(1)), members: members.clone() };
+    let handle = BlobHandle { roster: Arc::new(roster), ..group.handles[0].clone() };
+    Repair::new(Checkpoint::WithFiles(vec![file]), handle).drain_learner(JobManagerId(3)).await.unwrap();
+    assert_eq!(group.holders(file), [1, 2, 3]);
+}
+
+#[tokio::test]
 async fn a_file_of_another_length_is_no_copy() {
     let group = Group::start(3, &[]).await;
     let file = group.put_only_at(&[2, 3], b"state").await;
-    let mut lists = Lists::of(&group.handles[0], &group.members).await;
+    let mut lists = Lists::of(&group.handles[0], &group.members, Listing::InUse).await;
     lists.add(JobManagerId(3), vec![Blob { bytes: 4, ..file }]);
     let short = find_short(&Named::from([(file.digest, Some(5))]), &lists, &(group.handles[0].roster)());
     let [Gap { copies: 1, from, to, .. }] = &short[..] else { panic!("{short:?}") };

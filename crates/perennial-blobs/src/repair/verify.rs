@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use perennial_base::Sha256;
 use perennial_rpc::blob::GetBlobError;
 use perennial_rpc::dispatcher::Unavailable;
 use perennial_types::{FileDigest, JobManagerId};
@@ -21,20 +22,17 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    /// Removes the replicas that turn out damaged from `lists`, so that they are repaired. `next` has the future voters. Returns for
-    /// how many files the result is unknown.
+    /// Removes the replicas that turn out damaged from `lists`, so that they are repaired. `next` has the future voters, and `due` the
+    /// files of the leaving member. Returns for how many files the result is unknown.
     pub(super) async fn verify_remaining(
         &mut self,
         handle: &BlobHandle,
         next: &Roster,
         named: &Named,
+        mut due: HashSet<FileDigest>,
         lists: &mut Lists,
     ) -> usize {
         self.verified.retain(|_, at| at.elapsed() < RESUME_WITHIN);
-        let current = (handle.roster)();
-        let leaving = current.voters().filter(|voter| next.voters().all(|remaining| remaining.id != voter.id));
-        let mut due: HashSet<FileDigest> =
-            leaving.filter_map(|voter| lists.files.get(&voter.id)).flat_map(HashMap::keys).copied().collect();
         // These get a new replica, which is verified as it is written.
         for short in find_short(named, lists, next) {
             due.remove(&short.file.digest);
@@ -70,11 +68,15 @@ impl Verifier {
     }
 }
 
-/// Members of all releases verify a file that is read to its end.
+/// A member verifies a blob that is read to its end, but 0.1.5 does not verify an artifact.
 async fn read_replica(handle: &BlobHandle, member: &Member, digest: FileDigest) -> Result<(), GetBlobError> {
     let mut content = handle.get_at(member, digest, None).await?;
+    let mut hash = Sha256::new();
     while let Some(chunk) = content.bytes.next().await {
-        chunk.map_err(|error| Unavailable::Unreachable { reason: error.to_string() })?;
+        hash.update(&chunk.map_err(|error| Unavailable::Unreachable { reason: error.to_string() })?);
+    }
+    if FileDigest::from_bytes(hash.finalize()) != digest {
+        return Err(Unavailable::Store { reason: "the replica is damaged".to_owned() }.into());
     }
     Ok(())
 }

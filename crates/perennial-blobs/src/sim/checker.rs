@@ -10,7 +10,7 @@ use perennial_rpc::blob::BlobGateway;
 use perennial_rpc::blob_bytes;
 use tokio::time::{Instant, sleep};
 
-use super::jobs::{File, STATE_MAGIC};
+use super::jobs::{ARTIFACT_MAGIC, File, STATE_MAGIC};
 use super::node::{Health, Node};
 use super::{HEALING_MAX, World, lock};
 use crate::store::Condition;
@@ -25,6 +25,10 @@ impl World {
                 let snapshots = Vec::from_iter(self.state().jobs.values().flat_map(|job| job.snapshots.clone()));
                 let Some(snapshot) = self.random.pick(snapshots) else { continue };
                 let via = self.random.pick(self.members()).unwrap();
+                let artifact = self.random.pick(via.view.state().artifacts.clone()).filter(|_| !via.view.is_old);
+                if let Some((file, _)) = artifact {
+                    self.check_read(&via, &file, None).await;
+                }
                 for file in &snapshot.files {
                     let start = self.random.within(0..file.blob.bytes);
                     let range = start..self.random.within(start..file.blob.bytes) + 1;
@@ -69,7 +73,9 @@ impl World {
             let mut replicas = node.handle.store.replicas().into_iter();
             matches!(node.health(), Health::Healthy | Health::FullDisk)
                 && node.has_in_use(file)
-                && replicas.any(|replica| replica.digest == file.blob.digest && replica.condition == Condition::Intact)
+                && (node.uses_old_copy(file)
+                    || replicas
+                        .any(|replica| replica.digest == file.blob.digest && replica.condition == Condition::Intact))
         };
         let is_available =
             via.is_reachable() && via.view.state().members.iter().any(|member| serves(&self.node(member.id)));
@@ -126,10 +132,13 @@ impl World {
         // Metadata files have a lease of an hour.
         let is_garbage = |path: &PathBuf| {
             !names.iter().any(|name| path.file_stem() == Some(name.as_ref()))
-                && fs::read(path).unwrap().starts_with(STATE_MAGIC)
+                && fs::read(path).is_ok_and(|it| it.starts_with(STATE_MAGIC) || it.starts_with(ARTIFACT_MAGIC))
         };
+        if let Some(node) = self.members().iter().find(|node| node.old_dir.exists()) {
+            return Some(format!("{} never finishes its migration", node.id));
+        }
         let garbage = self.members().iter().flat_map(|node| files_below(&node.dir)).find(is_garbage)?;
-        Some(format!("the unused checkpoint file {} is never deleted", garbage.display()))
+        Some(format!("the unused file {} is never deleted", garbage.display()))
     }
 }
 

@@ -2,8 +2,10 @@
 
 use std::io;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
 
 use rustix::io::Errno;
+use tokio::time::Instant;
 
 use super::node::Health;
 use super::{Random, lock};
@@ -13,6 +15,7 @@ use crate::disk::Space;
 pub(crate) struct Disk {
     pub(super) random: Arc<Random>,
     pub(super) health: Arc<Mutex<Health>>,
+    pub(super) began: Instant,
 }
 
 impl Disk {
@@ -32,6 +35,11 @@ impl Disk {
 
     pub(crate) async fn write(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.run(|| if self.space().free_bytes == 0 { Err(Errno::NOSPC.into()) } else { work() }).await
+    }
+
+    /// Far ahead of the real clock, so that only a lease gives a file a time in the future.
+    pub(crate) fn now(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_secs(1 << 33) + self.began.elapsed()
     }
 
     pub(crate) fn space(&self) -> Space {

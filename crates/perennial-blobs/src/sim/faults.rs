@@ -62,7 +62,7 @@ impl World {
         }
         self.note("recovered", node.id);
         if node.health() == Health::Down {
-            self.start(node.id, View::new(node.view.state()));
+            self.start(node.id, View::new(node.view.state(), node.view.is_old));
         } else {
             *lock(&node.health) = Health::Healthy;
         }
@@ -86,6 +86,9 @@ impl World {
             self.record_loss(|file| node.has_good_copy(file));
             fs::remove_dir_all(&node.dir).unwrap();
             fs::create_dir(&node.dir).unwrap();
+            for entry in fs::read_dir(&node.old_dir).into_iter().flatten() {
+                fs::remove_file(entry.unwrap().path()).unwrap();
+            }
         }
     }
 

@@ -24,6 +24,7 @@ const RUN_LEASE: Duration = Duration::from_secs(5);
 
 /// What state files begin with.
 pub(super) const STATE_MAGIC: &[u8] = b"state";
+pub(super) const ARTIFACT_MAGIC: &[u8] = b"artifact";
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct File {
@@ -128,9 +129,13 @@ impl World {
         Some(run)
     }
 
-    /// Some files are large enough for block checksums.
     pub(super) fn new_file(&self) -> File {
-        let mut content = [STATE_MAGIC, &self.random.within(0..u64::MAX).to_le_bytes()].concat();
+        self.file_with(STATE_MAGIC)
+    }
+
+    /// Some files are large enough for block checksums.
+    pub(super) fn file_with(&self, magic: &[u8]) -> File {
+        let mut content = [magic, &self.random.within(0..u64::MAX).to_le_bytes()].concat();
         let bytes = self.random.within(20..300) + if self.random.one_in(12) { BLOCK_BYTES } else { 0 };
         content = content.repeat(bytes as usize / content.len());
         File::new(content)

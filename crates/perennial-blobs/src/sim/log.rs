@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::jobs::{File, Job};
 use super::node::Node;
 use super::{World, lock};
-use crate::{CheckpointHead, CompletedCheckpoint, LATENCY_MAX, Log, Member, ReadError};
+use crate::{Artifact, CheckpointHead, CompletedCheckpoint, LATENCY_MAX, Log, Member, ReadError};
 
 /// After so long without contact, a member knows that it has no leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,6 +22,11 @@ pub(super) struct State {
     pub(super) leader: Option<JobManagerId>,
     pub(super) members: Vec<Member>,
     pub(super) jobs: BTreeMap<JobId, Job>,
+    /// With their holders.
+    pub(super) artifacts: Vec<(File, Vec<JobManagerId>)>,
+    /// The artifact that is being uploaded. Only the fault injector knows it.
+    pub(super) upload: Option<File>,
+    pub(super) is_upgraded: bool,
 }
 
 impl State {
@@ -33,14 +38,19 @@ impl State {
         self.jobs.get_mut(&job).unwrap()
     }
 
-    /// The files of all retained checkpoints and savepoints.
-    pub(super) fn retained(&self) -> Vec<File> {
-        distinct(self.jobs.values().flat_map(|job| &job.snapshots).flat_map(|snapshot| &snapshot.files))
+    pub(super) fn is_artifact(&self, file: &File) -> bool {
+        self.artifacts.iter().map(|(file, _)| file).chain(&self.upload).any(|other| other.blob == file.blob)
     }
 
-    /// Those files, and the files of the snapshots in flight.
+    /// The artifacts, and the files of all retained checkpoints and savepoints.
+    pub(super) fn retained(&self) -> Vec<File> {
+        let state = self.jobs.values().flat_map(|job| &job.snapshots).flat_map(|snapshot| &snapshot.files);
+        distinct(state.chain(self.artifacts.iter().map(|(file, _)| file)))
+    }
+
+    /// Those files, and the files of the snapshots and the upload in flight.
     pub(super) fn needed(&self) -> Vec<File> {
-        distinct(self.retained().iter().chain(self.jobs.values().flat_map(|job| &job.pending)))
+        distinct(self.retained().iter().chain(self.jobs.values().flat_map(|job| &job.pending)).chain(&self.upload))
     }
 }
 
@@ -50,6 +60,8 @@ fn distinct<'a>(files: impl Iterator<Item = &'a File>) -> Vec<File> {
 
 /// What one process has applied.
 pub(super) struct View {
+    /// Whether the process runs 0.1.5.
+    pub(super) is_old: bool,
     state: Mutex<Arc<State>>,
     last_contact: Mutex<Option<Instant>>,
     applied: watch::Sender<u64>,
@@ -58,8 +70,9 @@ pub(super) struct View {
 }
 
 impl View {
-    pub(super) fn new(state: Arc<State>) -> Self {
+    pub(super) fn new(state: Arc<State>, is_old: bool) -> Self {
         Self {
+            is_old,
             applied: watch::Sender::new(state.index),
             changed: Notify::new(),
             state: Mutex::new(state),
@@ -102,6 +115,16 @@ impl Log for Arc<View> {
         let state = self.state();
         let snapshots = state.jobs.get(&job).into_iter().flat_map(|job| &job.snapshots);
         Ok(snapshots.map(|snapshot| snapshot.entry.clone()).collect())
+    }
+
+    fn artifacts(&self) -> Result<Vec<Artifact>, ReadError> {
+        let state = self.state();
+        let known = state.artifacts.iter().filter(|_| !self.is_old);
+        Ok(known.map(|(file, holders)| Artifact { file: file.blob, holders: holders.clone() }).collect())
+    }
+
+    fn is_upgraded(&self) -> bool {
+        self.state().is_upgraded
     }
 }
 

@@ -7,15 +7,20 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use perennial_rpc::artifact::{ArtifactBytes, PutScope};
+use bytes::Bytes;
+use perennial_rpc::artifact::{
+    ArtifactBytes, ArtifactContent, ArtifactGateway, GetArtifactError, PutArtifact, PutArtifactError, PutScope,
+};
 use perennial_rpc::blob::{Blob, BlobContent, BlobGateway, GetBlobError, PutBlobError};
+use perennial_rpc::blob_bytes;
 use perennial_rpc::dispatcher::Unavailable;
-use perennial_types::{FileDigest, JobManagerId};
+use perennial_types::{ArtifactDigest, FileDigest, JobManagerId};
 use tokio_stream::StreamExt;
 
 use super::node::{Health, Node};
 use super::{World, lock};
 use crate::Peers;
+use crate::tests::blob;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,12 +37,20 @@ impl Network {
     pub(super) fn new(world: &Arc<World>, from: JobManagerId) -> Self {
         Self { world: Arc::downgrade(world), from, silent: Arc::default() }
     }
+
+    fn connect(&self, address: &str) -> Arc<Connection> {
+        let to = self.world.upgrade().unwrap().node(JobManagerId(address.parse().unwrap()));
+        Arc::new(Connection { network: self.clone(), to })
+    }
 }
 
 impl Peers for Network {
     fn client(&self, address: &str) -> Result<Arc<dyn BlobGateway>, Unavailable> {
-        let to = self.world.upgrade().unwrap().node(JobManagerId(address.parse().unwrap()));
-        Ok(Arc::new(Connection { network: self.clone(), to }))
+        Ok(self.connect(address))
+    }
+
+    fn artifacts(&self, address: &str) -> Result<Arc<dyn ArtifactGateway>, Unavailable> {
+        Ok(self.connect(address))
     }
 
     fn mark_silent(&self, address: &str) {
@@ -100,5 +113,64 @@ impl BlobGateway for Connection {
 
     async fn list(&self) -> Result<Vec<Blob>, Unavailable> {
         self.call(CALL_TIMEOUT, self.to.handle.list()).await?
+    }
+
+    async fn list_all(&self) -> Result<Vec<Blob>, Unavailable> {
+        self.call(CALL_TIMEOUT, self.to.handle.list_all()).await?
+    }
+}
+
+/// The old copy that a member of 0.1.5 serves. Its scrub finds damage at once.
+fn read_old(node: &Node, digest: FileDigest) -> Option<Vec<u8>> {
+    std::fs::read(node.old_dir.join(digest.to_string())).ok().filter(|content| blob(content).digest == digest)
+}
+
+async fn write_old(node: &Node, file: Blob, bytes: ArtifactBytes) -> Result<(), Unavailable> {
+    if read_old(node, file.digest).is_some() {
+        return Ok(());
+    }
+    let content = blob_bytes::collect(BlobContent { size: file.bytes, bytes }, file.digest, None).await;
+    let content = content.ok().filter(|content| blob(content) == file && node.health() == Health::Healthy);
+    let content = content.ok_or(Unavailable::Store { reason: "not written".to_owned() })?;
+    // A new file, as after a rename.
+    let path = node.old_dir.join(file.digest.to_string());
+    _ = std::fs::remove_file(&path);
+    std::fs::write(path, content).unwrap();
+    Ok(())
+}
+
+/// The calls that members exchange before the feature gate opens.
+#[async_trait]
+impl ArtifactGateway for Connection {
+    async fn has(&self, _: ArtifactDigest) -> Result<bool, Unavailable> {
+        unreachable!("only clients ask")
+    }
+
+    async fn put(&self, artifact: PutArtifact, bytes: ArtifactBytes) -> Result<(), PutArtifactError> {
+        let file = Blob { digest: FileDigest::from_bytes(*artifact.digest.as_bytes()), bytes: artifact.size };
+        let write = async {
+            if self.to.view.is_old {
+                write_old(&self.to, file, bytes).await
+            } else {
+                self.to.handle.put_old(file, bytes).await
+            }
+        };
+        Ok(self.call(UPLOAD_TIMEOUT, write).await??)
+    }
+
+    async fn put_piece(&self, _: PutArtifact, _: u64, _: Bytes) -> Result<u64, PutArtifactError> {
+        unreachable!("only clients send pieces")
+    }
+
+    async fn get(&self, digest: ArtifactDigest) -> Result<ArtifactContent, GetArtifactError> {
+        let file = FileDigest::from_bytes(*digest.as_bytes());
+        let read = async {
+            match self.to.view.is_old {
+                true => read_old(&self.to, file),
+                false => self.to.handle.read_whole(file).await.ok(),
+            }
+        };
+        let content = self.call(CALL_TIMEOUT, read).await?.ok_or(GetArtifactError::NotFound { digest })?;
+        Ok(ArtifactContent { name: String::new(), size: content.len() as u64, bytes: blob_bytes::chunks(content) })
     }
 }

@@ -13,7 +13,8 @@ impl World {
     pub(super) async fn operate(self: &Arc<Self>) {
         while !self.is_healing() {
             self.random.sleep_ms(0..14_000).await;
-            let Some(leader) = self.leader() else { continue };
+            // The simulation has no model of how 0.1.5 copies artifacts.
+            let Some(leader) = self.leader().filter(|leader| !leader.view.is_old) else { continue };
             let follower = self.random.pick(self.state().voters().into_iter().filter(|id| *id != leader.id));
             match (self.random.within(0..3), follower) {
                 (0, Some(id)) => self.remove(&leader, &self.node(id)).await,
@@ -37,10 +38,9 @@ impl World {
         }
     }
 
-    /// A healthy member may have last copies: the store has to save them.
+    /// A healthy member may have last copies, even in quarantine: the store has to save them.
     async fn remove(&self, leader: &Arc<Node>, node: &Node) {
-        let is_healthy = node.health() == Health::Healthy && node.handle.counts().quarantined == 0;
-        if !is_healthy && !self.may_lose(node) {
+        if node.health() != Health::Healthy && !self.may_lose(node) {
             return;
         }
         self.note("removing", node.id);

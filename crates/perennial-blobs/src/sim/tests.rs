@@ -14,7 +14,8 @@ const SEEDS: u64 = 150;
 
 /// A run in which one of these never happens proves too little.
 const EVENTS: &str = "completed, aborted, upgraded, disposed, read, unavailable, elected, promoted, removed, replaced, refused, \
-    slow disk, full disk, I/O errors, partitioned, crashed, wiped, deleted, truncated, flipped";
+    slow disk, full disk, I/O errors, partitioned, crashed, wiped, deleted, truncated, flipped, uploaded, \
+    uploaded before the gate, upload failed, artifact removed, member upgraded, rolled back, gate opened";
 
 #[test]
 fn the_first_seeds_violate_nothing() {
@@ -56,7 +57,7 @@ fn a_seed_always_gives_the_same_trace() {
 
 #[test]
 fn seeds_that_found_rare_bugs_pass() {
-    for seed in [1459, 1644, 1847, 2422, 6117, 7549, 7712] {
+    for seed in [35, 214, 1459, 1644, 1847, 2422, 6117, 7549, 7712] {
         assert_eq!(run(seed).violations, Vec::<String>::new(), "seed {seed}");
     }
 }
@@ -67,6 +68,7 @@ fn no_checkpoint_waits_for_a_minority() {
     for (seed, health) in (0..).zip([Health::SlowDisk, Health::Partitioned, Health::FullDisk]) {
         for size in [3, 5] {
             let report = simulate(seed, async |world| {
+                world.commit(|state| state.is_upgraded = true);
                 let ids = Vec::from_iter((0..size).map(|_| world.add_member(true)));
                 world.commit(|state| state.leader = ids.last().copied());
                 sleep(Duration::from_secs(3)).await;

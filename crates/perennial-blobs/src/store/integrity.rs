@@ -5,14 +5,13 @@
 //! right digest, or a good replica is written ──> Intact
 //! ```
 //! A quarantined replica is not served, claimed or listed, so readers go to another member and the leader repairs it. It may be the
-//! last copy, and a read error may be transient. It is therefore deleted only when a good replica is here or no checkpoint needs it.
+//! last copy, and a read error may be transient. It is therefore deleted only when a good replica is here or the log no longer needs it.
 
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -201,8 +200,8 @@ impl BlobStore {
         known.replica.change(replica.bytes, condition);
         let (path, quarantined) = (self.path(digest), self.path_in(QUARANTINE, digest));
         if replica.condition == Condition::Intact {
-            self.damaged_count.fetch_add(1, Ordering::Relaxed);
-            warn!(%digest, reason, "a replica of a checkpoint file is damaged or missing, and is no longer used");
+            self.count_damage(known);
+            warn!(%digest, reason, "a replica of a checkpoint file or artifact is damaged or missing, and is no longer used");
             // The move only makes the quarantine outlast a restart.
             _ = quarantined.parent().map(std::fs::create_dir);
             _ = std::fs::rename(&path, &quarantined);
@@ -260,7 +259,7 @@ impl Stream for Checked {
                 let found = self.hash.take().map(Sha256::finalize);
                 if found.is_some_and(|found| found.as_slice() != self.replica.digest.as_bytes()) {
                     self.store.quarantine(self.replica, Condition::Corrupt, "the file's digest is wrong");
-                    let text = "this JobManager's replica of the checkpoint file is damaged; try again, so that \
+                    let text = "this JobManager's replica of the file is damaged; try again, so that \
                         another replica is read";
                     return Poll::Ready(Some(Err(io::Error::new(io::ErrorKind::InvalidData, text))));
                 }

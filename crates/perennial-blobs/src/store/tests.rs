@@ -333,3 +333,17 @@ async fn a_file_that_is_truncated_before_it_is_in_use_leaves_nothing() {
     store.admit(blob(b"state"), Duration::ZERO).unwrap_err();
     assert!(!path.exists());
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_artifact_outlasts_its_record_by_a_lease() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), None);
+    let file = put(&store, b"program").await;
+    assert!(!store.mark_artifacts(&[Artifact { file, holders: Vec::new() }]), "the store has no other file");
+    let named = Wanted { named: [(file.digest, None)].into(), artifacts: [file.digest].into(), ..Wanted::default() };
+    for (wanted, wait, stays) in [(named, 1, true), (Wanted::default(), 1, true), (Wanted::default(), 2, false)] {
+        tokio::time::sleep(LEASE / 3 * wait).await;
+        store.sweep(&wanted, Instant::now());
+        assert_eq!(store.list() == [file], stays);
+    }
+}

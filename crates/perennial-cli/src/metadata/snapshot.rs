@@ -166,15 +166,17 @@ async fn restore(
     }
     output::line(format_args!(
         "restored the metadata (Raft log index {}) of cluster {} to {}\nthe new cluster has the id {} and the \
-         JobManagers {}\nartifact files are not restored: copy the directory `artifacts` (the jobs' executables) of \
-         an old data directory to {}\ncheckpoint files and savepoints are not restored either: perennial backup \
+         JobManagers {}\nartifact files are not restored: copy the directory `blobs` (jobmanager.blobs.dir) of \
+         an old JobManager to the new one (by default {}), without its file `owner`; from 0.1.5 or older, \
+         also copy `artifacts` into the data directory\ncheckpoint files and savepoints are not restored either, unless that \
+         copy has them: perennial backup \
          restore does that, from a backup{}\nstart the JobManager: {start}",
         restored.snapshot.index,
         restored.snapshot.cluster.map_or_else(|| "none".to_owned(), |cluster| cluster.to_string()),
         data_dir.display(),
         restored.cluster,
         members.join(", "),
-        data_dir.join("artifacts").display(),
+        data_dir.join("blobs").display(),
         jobs_without_state(file)?
     ))
 }

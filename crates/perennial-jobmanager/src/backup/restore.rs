@@ -83,8 +83,9 @@ impl Target {
             let name = file.digest.to_string();
             let path = match file.kind {
                 FileKind::Metadata => snapshot.clone(),
-                FileKind::Artifact => self.data_dir().join("artifacts").join(name),
-                FileKind::State => self.blob_dir.join(name.get(..2).unwrap_or_default()).join(&name),
+                FileKind::Artifact | FileKind::State => {
+                    self.blob_dir.join(name.get(..2).unwrap_or_default()).join(&name)
+                }
             };
             let may_skip = on_damage == OnDamage::Skip && file.kind != FileKind::Metadata;
             match write_file(&path, repository.read(*file), transfer) {

@@ -28,13 +28,13 @@ const RETRY: Duration = Duration::from_secs(1);
 #[non_exhaustive]
 pub enum OwnerError {
     /// Another process uses it.
-    #[error("{} (jobmanager.blobs.dir) is in use by another JobManager", dir.display())]
+    #[error("{} is in use by another JobManager; each needs its own jobmanager.data-dir and jobmanager.blobs.dir", dir.display())]
     Locked {
         /// The directory.
         dir: PathBuf,
     },
     /// It has the files of another cluster or member.
-    #[error("{} (jobmanager.blobs.dir) has checkpoint files of {owner}; the JobManager that is starting is {this} and \
+    #[error("{} (jobmanager.blobs.dir) has files of {owner}; the JobManager that is starting is {this} and \
         would delete them, so set jobmanager.blobs.dir to another directory", dir.display())]
     Foreign {
         /// The directory.
@@ -43,6 +43,15 @@ pub enum OwnerError {
         owner: String,
         /// Who was started.
         this: String,
+    },
+    /// It is empty, while the default directory has files.
+    #[error("{} (jobmanager.blobs.dir) is empty, but {} has this JobManager's executables or checkpoint files; move them \
+        there, or delete them if they are not needed", dir.display(), default.display())]
+    Abandoned {
+        /// The directory.
+        dir: PathBuf,
+        /// The default directory.
+        default: PathBuf,
     },
     /// It or its marker cannot be read.
     #[error("cannot use {}", path.display())]
@@ -90,8 +99,25 @@ pub(crate) fn check_founder(dir: &Path, config: &MetaConfig) -> Result<(), Owner
     if founds_alone { check(dir, &describe(&config.name, None), |_| false) } else { Ok(()) }
 }
 
-/// Makes the directory if needed, locks it, and refuses it if it has the files of another. The lock lasts as long as the result.
+/// Refuses a directory that was configured without moving the files of the `default` one.
+pub(crate) fn check_moved(dir: &Path, default: &Path) -> Result<(), OwnerError> {
+    let has_files =
+        |path: &Path| has_replicas(path).map_err(|source| OwnerError::Unreadable { path: path.to_owned(), source });
+    if has_files(default)? && !has_files(dir)? {
+        return Err(OwnerError::Abandoned { dir: dir.to_owned(), default: default.to_owned() });
+    }
+    Ok(())
+}
+
+/// Locks the directory, and refuses it if it has the files of another.
 pub(crate) fn acquire(dir: &Path, this: &Owner) -> Result<File, OwnerError> {
+    let lock = lock(dir)?;
+    check(dir, &describe(&this.name, this.cluster), |marker| this.inherits(marker))?;
+    Ok(lock)
+}
+
+/// Makes a directory if needed, and locks it for as long as the result lives.
+pub(crate) fn lock(dir: &Path) -> Result<File, OwnerError> {
     // Job state may contain secrets.
     let opened = DirBuilder::new().recursive(true).mode(0o700).create(dir).and_then(|()| File::open(dir));
     let lock = opened.map_err(|source| OwnerError::Unreadable { path: dir.to_owned(), source })?;
@@ -99,11 +125,10 @@ pub(crate) fn acquire(dir: &Path, this: &Owner) -> Result<File, OwnerError> {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Err(OwnerError::Locked { dir: dir.to_owned() }),
         Err(TryLockError::Error(error)) => {
-            warn!(dir = %dir.display(), %error, "cannot lock jobmanager.blobs.dir, so its use by a second JobManager \
+            warn!(dir = %dir.display(), %error, "cannot lock a directory, so its use by a second JobManager \
                 may go undetected");
         }
     }
-    check(dir, &describe(&this.name, this.cluster), |marker| this.inherits(marker))?;
     Ok(lock)
 }
 
@@ -210,6 +235,17 @@ mod tests {
             let acquired = acquire(dir.path(), &this);
             assert_eq!(acquired.is_ok(), may_use, "{what}: {acquired:?}");
         }
+    }
+
+    #[test]
+    fn another_directory_is_refused_until_the_files_are_moved() {
+        let (dir, default) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        check_moved(dir.path(), default.path()).unwrap();
+        add_replica(default.path());
+        check_moved(default.path(), default.path()).unwrap();
+        assert!(matches!(check_moved(dir.path(), default.path()), Err(OwnerError::Abandoned { .. })));
+        add_replica(dir.path());
+        check_moved(dir.path(), default.path()).unwrap();
     }
 
     #[test]

@@ -70,6 +70,10 @@ async fn a_submission_asks_for_an_artifact_again_once_all_members_have_lost_it()
     let digest = upload(&standby.artifacts()).await;
     let paths = Vec::from_iter(group.members.iter().map(|(_, member)| member.artifacts().local_path(digest)));
     until("all have it", async || paths.iter().all(|path| path.exists())).await;
+    until("the upgrade is complete", async || {
+        group.members.iter().all(|(_, it)| !it.data_dir().join("artifacts").exists())
+    })
+    .await;
     until("all have lost it", async || {
         paths.iter().for_each(|path| _ = std::fs::remove_file(path));
         standby.artifacts().has(digest).await == Ok(false)
@@ -234,9 +238,8 @@ async fn losing_the_quorum_stops_no_task() {
 #[ignore = "depends on real time"]
 async fn deleted_and_truncated_artifacts_are_repaired_from_the_last_copy() {
     let group = Group::start().await;
-    let digest = upload(&group.standby().await.artifacts()).await.to_string();
-    let paths =
-        Vec::from_iter(group.members.iter().map(|(_, member)| member.data_dir().join("artifacts").join(&digest)));
+    let digest = upload(&group.standby().await.artifacts()).await;
+    let paths = Vec::from_iter(group.members.iter().map(|(_, member)| member.artifacts().local_path(digest)));
     let are_intact = async || paths.iter().all(|path| std::fs::read(path).is_ok_and(|bytes| bytes == artifact_bytes()));
     until("every member has it", are_intact).await;
     std::fs::remove_file(&paths[0]).unwrap();

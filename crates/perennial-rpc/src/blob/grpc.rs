@@ -208,9 +208,10 @@ impl pb::blobs_server::Blobs for BlobServer {
 
     async fn list_blobs(
         &self,
-        _: Request<pb::ListBlobsRequest>,
+        request: Request<pb::ListBlobsRequest>,
     ) -> Result<Response<Answers<pb::ListBlobsResponse>>, Status> {
-        let pages: Vec<_> = match self.gateway.list().await {
+        let listed = if request.into_inner().with_quarantined { self.gateway.list_all() } else { self.gateway.list() };
+        let pages: Vec<_> = match listed.await {
             Ok(files) => {
                 let page = |files: &[Blob]| files.iter().copied().map(pb::Blob::from).collect();
                 let pages = files.chunks(FILES_MAX).map(page);
@@ -294,6 +295,19 @@ impl BlobClient {
 
     fn refused(&self, error: pb::Unavailable) -> Unavailable {
         error.try_into().unwrap_or_else(|error| self.peer.unreachable(error))
+    }
+
+    async fn listing(&self, request: pb::ListBlobsRequest) -> Result<Vec<Blob>, Unavailable> {
+        let request = self.downloads.list_blobs(request);
+        let mut pages = self.receive(request).await?.into_inner();
+        let mut all = Vec::new();
+        while let Some(page) = self.receive(pages.message()).await? {
+            if let Some(error) = page.unavailable {
+                return Err(self.refused(error));
+            }
+            all.extend(blobs(page.files).map_err(|error| self.peer.unreachable(error))?);
+        }
+        Ok(all)
     }
 
     async fn read(
@@ -401,16 +415,11 @@ impl BlobGateway for BlobClient {
     }
 
     async fn list(&self) -> Result<Vec<Blob>, Unavailable> {
-        let request = self.downloads.list_blobs(pb::ListBlobsRequest {});
-        let mut pages = self.receive(request).await?.into_inner();
-        let mut all = Vec::new();
-        while let Some(page) = self.receive(pages.message()).await? {
-            if let Some(error) = page.unavailable {
-                return Err(self.refused(error));
-            }
-            all.extend(blobs(page.files).map_err(|error| self.peer.unreachable(error))?);
-        }
-        Ok(all)
+        self.listing(pb::ListBlobsRequest { with_quarantined: false }).await
+    }
+
+    async fn list_all(&self) -> Result<Vec<Blob>, Unavailable> {
+        self.listing(pb::ListBlobsRequest { with_quarantined: true }).await
     }
 }
 

@@ -44,7 +44,7 @@ options! {
         "If true, this JobManager never bootstraps a group. It waits until `perennial member add` adds it to the \
          group of `jobmanager.raft.peers`. A JobManager that is not in that list always waits to be added.";
     JOBMANAGER_DATA_DIR: Option<String> = "jobmanager.data-dir", "",
-        "Directory of the cluster's metadata (the Raft log and its state) and the uploaded job executables. By \
+        "Directory of the cluster's metadata (the Raft log and its state). By \
          default, `jobmanager-PORT` below `process.working-dir` or `io.tmp.dirs` if one of them is set, else below \
          `$XDG_STATE_HOME/perennial` (`~/.local/state/perennial`, or `/var/lib/perennial` for root). Metadata that \
          is already in `/tmp/perennial` stays in use.";
@@ -52,11 +52,11 @@ options! {
         "Free space that a JobManager needs on the disk of its data directory. With less, it accepts no new jobs and \
          job executables, and transfers its leadership. 0 allows it to fill the disk.";
     JOBMANAGER_BLOBS_DIR: Option<String> = "jobmanager.blobs.dir", "",
-        "Directory where a JobManager keeps the files of checkpoints that the cluster stores itself. By default `blobs` below \
-         `jobmanager.data-dir`. On a disk of its own, large checkpoints do not compete with the metadata log.";
+        "Directory where a JobManager keeps the job executables and the files of checkpoints that the cluster stores itself. \
+         By default `blobs` below `jobmanager.data-dir`. On a disk of its own, large checkpoints do not compete with the metadata log.";
     JOBMANAGER_BLOBS_MIN_FREE_SPACE: Option<ByteSize> = "jobmanager.blobs.min-free-space", "",
         "Free space that a JobManager leaves on the disk of `jobmanager.blobs.dir`. With less it accepts no \
-         checkpoint files: they go to the other JobManagers. By default 1 gb, or 5 % of a disk of less than 20 gb.";
+         files: they go to the other JobManagers. By default 1 gb, or 5 % of a disk of less than 20 gb.";
     JOBMANAGER_BACKUP_DIR: Option<String> = "jobmanager.backup.dir", "",
         "Shared directory or `s3://` URI to which the leader writes scheduled backups. Without this option it writes none.";
     JOBMANAGER_BACKUP_INTERVAL: Duration = "jobmanager.backup.interval", "1 h",

@@ -1730,7 +1730,10 @@ pub mod get_blob_response {
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListBlobsRequest {}
+pub struct ListBlobsRequest {
+    #[prost(bool, tag = "1")]
+    pub with_quarantined: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListBlobsResponse {
     #[prost(message, repeated, tag = "1")]
