@@ -1,7 +1,7 @@
 //! Sorts the entries of a snapshot into one run, in bounded memory.
 //!
-//! Ranks are hashes, so a distribution sort needs no merge: it scatters the entries into partitions by rank, which wait in a spool,
-//! and then sorts each partition in the CPU's cache. A partition that is still too large is scattered again.
+//! Ranks are hashes, so a distribution sort needs no merge: it scatters the entries into partitions by rank, which may wait in a
+//! spool, and then sorts each partition in the CPU's cache. A partition that is still too large is scattered again.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -19,6 +19,9 @@ use crate::spool::{Held, SPOOLED_BYTES_MIN, Spool};
 /// Bounds of the memory for sorting, which is 1/32 of the budget between them.
 const MEMORY_MIN: u64 = 1 << 20;
 const MEMORY_MAX: u64 = 64 << 20;
+
+/// If the budget is mostly free, partitions may take this part of it before they are spooled.
+const SPARE_BUDGET_PART: u64 = 8;
 
 /// The intended size of a partition.
 const PARTITION_BYTES: usize = 128 << 10;
@@ -42,6 +45,10 @@ pub(crate) fn sort(
     let memory = (home.budget.limit() / 32).clamp(MEMORY_MIN, MEMORY_MAX) as usize;
     let ranks = u64::from(home.groups.first) << 48..=((u64::from(home.groups.last) + 1) << 48) - 1;
     let mut sorter = Sorter::new(ranks, expected_bytes as usize, memory, home.directory.spool());
+    // The spool costs a third of a sort.
+    if home.budget.has_room_for_snapshot() {
+        sorter.full_bytes_max += usize::try_from(home.budget.limit() / SPARE_BUDGET_PART).unwrap_or(usize::MAX / 2);
+    }
     let mut count = 0;
     for (source, has_values) in [(removed, false), (entries, true)] {
         let layout = source.layout();
@@ -79,6 +86,8 @@ struct Sorter {
     memory: usize,
     chunk_bytes: usize,
     full_bytes: usize,
+    /// Further chunks are spooled.
+    full_bytes_max: usize,
     spool: Arc<Spool>,
 }
 
@@ -98,7 +107,8 @@ impl Sorter {
         let empty = |_| Partition { full: Vec::new(), open: Vec::new(), lowest: u64::MAX, highest: 0 };
         let partitions = (0..1 << bits).map(empty).collect();
         let chunk_bytes = ((memory / 4) >> bits).min(PARTITION_BYTES / 2);
-        Self { partitions, lowest: *ranks.start(), shift, memory, chunk_bytes, full_bytes: 0, spool }
+        let full_bytes_max = memory / 4;
+        Self { partitions, lowest: *ranks.start(), shift, memory, chunk_bytes, full_bytes: 0, full_bytes_max, spool }
     }
 
     #[inline(always)]
@@ -128,7 +138,7 @@ impl Sorter {
             let mut full = std::mem::replace(&mut partition.open, Vec::with_capacity(self.chunk_bytes.max(bytes)));
             full.shrink_to_fit();
             self.full_bytes += full.len();
-            partition.full.push(Held::new(full, (self.full_bytes > self.memory / 4).then_some(&self.spool)));
+            partition.full.push(Held::new(full, (self.full_bytes > self.full_bytes_max).then_some(&self.spool)));
         }
         partition.lowest = partition.lowest.min(rank);
         partition.highest = partition.highest.max(rank);
