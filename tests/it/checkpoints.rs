@@ -208,7 +208,8 @@ fn state_on_disk_goes_on_at_another_machine() -> Result<()> {
     wait_for("a run that is too large to be copied at once", 3 * LIMIT, || {
         let mut runs = files(&cluster.dir().join("tm-1/checkpoints"));
         runs.retain(|path| path.to_string_lossy().contains("-run"));
-        ensure!(runs.iter().any(|path| path.metadata().is_ok_and(|file| file.len() > 256 << 10)), "{runs:?}");
+        let large = runs.iter().filter_map(|path| std::fs::read(path).ok()).find(|run| run.len() > 256 << 10);
+        ensure!(large.context("all runs are small")?.starts_with(b"PRNR\x02"), "a new cluster has packed runs");
         Ok(())
     })?;
     more(&mut cluster, 2)?;

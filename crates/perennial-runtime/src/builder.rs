@@ -356,3 +356,22 @@ impl<T: Record> Output<T> for ExchangeOutput<T> {
         writer.finish().map_err(|error| write_error(&self.vertex_name, error))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use perennial_types::Configuration;
+
+    use super::*;
+
+    #[test]
+    fn a_task_writes_the_newest_runs_that_its_jobmanagers_read() {
+        for (run_version_max, written) in [(0, 1), (1, 1), (2, 2), (u32::MAX, Run::VERSION)] {
+            let context = RuntimeContext::for_tests().task().clone();
+            let settings = TaskSettings::new(&Configuration::new());
+            let room = Arc::new(Room::new(Arc::default()));
+            let builder = TaskBuilder::new(context, Vec::new(), settings, Arc::default(), None, room);
+            let state = builder.with_run_version_max(run_version_max).state_of(&OperatorInfo::new("a", "a"), "a");
+            assert_eq!(state.unwrap().home.run_version, written);
+        }
+    }
+}
