@@ -17,6 +17,9 @@ use crate::keyed::STATE;
 /// Smaller runs are loaded before the task starts, which takes no longer than the first remote lookups would.
 const LAZY_BYTES_MIN: u64 = 2 << 20;
 
+/// An entry counts with at least so many bytes, because a packed entry takes no less time to load than a plain one.
+const ENTRY_BYTES_MIN: u64 = 16;
+
 /// Opening a run takes several round trips to its storage.
 const CONCURRENT_OPENS: usize = 8;
 
@@ -225,9 +228,10 @@ impl StateContext {
     /// Former subtasks have no key group in common, so the order among their runs does not matter.
     fn open_runs(&self, state: &OperatorState, subtasks: &[Vec<StateOfFile<'_>>], target: &mut dyn Target) -> Read {
         let mut stores = BTreeMap::<Option<i64>, (Vec<Run>, Option<u64>)>::new();
-        let mut disk_bytes = 0;
+        let mut bytes = 0;
         for newest in subtasks.iter().filter_map(|files| files.last()) {
-            disk_bytes += newest.header.runs.iter().map(|run| run.bytes).sum::<u64>();
+            let bytes_of = |run: &RunHeader| run.bytes.max(run.entries.saturating_mul(ENTRY_BYTES_MIN));
+            bytes = newest.header.runs.iter().map(bytes_of).fold(bytes, u64::saturating_add);
             for (part, runs) in self.restore_runs(state, newest.header)? {
                 let (all, memory_bytes) = stores.entry(part).or_insert((Vec::new(), Some(0)));
                 all.extend(runs);
@@ -237,7 +241,7 @@ impl StateContext {
         }
         stores.into_iter().try_for_each(|(part, (runs, memory_bytes))| target.open(part, runs, memory_bytes))?;
         subtasks.iter().try_for_each(|files| read_files(files, state.groups, target))?;
-        if disk_bytes < LAZY_BYTES_MIN { target.finish_loading() } else { Ok(()) }
+        if bytes < LAZY_BYTES_MIN { target.finish_loading() } else { Ok(()) }
     }
 
     /// Decodes all that one former subtask has of a state.

@@ -1,4 +1,4 @@
-//! Samples the bytes of a store's runs, to estimate how many of them a compaction would drop.
+//! Samples the bytes of a store's runs, to estimate how many of them a compaction would drop, and how well they are packed.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -55,6 +55,24 @@ impl Run {
     /// Bytes of the key groups that belong to other subtasks since a rescale.
     pub(crate) fn foreign_bytes(&self) -> u64 {
         self.bytes_of(0..self.ranks.len()) - self.bytes_of(self.own_blocks())
+    }
+
+    /// How many times larger its keys and values are than their blocks, judged by one block. Reads that block wherever the run is.
+    pub(crate) fn packing_ratio(&self) -> Result<f64, StateFileError> {
+        // The first blocks of a run and the last block of a key group are short, and so pack worse.
+        let middle = self.own_blocks().skip(self.own_blocks().len() / 2).take(2);
+        let Some(block) = middle.max_by_key(|block| self.bytes_of(*block..block + 1)) else { return Ok(1.0) };
+        let extent = self.extent(block..block + 1);
+        let mut buffer = Vec::new();
+        self.file.read_and_close(extent.clone(), &mut buffer).map_err(StateFileError::Read)?;
+        let mut reader = BlockReader::default();
+        self.open_block(&buffer, 0..buffer.len(), extent.start, &mut reader)?;
+        let mut bytes = 0;
+        while reader.has_next() {
+            reader.advance(&buffer).ok_or_else(|| self.malformed(extent.start))?;
+            bytes += reader.key(&buffer).len() + reader.value(&buffer).map_or(0, <[u8]>::len);
+        }
+        Ok((bytes as f64 / buffer.len() as f64).max(1.0))
     }
 
     fn bytes_of(&self, blocks: Range<usize>) -> u64 {

@@ -17,8 +17,8 @@ use crate::{EntryBuffer, KeyedTable, Run, StateFileError, StateHome};
 const STEP_ENTRIES: usize = 1024;
 const STEP_BYTES: usize = 256 << 10;
 
-/// Entries in memory are assumed to take at most so many times their bytes in runs.
-const MEMORY_TIMES: u64 = 8;
+/// Entries in memory are assumed to take at most so many times their unpacked bytes in runs.
+const MEMORY_TIMES: f64 = 8.0;
 
 pub(super) struct Loading<K> {
     /// Keys that were removed since the runs were written.
@@ -47,13 +47,20 @@ impl<K: Key> Loading<K> {
     }
 }
 
+/// An upper estimate of the memory that the entries of these runs take.
+fn estimate_memory(runs: &[Run]) -> u64 {
+    let disk_bytes: u64 = runs.iter().map(Run::bytes).sum();
+    // A block that cannot be read fails the task once the task needs it.
+    let ratio = runs.iter().max_by_key(|run| run.bytes()).and_then(|run| run.packing_ratio().ok()).unwrap_or(1.0);
+    (disk_bytes as f64 * ratio * MEMORY_TIMES) as u64
+}
+
 impl<K: Key, V: Record> KeyedStore<K, V> {
     /// Has an empty store begin with these runs, oldest first. They are loaded if they fit. `memory_bytes` is what their entries took,
     /// unless they had spilled.
     pub fn open(&mut self, runs: Vec<Run>, memory_bytes: Option<u64>) {
         let expected_entries = runs.iter().map(Run::own_entries).max().unwrap_or_default();
-        let disk_bytes: u64 = runs.iter().map(Run::bytes).sum();
-        let expected_bytes = memory_bytes.unwrap_or(disk_bytes.saturating_mul(MEMORY_TIMES));
+        let expected_bytes = memory_bytes.unwrap_or_else(|| estimate_memory(&runs));
         runs.into_iter().for_each(|run| self.runs.push(run));
         self.table.track_changes();
         let (gone, cursor) = (KeyedTable::new(), self.runs.merged());

@@ -285,6 +285,21 @@ pub(super) fn restored(keys: u64) -> KeyedStore<u64, u64> {
 }
 
 #[test]
+fn state_that_had_spilled_starts_spilled_unless_it_fits_however_well_it_packs() {
+    for (budget, has_spilled) in [(2 << 20, true), (32 << 20, false)] {
+        let home = StateHome::alone(budget);
+        let mut entries = EntryBuffer::new::<u64, Vec<u8>>();
+        (0..10_000_u64).for_each(|key| entries.push(&key, &vec![7_u8; 200]));
+        let shape = crate::run::RunShape::for_restore(&home, 0);
+        let run = crate::run::sort(EntryBuffer::new::<u64, ()>().into(), entries.into(), 0, &home, shape).unwrap();
+        assert!(run.as_ref().is_some_and(|run| run.bytes() < 200_000));
+        let mut store = KeyedStore::<u64, Vec<u8>>::new(&home);
+        store.open(Vec::from_iter(run), None);
+        assert_eq!(store.has_spilled(), has_spilled);
+    }
+}
+
+#[test]
 fn a_restored_store_loads_no_entries_until_its_snapshot_is_swept() {
     let mut store = restored(20_000);
     while store.table.len() < 5000 {
