@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use perennial_tests::{Cluster, ClusterBuilder, needs, remove_directory, wait_for};
+use perennial_tests::{Cluster, ClusterBuilder, needs, remove_directory, verify_exactly_once, wait_for};
 
 use crate::checkpoint_files::files;
 use crate::checkpoints::{judge_keys, more, submit_with};
@@ -32,13 +32,16 @@ pub(crate) fn with_private_directory(builder: ClusterBuilder, private: &Path, pa
         return Ok(None);
     }
     let mut cluster = without_peers(builder)?;
-    let script = "mount --bind \"$0\" \"$1\" && shift && exec \"$@\"";
-    let [private, path] = [private, path].map(|directory| directory.display().to_string());
-    cluster
-        .start_jobmanager_under(0, &["unshare", "--mount", "sh", "-c", script, &private, &path].map(str::to_owned))?;
+    start_with_private_directory(&mut cluster, private, path)?;
     cluster.start_taskmanager(0)?;
     cluster.wait_ready()?;
     Ok(Some(cluster))
+}
+
+fn start_with_private_directory(cluster: &mut Cluster, private: &Path, path: &Path) -> Result<()> {
+    let script = "mount --bind \"$0\" \"$1\" && shift && exec \"$@\"";
+    let [private, path] = [private, path].map(|directory| directory.display().to_string());
+    cluster.start_jobmanager_under(0, &["unshare", "--mount", "sh", "-c", script, &private, &path].map(str::to_owned))
 }
 
 /// Sends a request as an executor of 0.1.5 does, and returns the status and the body.
@@ -84,23 +87,27 @@ fn members_that_join_later_get_what_a_single_jobmanager_has_stored() -> Result<(
     judge_keys(&mut cluster, &job, &out, KEYS)
 }
 
+/// Compose files for Flink name such a directory. The job may not restart, so the declined checkpoint must not count as a failure.
 #[test]
 #[ignore = "slow: real processes"]
-fn a_new_job_writes_nothing_to_a_directory_that_only_the_jobmanager_has() -> Result<()> {
+fn the_cluster_stores_the_checkpoints_of_a_directory_that_is_not_shared() -> Result<()> {
     let [private, directory] = [tempfile::tempdir()?, tempfile::tempdir()?];
-    let builder = cluster().taskmanagers(1, 2);
-    let Some(cluster) = with_private_directory(builder, private.path(), directory.path())? else { return Ok(()) };
-    let option = format!("execution.checkpointing.dir={}", directory.path().display());
-    let job = submit_with(&cluster, &cluster.dir().join("out"), &[&INTERVAL[..], &["-D", &option]].concat(), KEYS)?;
-    wait_for("a checkpoint to be refused", LIMIT, || {
-        let statistics = cluster.rest(&format!("/jobs/{}/checkpoints", job.job))?;
-        ensure!(statistics["counts"]["completed"] == 0, "{statistics}");
-        ensure!(
-            statistics.to_string().contains("remove the option to store checkpoints in the cluster"),
-            "{statistics}"
-        );
-        Ok(())
-    })?;
+    let builder = cluster().taskmanagers(1, 2).config("state.checkpoints.dir", &directory.path().display().to_string());
+    let Some(mut cluster) = with_private_directory(builder, private.path(), directory.path())? else { return Ok(()) };
+    let out = cluster.dir().join("out");
+    let options = [&INTERVAL[..], &["-D", "restart-strategy.type=none"]].concat();
+    let job = submit_with(&cluster, &out, &options, KEYS)?;
+    more(&mut cluster, 2)?;
+
+    // A leader that finds the job tries the directory again, also if it has peers by now.
+    drop(cluster.take_jobmanager(0)?);
+    cluster.remove_config(PEERS);
+    start_with_private_directory(&mut cluster, private.path(), directory.path())?;
+    more(&mut cluster, 2)?;
+    let stopped = cluster.run_cli(&["stop", &job.job])?;
+    let savepoint = stopped.split_whitespace().find(|word| word.starts_with("cluster:/"));
+    ensure!(savepoint.is_some(), "{stopped}");
+    ensure!(!verify_exactly_once(&out)?.keys.is_empty(), "no output is committed");
     let written = [files(private.path()), files(directory.path())].concat();
     ensure!(written.iter().all(|file| file.extension().is_none_or(|it| it != "state")), "{written:?}");
     Ok(())

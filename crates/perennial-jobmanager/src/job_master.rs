@@ -240,7 +240,10 @@ impl JobMaster {
                     | Event::TaskManagerSuspected { taskmanager, .. }
                     | Event::TaskManagerLost { taskmanager, .. },
                 ) if self.sessions.get(&taskmanager).is_some() => {}
-                Mail::Event(event) => events.push(event),
+                Mail::Event(mut event) => {
+                    events.extend(self.fall_back_to_cluster(&mut event));
+                    events.push(event);
+                }
                 Mail::Here { session, event, checkpoint } => {
                     events.extend(self.heard_of_checkpoint(checkpoint));
                     if let Some(place) = self.places.get_mut(&session.taskmanager) {

@@ -54,6 +54,8 @@ pub(crate) struct Settings {
     pub(crate) provisioning: Option<Provisioning>,
     /// `jobmanager.backup.drill`.
     pub(crate) is_drill: bool,
+    /// Whether `jobmanager.raft.peers` is empty.
+    pub(crate) is_single: bool,
     /// After this a command counts as failed.
     pub(crate) command_deadline: Duration,
     /// Ended jobs that stay listed.
@@ -98,6 +100,7 @@ impl Settings {
             link_probe_interval: Some(config.get(&options::LINK_PROBE_INTERVAL)).filter(|interval| !interval.is_zero()),
             provisioning: provisioning.filter(|_| !is_drill),
             is_drill,
+            is_single: config.get(&options::JOBMANAGER_RAFT_PEERS).is_empty(),
             command_deadline: config.get(&options::EXECUTOR_START_TIMEOUT) + peer_timeout(COMMAND_MARGIN),
             jobs_kept: config.get(&options::JOBSTORE_MAX_CAPACITY) as usize,
             sql_gateway: SqlGatewayLimits::new(config),

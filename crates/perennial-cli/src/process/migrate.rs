@@ -77,7 +77,11 @@ fn has_marker(directory: &Path) -> bool {
 
 /// The directory around a path in which a job that has not ended has a checkpoint, or is taking one. A job only reads what another has left.
 fn directory_in_use(state: &StateReader, path: &Path, is_write: bool) -> Result<Option<PathBuf>, ReadError> {
-    for job in state.job_heads()?.into_iter().filter(|head| !head.status.is_globally_terminal()).map(|head| head.job) {
+    let running = state.job_heads()?.into_iter().filter(|head| !head.status.is_globally_terminal());
+    let mut jobs = Vec::from_iter(running.map(|head| head.job));
+    // The job that the path names comes first, which saves decoding the checkpoints of all others.
+    jobs.sort_by_cached_key(|job| !path.to_string_lossy().contains(&job.to_string()));
+    for job in jobs {
         let in_flight = state.checkpoint_head(job)?.unwrap_or_default().in_flight;
         let mut directories = Vec::from_iter(in_flight.into_iter().map(|reserved| reserved.directory));
         for CompletedCheckpoint { location, .. } in state.checkpoints(job)? {

@@ -198,6 +198,8 @@ impl Dispatcher {
             checkpointing,
             resolver: self.settings.resolver.clone(),
             blobs: self.settings.blobs.clone(),
+            // A job that has fallen back keeps doing so when its JobManager gets peers.
+            may_fall_back: self.settings.is_single || moves_from.as_ref().is_some_and(Location::is_cluster),
             moves_from,
             checkpoints_shown: self.settings.checkpoints_shown,
             is_found: !is_new,

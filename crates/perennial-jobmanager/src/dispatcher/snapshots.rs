@@ -119,7 +119,8 @@ impl Dispatcher {
             return Err(RequestSnapshotError::InvalidDirectory { reason });
         }
         let configured = || master.about.checkpointing.savepoint_directory.clone();
-        let is_kept = master.about.checkpointing.directory.is_cluster();
+        let is_kept = master.about.checkpointing.directory.is_cluster()
+            || Location::new(master.details().checkpoint_directory).is_cluster();
         let in_cluster = || is_kept.then(Location::cluster);
         let directory = wanted
             .or_else(configured)

@@ -31,6 +31,8 @@ pub(crate) struct About {
     pub(crate) blobs: BlobHandle,
     /// Directory of all jobs' checkpoints in which the newest one of this job lies, if they go to another one now.
     pub(crate) moves_from: Option<Location>,
+    /// Whether checkpoints go to the cluster's store if a TaskManager does not share their directory.
+    pub(crate) may_fall_back: bool,
     /// Checkpoints of it that are shown after their end.
     pub(crate) checkpoints_shown: u32,
     /// Whether this leader has found it in the log, and was not given it by a user.

@@ -10,7 +10,8 @@ use perennial_coordination::job::{Command as JobCommand, Directory, Event};
 use perennial_meta::{Command, MetaStore};
 use perennial_storage::{StorageResolver, record_output};
 use perennial_types::{
-    CheckpointId, CheckpointMetadata, JobId, Location, PreparedOutput, SnapshotKind, TaskManagerId, WaitCause,
+    CheckpointId, CheckpointMetadata, Declined, JobId, Location, PreparedOutput, RetryCause, SnapshotKind,
+    TaskManagerId, WaitCause,
 };
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, JoinSet};
@@ -22,6 +23,9 @@ use crate::checkpoints::{self, CannotClaim, JobDirectory, OrphanSchedule, Orphan
 
 /// A directory that is another cluster's is looked at again after so long.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+/// Executors of every release decline a checkpoint with this phrase if they do not find the marker in its directory.
+const NOT_SHARED: &str = "is not the same directory on this machine";
 
 /// The end of a job waits for its savepoint no longer than this.
 const NOTE_DEADLINE: Duration = Duration::from_secs(10);
@@ -138,6 +142,26 @@ impl JobMaster {
             };
             self.claim.claiming.spawn(boxed(claiming.run()));
         }
+    }
+
+    /// If a task has declined a checkpoint because it does not share the directory, moves the job's checkpoints to the cluster's store, and
+    /// has the checkpoint retried. Compose files for Flink often name a directory that each container has for itself.
+    pub(super) fn fall_back_to_cluster(&mut self, event: &mut Event) -> Option<Event> {
+        let Event::Snapshot { checkpoint, result: Err(declined), .. } = event else { return None };
+        let Declined::Failed(reason) = declined else { return None };
+        // After a late report, the directory may still be checked, or another checkpoint may be writing to it.
+        let is_pending =
+            self.claim.held.is_some() && self.job.checkpoints().pending().any(|pending| pending == *checkpoint);
+        if !self.about.may_fall_back || !reason.contains(NOT_SHARED) || !is_pending || self.claim.directory.is_cluster()
+        {
+            return None;
+        }
+        warn!(directory = %self.claim.directory, "a TaskManager does not share the checkpoint directory, so the cluster stores the job's checkpoints");
+        *declined = Declined::Retry(RetryCause::Reported(std::mem::take(reason)));
+        self.claim.left = Some(self.job_directory());
+        self.claim.directory = Location::cluster();
+        self.claim.held = None;
+        Some(Event::Directory(Directory::Moved))
     }
 
     /// A TaskManager was told of this checkpoint. If no leader here has given the number, the log went back in time.

@@ -1,6 +1,6 @@
 //! Restores from a checkpoint directory that only a single JobManager has. Jobs of 0.1.1 to 0.1.5 could write to one through its REST port.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -27,9 +27,9 @@ pub(crate) fn rest_address(config: &BTreeMap<String, String>) -> Option<String> 
     config.get(options::JOBMANAGER_RPC_ADDRESS.key).map(|host| with_port(host, port))
 }
 
-/// Whether tasks start from a directory that their job has not written. An executor can read its own checkpoints.
+/// Whether tasks start from files in a directory.
 pub(crate) fn may_be_unshared(deploy: &Deploy) -> bool {
-    let restores = deploy.tasks.iter().flat_map(|task| &task.restore).filter(|restore| restore.origin.is_some());
+    let restores = deploy.tasks.iter().flat_map(|task| &task.restore);
     let mut files = restores.flat_map(|restore| &restore.operators).flat_map(|operator| &operator.keyed);
     files.any(|(location, _)| location.local_path().is_some())
 }
@@ -38,7 +38,9 @@ impl JobTransfer {
     /// Downloads the files that this machine lacks, and replaces their locations. `spec` is the file with the executor's options.
     pub(crate) async fn download_unshared(&self, spec: &Path, deploy: &mut Deploy) -> io::Result<()> {
         let spec: ExecutorSpec = serde_json::from_slice(&fs::read(spec).await?)?;
-        let Some(address) = rest_address(&spec.config) else { return Ok(()) };
+        let is_single = spec.config.get(options::JOBMANAGER_RAFT_PEERS.key).is_none_or(String::is_empty);
+        let Some(address) = rest_address(&spec.config).filter(|_| is_single) else { return Ok(()) };
+        let mut downloaded = BTreeSet::new();
         for restore in deploy.tasks.iter_mut().flat_map(|task| &mut task.restore) {
             for (location, file) in restore.operators.iter_mut().flat_map(|operator| &mut operator.keyed) {
                 let Some(source) = location.local_path().filter(|_| file.inline.is_none()) else { continue };
@@ -46,7 +48,9 @@ impl JobTransfer {
                     continue;
                 }
                 let path = self.checkpoint_dir(restore.checkpoint).join(location.name());
-                if Checksum::of_file(&path).await.ok() != Some(Checksum::reported(file)) {
+                if downloaded.insert(path.clone())
+                    && Checksum::of_file(&path).await.ok() != Some(Checksum::reported(file))
+                {
                     download(&format!("http://{address}/v1/checkpoints{source}"), file.bytes, &path).await?;
                 }
                 *location = Location::new(path.to_string_lossy());
