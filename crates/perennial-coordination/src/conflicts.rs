@@ -200,7 +200,14 @@ mod tests {
             operators,
         };
         let (vertices, edges) = (vec![vertex], Vec::new());
-        JobGraph { name: String::new(), vertices, edges, structural_hash: 0, config: BTreeMap::new() }
+        JobGraph {
+            name: String::new(),
+            vertices,
+            edges,
+            structural_hash: 0,
+            config: BTreeMap::new(),
+            run_version_max: None,
+        }
     }
 
     /// A query from Kafka to files, with some of its properties replaced.

@@ -37,6 +37,7 @@ mod tests {
             edges: (0..3).map(edge).collect(),
             structural_hash: 0,
             config: BTreeMap::new(),
+            run_version_max: None,
         };
         let find = |loads: [(f64, f64); 4]| {
             let loads = loads.map(|(busy, back_pressured)| Load { busy, back_pressured, ..Load::default() });

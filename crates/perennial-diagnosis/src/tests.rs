@@ -103,6 +103,7 @@ impl Job {
                 edges: vec![JobEdge { source: 0, target: 1, ship: ShipStrategy::Hash }],
                 structural_hash: 0,
                 config: BTreeMap::new(),
+                run_version_max: None,
             },
             executions: executions.map(|(name, subtask)| execution(name, subtask)).into(),
             checkpoints: CheckpointStatistics::default(),

@@ -264,6 +264,12 @@ pub(crate) enum CannotStart {
     /// The job does not fit it.
     #[error("the job cannot start from {location}: {source}")]
     Fit { location: Location, source: CannotRestore },
+    /// The job would fail when its tasks open the state.
+    #[error(
+        "the job cannot start from {location}: a newer release of Perennial wrote that state; build and submit the job with this \
+         release, or start it from a savepoint that its own release wrote"
+    )]
+    NewerState { location: Location },
 }
 
 /// Looks at what a job is to be started from, makes the job fit, and returns what the log says of it. Blocks.
@@ -305,6 +311,10 @@ pub(crate) fn open_and_compare(
     let location = checkpoint_directory(&Location::new(&settings.path).trimmed());
     let EncodedMetadata { metadata, encoded, crc } = read_metadata(resolver, &location)?;
     let states = read_states(resolver, &location, &metadata)?;
+    // Only files of version 1 have no version here, and only jobs that read no other have none in their graph.
+    if states.iter().flat_map(|state| &state.runs).any(|run| run.version > graph.run_version_max) {
+        return Err(CannotStart::NewerState { location });
+    }
     let keyed: Vec<_> = states.iter().map(StateHeader::written).collect();
     let taken = Taken { metadata: &metadata, keyed: &keyed };
     let adapted = adapt(&taken, graph, settings.allow_non_restored);
@@ -415,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restored_checkpoint_is_the_jobs_only_if_it_claims_it() {
+    fn a_restored_checkpoint_is_the_jobs_only_if_it_claims_it_and_is_refused_if_its_runs_are_too_new() {
         let directory = tempfile::tempdir().unwrap();
         let location = Location::new(directory.path().to_string_lossy());
         let (job, kind) = (JobId::from_bytes([7; 16]), SnapshotKind::Checkpoint);
@@ -435,6 +445,7 @@ mod tests {
             edges: Vec::new(),
             structural_hash: 0,
             config: Default::default(),
+            run_version_max: None,
         };
         let mut open = |path: String, claim| {
             open_restored(
@@ -449,5 +460,21 @@ mod tests {
         assert_eq!((user.id, user.kind, &user.location), (CheckpointId(3), SnapshotKind::Savepoint, &location));
         let own = open(format!("{location}/_metadata"), ClaimMode::Claim);
         assert_eq!((own.kind, &own.location), (SnapshotKind::Checkpoint, &location));
+
+        let state: StateHeader = serde_json::from_value(serde_json::json!({
+            "operator": OperatorId::of_uid("a"), "uid": "a", "name": "a", "version": 0, "key_type": "u8", "value_type": "u8",
+            "base": true, "entries": 0, "removed": 0, "bytes": 0, "rows_at": 0, "rows": 0, "removed_rows": 0,
+            "runs": [{"name": "a", "part": null, "key_groups": {"first": 0, "last": 0}, "entries": 1, "bytes": 99, "version": 2}],
+        }))
+        .unwrap();
+        let settings =
+            RestoreSettings { path: location.to_string(), allow_non_restored: true, claim: ClaimMode::NoClaim };
+        for (run_version_max, is_refused) in [(None, true), (Some(2), false)] {
+            graph.run_version_max = run_version_max;
+            let resolver = StorageResolver::default();
+            let opened =
+                open_and_compare(&resolver, &settings, &mut graph, Check::Preview, |_, _, _| Ok(vec![state.clone()]));
+            assert_eq!(matches!(opened, Err(CannotStart::NewerState { .. })), is_refused);
+        }
     }
 }

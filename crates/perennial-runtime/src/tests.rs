@@ -141,6 +141,7 @@ fn job(end: u64, counts: &Arc<Mutex<HashMap<u64, u64>>>) -> ExecutableJob {
         edges: vec![JobEdge { source: 0, target: 1, ship: ShipStrategy::Hash }],
         structural_hash: 0,
         config: BTreeMap::new(),
+        run_version_max: None,
     };
     ExecutableJob { graph: Arc::new(graph), vertices: vec![source, Arc::new(consumer)] }
 }

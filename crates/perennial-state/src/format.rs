@@ -172,6 +172,9 @@ pub struct RunHeader {
     /// Length of its file, or 0 if it must not be searched because equal keys may have different encodings. Releases up to 0.1.4
     /// search the runs of a state only if they are large.
     pub bytes: u64,
+    /// The version of its file, unless that is 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
 }
 
 /// Why a state file cannot be used. None of it passes by itself, except what the system says.

@@ -110,7 +110,7 @@ impl fmt::Debug for Run {
 
 impl Run {
     /// The newest version of the format. All earlier versions are read too.
-    pub const VERSION: u32 = 2;
+    pub const VERSION: u32 = perennial_types::RUN_VERSION;
 
     /// The length of the footer, with which the file of a run ends.
     pub const FOOTER_BYTES: u64 = FOOTER_BYTES;

@@ -29,6 +29,9 @@ pub struct JobGraph {
     /// Options the job set for itself, under Flink's keys; they win over the cluster's.
     #[serde(default)]
     pub config: BTreeMap<String, String>,
+    /// The newest version of sorted state files that the job reads. None means 1: releases up to 0.1.5 omit or drop this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_version_max: Option<u32>,
 }
 
 /// A chain of operators that runs as one task per subtask.
@@ -233,6 +236,7 @@ mod tests {
             edges: Vec::new(),
             structural_hash: 0,
             config: BTreeMap::new(),
+            run_version_max: None,
         };
         assert_eq!(graph.slots_needed(), 7);
         assert_eq!(graph.task_count(), 9);

@@ -87,6 +87,7 @@ pub use location::{Location, bucket_and_key, local_path};
 pub use lock::lock;
 pub use manifest::{
     ARTIFACT_PROTOCOL, ArtifactManifest, MANIFEST_MAGIC, OLDEST_JOB, OLDEST_PEER, PlanRequest, ProtocolRange,
+    RUN_VERSION,
 };
 pub use metrics::{
     BadRecordCounts, MetricValue, NamedMetrics, OperatorMetrics, ProcessMetrics, TaskCounts, TaskMetrics,

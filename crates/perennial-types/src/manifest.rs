@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 /// Version of the contract between an artifact and a cluster: manifest, plan, JobGraph, executor control.
 pub const ARTIFACT_PROTOCOL: u32 = 2;
 
+/// The newest version of sorted state files.
+pub const RUN_VERSION: u32 = 2;
+
 /// The oldest release whose jobs this one runs. Raise it, with [`ProtocolRange::OURS`], only when the contract changes: users have to rebuild
 /// every older job and redeploy every older table.
 pub const OLDEST_JOB: &str = "0.1.4";

@@ -233,6 +233,7 @@ mod tests {
                 .collect(),
             structural_hash: 1,
             config: BTreeMap::new(),
+            run_version_max: None,
         }
     }
 

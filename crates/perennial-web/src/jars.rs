@@ -314,7 +314,14 @@ mod tests {
             operators: Vec::new(),
         };
         let (edges, config) = Default::default();
-        JobGraph { name: String::new(), vertices: vertices.map(vertex).into(), edges, structural_hash: 0, config }
+        JobGraph {
+            name: String::new(),
+            vertices: vertices.map(vertex).into(),
+            edges,
+            structural_hash: 0,
+            config,
+            run_version_max: None,
+        }
     }
 
     #[test]

@@ -87,6 +87,7 @@ fn graph() -> JobGraph {
         edges: vec![JobEdge { source: 0, target: 1, ship: ShipStrategy::Hash }],
         structural_hash: 0,
         config: BTreeMap::new(),
+        run_version_max: None,
     }
 }
 

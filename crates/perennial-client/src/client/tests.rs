@@ -286,6 +286,7 @@ fn prepared(dir: &Path, bytes: usize) -> Prepared {
         edges: Vec::new(),
         structural_hash: u64::MAX,
         config: BTreeMap::new(),
+        run_version_max: None,
     };
     let manifest = perennial_types::ArtifactManifest {
         protocol: perennial_types::ProtocolRange::OURS,

@@ -100,6 +100,7 @@ mod tests {
             edges: vec![JobEdge { source: 0, target: 1, ship: ShipStrategy::Hash }],
             structural_hash: 0xab,
             config: BTreeMap::new(),
+            run_version_max: None,
         };
         assert_eq!(
             tree(&graph),

@@ -63,7 +63,8 @@ mod tests {
 
     fn spec(artifact: u8, args: &str, options: &[(&str, &str)]) -> DeploymentSpec {
         let (vertices, edges, config) = Default::default();
-        let graph = JobGraph { name: String::new(), vertices, edges, structural_hash: 0, config };
+        let graph =
+            JobGraph { name: String::new(), vertices, edges, structural_hash: 0, config, run_version_max: None };
         let config = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let plan = PlanRequest { job: None, args: args.split(' ').map(str::to_owned).collect(), config };
         DeploymentSpec::new(ArtifactDigest::from_bytes([artifact; 32]), plan, graph)

@@ -24,5 +24,6 @@ pub(crate) fn graph(vertices: &[(&str, u32, &str)]) -> JobGraph {
         edges: Vec::new(),
         structural_hash: 7,
         config: BTreeMap::new(),
+        run_version_max: None,
     }
 }

@@ -71,7 +71,7 @@ impl StepError {
             Self::Fit(FitError::CannotStart(CannotStart::Metadata(error))) => {
                 !matches!(error, MetadataError::Missing { .. } | MetadataError::Damaged { .. })
             }
-            Self::Fit(FitError::CannotStart(CannotStart::Fit { .. }))
+            Self::Fit(FitError::CannotStart(CannotStart::Fit { .. } | CannotStart::NewerState { .. }))
             | Self::Submit(SubmitJobError::CannotCheckpoint { .. }) => false,
             Self::Executor(failure) => failure.is_transient,
             _ => true,

@@ -41,7 +41,7 @@ pub(super) fn action(
                 .map(|(taskmanager, data_address)| ExecutorAddress { taskmanager, data_address })
                 .collect(),
             vertices: graph.vertices.iter().map(VertexShape::from).collect(),
-            run_version_max: run_version_max(meta),
+            run_version_max: run_version_max(meta).min(graph.run_version_max.unwrap_or(1)),
         }),
         Command::Cancel { attempts } => Action::Cancel { attempts },
         Command::TriggerCheckpoint { checkpoint, kind, location } => Action::TriggerCheckpoint(TriggerCheckpoint {

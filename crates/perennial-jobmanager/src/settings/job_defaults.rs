@@ -60,7 +60,14 @@ mod tests {
     fn with_defaults(own: &[(&str, &str)], origin: Origin) -> JobGraph {
         let config: BTreeMap<_, _> = own.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let (vertices, edges) = (Vec::new(), Vec::new());
-        let mut graph = JobGraph { name: String::new(), vertices, edges, structural_hash: 0, config: config.clone() };
+        let mut graph = JobGraph {
+            name: String::new(),
+            vertices,
+            edges,
+            structural_hash: 0,
+            config: config.clone(),
+            run_version_max: None,
+        };
         apply(&config, &mut graph, origin);
         graph
     }

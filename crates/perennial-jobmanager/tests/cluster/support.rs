@@ -115,6 +115,7 @@ pub(crate) fn job(artifact: ArtifactDigest, parallelism: u32) -> SubmitJob {
             edges: Vec::new(),
             structural_hash: 1,
             config: BTreeMap::from([("pipeline.bounded".to_owned(), "true".to_owned())]),
+            run_version_max: None,
         },
         restore: None,
     }

@@ -88,6 +88,7 @@ fn submit_command(job: JobId, request: RequestId) -> Command {
         edges: Vec::new(),
         structural_hash: 1,
         config: BTreeMap::new(),
+        run_version_max: None,
     };
     Command::SubmitJob {
         request,

@@ -48,6 +48,7 @@ mod tests {
             edges: Vec::new(),
             structural_hash: 9,
             config: BTreeMap::new(),
+            run_version_max: None,
         };
         let plan = PlanRequest { job: Some("j".to_owned()), ..PlanRequest::default() };
         check_golden::<JobGraphs>(

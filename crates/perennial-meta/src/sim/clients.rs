@@ -64,6 +64,7 @@ impl Client {
                     edges: Vec::new(),
                     structural_hash: self.wishes,
                     config: Default::default(),
+                    run_version_max: None,
                 },
                 restored: None,
                 at_ms: self.wishes,

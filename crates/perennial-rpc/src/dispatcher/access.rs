@@ -116,7 +116,8 @@ mod tests {
     #[test]
     fn a_request_is_allowed_from_its_role_upwards() {
         let (vertices, edges, config) = Default::default();
-        let graph = JobGraph { name: "job".to_owned(), vertices, edges, structural_hash: 0, config };
+        let graph =
+            JobGraph { name: "job".to_owned(), vertices, edges, structural_hash: 0, config, run_version_max: None };
         let spec = DeploymentSpec::new(ArtifactDigest::from_bytes([1; 32]), PlanRequest::default(), graph);
         let apply = serde_json::to_string(&ApplyDeployment::new("orders", spec)).unwrap();
         let roll_back = serde_json::to_string(&RollBackDeployment::new("orders")).unwrap();

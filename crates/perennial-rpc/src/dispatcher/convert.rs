@@ -573,6 +573,7 @@ mod tests {
             edges: vec![JobEdge { source: 0, target: 1, ship: ShipStrategy::Rebalance }],
             structural_hash: u64::MAX,
             config: BTreeMap::from([("pipeline.name".to_owned(), "job".to_owned())]),
+            run_version_max: None,
         }
     }
 

@@ -330,7 +330,8 @@ mod tests {
     #[tokio::test]
     async fn a_deployment_is_accepted_as_the_previous_release_sends_it() {
         let (vertices, edges, config) = Default::default();
-        let graph = JobGraph { name: "job".to_owned(), vertices, edges, structural_hash: 0, config };
+        let graph =
+            JobGraph { name: "job".to_owned(), vertices, edges, structural_hash: 0, config, run_version_max: None };
         let spec = DeploymentSpec::new(ArtifactDigest::from_bytes([1; 32]), PlanRequest::default(), graph);
         let apply = ApplyDeployment { from_savepoint: Some("/s".to_owned()), ..ApplyDeployment::new("orders", spec) };
         let call = |name: &str| {

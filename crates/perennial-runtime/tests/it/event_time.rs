@@ -127,6 +127,7 @@ fn job(
         edges: vec![JobEdge { source: 0, target: 1, ship: ShipStrategy::Rebalance }],
         structural_hash: 0,
         config: BTreeMap::new(),
+        run_version_max: None,
     };
     ExecutableJob { graph: Arc::new(graph), vertices: vec![Arc::new(source), Arc::new(consumer)] }
 }

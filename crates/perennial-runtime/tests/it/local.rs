@@ -109,6 +109,7 @@ where
         edges: vec![JobEdge { source: 0, target: 1, ship: ShipStrategy::Hash }],
         structural_hash: 0,
         config: BTreeMap::new(),
+        run_version_max: None,
     };
     ExecutableJob { graph: Arc::new(graph), vertices: vec![Arc::new(source), Arc::new(Factory(consumer))] }
 }

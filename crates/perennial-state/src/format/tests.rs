@@ -180,7 +180,8 @@ fn sample() -> [KeyedState; 3] {
 /// The sample on top of a run.
 fn sample_on_disk() -> [KeyedState; 3] {
     let mut states = sample();
-    let run = RunHeader { name: "a run".to_owned(), part: Some(-5), key_groups: ALL, entries: 7, bytes: 900 };
+    let run =
+        RunHeader { name: "a run".to_owned(), part: Some(-5), key_groups: ALL, entries: 7, bytes: 900, version: None };
     states[0].frozen.named.push(run);
     states
 }

@@ -209,7 +209,9 @@ impl<'a> RunUpload<'a> {
             for (run, consumed) in self.substitute(current)? {
                 let file = self.name(&run)?;
                 let Run { groups: key_groups, entries, bytes, .. } = *run;
-                named.push((RunHeader { name: file.name.clone(), part, key_groups, entries, bytes }, consumed));
+                let version = (run.version > 1).then_some(run.version);
+                named
+                    .push((RunHeader { name: file.name.clone(), part, key_groups, entries, bytes, version }, consumed));
                 self.files.push(file);
             }
         }

@@ -131,6 +131,7 @@ mod testing {
             edges: edges.iter().map(edge).collect(),
             structural_hash: 0,
             config: BTreeMap::new(),
+            run_version_max: None,
         };
         JobOverview {
             summary: testing::job(1, "job", JobStatus::Running),

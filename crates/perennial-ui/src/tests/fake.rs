@@ -123,6 +123,7 @@ impl Fake {
             edges: edges.filter(|edge| edge.target < self.vertices).collect(),
             structural_hash: 0,
             config: BTreeMap::new(),
+            run_version_max: None,
         };
         self.summaries().into_iter().find(|summary| summary.job == job).map(|summary| JobDetails {
             summary,
@@ -182,7 +183,7 @@ impl Fake {
 /// Revision 3 was rolled back: its job is the second, and the first runs revision 2 again.
 fn deployment() -> DeploymentStatus {
     let (vertices, edges, config) = Default::default();
-    let graph = JobGraph { name: NAME.to_owned(), vertices, edges, structural_hash: 0, config };
+    let graph = JobGraph { name: NAME.to_owned(), vertices, edges, structural_hash: 0, config, run_version_max: None };
     let spec = DeploymentSpec::new(ArtifactDigest::from_bytes([9; 32]), PlanRequest::default(), graph);
     let revision = |number, outcome, job| {
         let mut revision = Revision::new(number, RequestId::random(), 1000, DeploymentAction::Upgrade, &spec);

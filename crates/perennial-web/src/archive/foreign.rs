@@ -117,6 +117,7 @@ pub(super) fn record(archive: &Archive, job: JobId) -> Option<JobRecord> {
             vertices: vertices.iter().map(Vertex::described).collect::<Option<_>>()?,
             structural_hash: 0,
             config: BTreeMap::new(),
+            run_version_max: None,
         },
         summary,
         artifact: ArtifactDigest::from_bytes([0; 32]),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use perennial_runtime::WatermarkOrigins;
-use perennial_types::{JobEdge, JobGraph, JobVertex, OperatorInfo, ShipStrategy, VertexId};
+use perennial_types::{JobEdge, JobGraph, JobVertex, OperatorInfo, RUN_VERSION, ShipStrategy, VertexId};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::resolve::{Resolution, Resolved, resolve};
@@ -77,6 +77,7 @@ pub(crate) fn plan(graph: &StreamGraph, config: BTreeMap<String, String>) -> Res
         edges,
         structural_hash: structural_hash(graph, &nodes, &ships, &chained),
         config,
+        run_version_max: Some(RUN_VERSION),
     };
     Ok(Plan { graph, heads, links, operators: nodes.iter().map(|node| node.operator.clone()).collect(), origins })
 }

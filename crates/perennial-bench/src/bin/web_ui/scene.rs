@@ -152,5 +152,6 @@ fn graph(number: usize, vertices: usize, parallelism: u32) -> JobGraph {
         edges: (1..vertices).map(|at| JobEdge { source: at - 1, target: at, ship: ShipStrategy::Hash }).collect(),
         structural_hash: 1,
         config: BTreeMap::new(),
+        run_version_max: None,
     }
 }

@@ -115,6 +115,7 @@ mod tests {
             edges: Vec::new(),
             structural_hash: 0,
             config: BTreeMap::new(),
+            run_version_max: None,
         };
         let count = |history: &[CheckpointProgress]| {
             let stats = |progress: &CheckpointProgress| CheckpointStats {
