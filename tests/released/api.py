@@ -23,7 +23,7 @@ ROOT = HERE.parent.parent
 BASELINE = HERE / "api.txt"
 PUBLIC_CRATES = ["perennial", "perennial_connectors", "perennial_formats"]
 # The crates that define what the public ones re-export. A missing one is a KeyError with its name.
-REEXPORTED_CRATES = [f"perennial_{name}" for name in ("kafka", "rpc", "runtime", "state", "types")]
+REEXPORTED_CRATES = [f"perennial_{name}" for name in ("kafka", "rpc", "runtime", "state", "storage", "types")]
 PACKAGES_WITH_BINARIES = ["perennial-cli"]
 
 
