@@ -78,14 +78,21 @@ pub(crate) fn judge(cluster: &mut Cluster, job: &Submission, out: &Path) -> Resu
 }
 
 pub(crate) fn judge_keys(cluster: &mut Cluster, job: &Submission, out: &Path, keys: u64) -> Result<()> {
+    // A running job writes faster than its output can be verified, so the wait only counts each key's first line.
     wait_for("output of every key", LIMIT, || {
-        let counted = verify_exactly_once(out)?.keys.len() as u64;
-        ensure!(counted == keys, "{counted} keys");
+        let mut first_lines = 0;
+        for path in files(out) {
+            if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("part-")) {
+                first_lines += std::fs::read_to_string(path)?.matches(",1,").count() as u64;
+            }
+        }
+        ensure!(first_lines >= keys, "{first_lines} keys");
         Ok(())
     })?;
     cluster.run_cli(&["cancel", &job.job])?;
     cluster.wait_state(job, "CANCELED", LIMIT)?;
-    verify_exactly_once(out)?;
+    let counted = verify_exactly_once(out)?.keys.len() as u64;
+    ensure!(counted == keys, "{counted} keys");
     let numbers = completed(cluster)?;
     ensure!(numbers.windows(2).all(|pair| pair.first() < pair.last()), "a number was used twice: {numbers:?}");
     Ok(())
