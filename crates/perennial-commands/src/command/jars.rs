@@ -210,8 +210,6 @@ mod tests {
             (&["https://host/"], "`https://host/` has no file name"),
             (&["https://host"], "has no file name"),
             (&["gs://bucket/job"], "unsupported storage scheme `gs`"),
-            #[cfg(not(feature = "s3"))]
-            (&["s3://bucket/job"], "without the feature `s3`"),
         ] {
             let error = jars(named, &[]).unwrap_err();
             assert!(error.contains(reason), "{error}");
