@@ -97,7 +97,7 @@ impl Ledger {
     /// Notes what an execution says about a checkpoint, until a leader settles it. False when it was said before.
     pub(crate) fn checkpoint(&mut self, report: CheckpointReport) -> bool {
         let entry = self.jobs.entry(report.job).or_default();
-        // A registration has no place for the report of an unknown execution; whoever leads now hears it all the same.
+        // A registration cannot include the report of an unknown execution, but the current leader gets it anyway.
         let Some(execution) = entry.executions.get_mut(&report.attempt) else { return true };
         if execution.checkpoints.contains(&report) {
             return false;
